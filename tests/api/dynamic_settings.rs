@@ -1007,19 +1007,20 @@ fn retention_and_the_delay_of_deletions() {
             stage.append(0, large(600_000));
         }
         assert_eq!(stage.segments(0), 6);
-        let deleted = |stage: &Stage<'_>| {
-            let all = sizes(stage.broker, &stage.topic, 0, ".log.deleted");
-            all.len()
-        };
-        // Without the oldest two it has 2.4 MB. A change does not wait for the next check.
+        let directory = stage.broker.partition(&stage.topic, 0);
+        let is_deleted = |base: i64| directory.join(format!("{base:020}.log.deleted")).exists();
+        // Without the oldest it has 3 MB. A change does not wait for the next check.
+        stage.set(BYTES, "2600000");
+        until(|| is_deleted(0), |is| *is);
+        // A delay begins when the new name is durable, which it is before the next deletion begins.
         stage.set(BYTES, "2000000");
-        until(|| stage.segments(0), |count| *count == 4);
-        until(|| deleted(stage), |count| *count == 2);
+        until(|| is_deleted(1), |is| *is);
+        assert_eq!(stage.segments(0), 4);
         stage.set(DELAY, "0");
         stage.set(BYTES, "1300000");
         until(|| stage.segments(0), |count| *count == 3);
-        std::thread::sleep(Duration::from_millis(300));
-        assert_eq!(deleted(stage), 2, "those that wait, wait on");
+        until(|| is_deleted(2), |is| !is);
+        assert!(is_deleted(0), "a delay that has begun is not shortened");
         stage.unset(BYTES);
         stage.set(AGE, "1");
         // All of them, and an empty one begins.
