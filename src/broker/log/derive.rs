@@ -43,7 +43,7 @@ impl Derived<'_> {
         let added = self.tail.add(config, header.size() as u32, last, time);
         self.indexes.add(self.tail.base, &added);
         let epochs_changed = match &mut self.epochs {
-            Some(epochs) => epochs.seen(header.leader_epoch, header.base_offset),
+            Some(epochs) => epochs.seen(header.leader_epoch, header.base_offset, last),
             None => false,
         };
         // A recovery may begin behind the segment's first batches.

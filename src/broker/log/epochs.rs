@@ -91,26 +91,30 @@ impl Epochs {
         true
     }
 
-    /// A batch in the log says that `epoch` had begun at `start`: an epoch that is newer than all that are
-    /// known begins there, and one that was said to begin later does, too. Those behind it stay, the newest
-    /// without records above all. Says whether that was news.
-    pub fn seen(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
-        let last = self.entries.last();
-        let is_known = last.is_some_and(|last| last.epoch == epoch && last.start <= start);
-        if is_known || epoch.0 < 0 || start.0 < 0 {
+    /// A batch in the log says that `epoch` has written the offsets from `first` to `last`. Entries that contradict
+    /// it go: for example an epoch in which this replica led there and wrote nothing. Newer epochs behind the batch
+    /// stay. Says whether that was news.
+    #[inline]
+    pub fn seen(&mut self, epoch: LeaderEpoch, first: Offset, last: Offset) -> bool {
+        let latest = self.entries.last();
+        let is_latest = latest.is_some_and(|it| it.epoch == epoch && it.start <= first);
+        !is_latest && self.correct(epoch, first, last)
+    }
+
+    #[cold]
+    fn correct(&mut self, epoch: LeaderEpoch, first: Offset, last: Offset) -> bool {
+        if epoch.0 < 0 || first.0 < 0 {
             return false;
         }
-        let at = self.entries.partition_point(|entry| entry.epoch < epoch);
-        match self.entries.get_mut(at) {
-            None => self.assign(epoch, start),
-            Some(entry) if entry.epoch == epoch && entry.start > start => {
-                entry.start = start;
-                let kept = self.entries[..at].partition_point(|entry| entry.start < start);
-                self.entries.drain(kept..at);
-                true
-            }
-            Some(_) => false,
-        }
+        let entries = &mut self.entries;
+        let from = entries.partition_point(|it| it.epoch < epoch && it.start < first);
+        let to = entries.partition_point(|it| it.epoch <= epoch || it.start <= last.max(first));
+        let known = entries[from..to].iter().find(|it| it.epoch == epoch);
+        let start = known.map_or(first, |it| it.start.min(first));
+        let right = [EpochStart { epoch, start }];
+        let is_news = entries[from..to] != right;
+        entries.splice(from..to, right);
+        is_news
     }
 
     /// Where the records of `epoch` end, or of the next older epoch that has any: that epoch and the
@@ -219,16 +223,26 @@ mod tests {
     #[test]
     fn what_a_batch_says_moves_its_epoch_back_and_costs_no_later_one() {
         let mut log = epochs(&[(1, 10), (2, 20), (4, 30)]);
-        log.seen(LeaderEpoch(2), Offset(25));
-        log.seen(LeaderEpoch(3), Offset(28));
-        log.seen(LeaderEpoch(-1), Offset(0));
+        assert!(!log.seen(LeaderEpoch(2), Offset(25), Offset(29)));
+        assert!(!log.seen(LeaderEpoch(-1), Offset(0), Offset(0)));
         assert_eq!(pairs(&log), [(1, 10), (2, 20), (4, 30)]);
-        log.seen(LeaderEpoch(1), Offset(5));
+        assert!(log.seen(LeaderEpoch(1), Offset(5), Offset(5)));
         assert_eq!(pairs(&log), [(1, 5), (2, 20), (4, 30)]);
-        log.seen(LeaderEpoch(4), Offset(20));
+        assert!(log.seen(LeaderEpoch(3), Offset(28), Offset(29)));
+        assert_eq!(pairs(&log), [(1, 5), (2, 20), (3, 28), (4, 30)]);
+        assert!(log.seen(LeaderEpoch(4), Offset(20), Offset(20)));
         assert_eq!(pairs(&log), [(1, 5), (4, 20)]);
-        log.seen(LeaderEpoch(6), Offset(20));
+        assert!(log.seen(LeaderEpoch(6), Offset(20), Offset(20)));
         assert_eq!(pairs(&log), [(1, 5), (6, 20)]);
+    }
+
+    #[test]
+    fn an_epoch_without_records_gives_way_to_batches_of_an_older_one() {
+        for led_from in [20, 23] {
+            let mut log = epochs(&[(1, 10), (3, led_from)]);
+            assert!(log.seen(LeaderEpoch(1), Offset(20), Offset(25)));
+            assert_eq!(pairs(&log), [(1, 10)]);
+        }
     }
 
     #[test]

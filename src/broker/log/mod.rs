@@ -22,6 +22,7 @@ mod aborted;
 mod checkpoint;
 mod compaction;
 mod derive;
+mod epoch_recovery;
 mod epochs;
 mod fetched;
 mod index;

@@ -7,6 +7,7 @@
 
 use super::aborted::{Aborted, parse_aborted};
 use super::derive::Derived;
+use super::epoch_recovery;
 use super::epochs::Epochs;
 use super::index::{Indexes, OFFSET_ENTRY_BYTES, OffsetIndex, TIME_ENTRY_BYTES, TimeIndex};
 use super::machine::{Active, Log, LogConfig, Mark};
@@ -155,7 +156,7 @@ pub enum Found {
     },
     /// A producer snapshot is damaged; an older one is used.
     Snapshot(Offset),
-    /// `leader-epoch-checkpoint` is missing or damaged; it is built anew.
+    /// `leader-epoch-checkpoint` is missing, damaged or older than the batches; it is built anew.
     Epochs,
     /// The whole log lies below its start: it begins anew there.
     BelowLogStart(Offset),
@@ -518,6 +519,15 @@ struct Outcome {
 }
 
 impl Loading<'_> {
+    /// The segment that holds the recovery point.
+    fn first_to_recover(&self) -> usize {
+        let files = &self.files;
+        let after = files
+            .segments
+            .partition_point(|it| it.base <= files.recovery_point);
+        after.saturating_sub(1)
+    }
+
     /// After a crash: recovers from the segment that holds the recovery point on.
     fn recover_all(
         &mut self,
@@ -525,11 +535,7 @@ impl Loading<'_> {
         epochs: &mut Epochs,
     ) -> Result<Outcome, LoadError> {
         let count = self.files.segments.len();
-        let after = self
-            .files
-            .segments
-            .partition_point(|segment| segment.base <= self.files.recovery_point);
-        let from = after.saturating_sub(1);
+        let from = self.first_to_recover();
         let base = self.files.segments[from].base;
         let mut producers = self.producers_at(base.max(log_start), log_start)?;
         // Of batches that are read again only those are believed.
@@ -1000,24 +1006,20 @@ impl Loading<'_> {
         }))
     }
 
-    /// The epochs as their checkpoint says; if that cannot be, as the batches say.
+    /// The epochs as their checkpoint says; if that cannot be, as the batches say. Segments that are recovered add
+    /// theirs then.
     fn read_epochs(&mut self, log_start: Offset) -> Result<Epochs, LoadError> {
+        let trusted = match self.files.clean {
+            true => &self.files.segments[..],
+            false => &self.files.segments[..self.first_to_recover()],
+        };
         let given = self.files.epochs.as_deref();
-        if let Some(epochs) = given.and_then(Epochs::parse) {
+        if let Some(epochs) = given.and_then(Epochs::parse)
+            && epoch_recovery::agree(&epochs, trusted, log_start)?
+        {
             return Ok(epochs);
         }
-        let mut epochs = Epochs::default();
-        for files in &self.files.segments {
-            let mut walk = Walk::headers(files.log, files.log.length());
-            let mut position = 0;
-            while let Some(header) = walk
-                .header(position)
-                .map_err(failed(files.base, FileKind::Log))?
-            {
-                epochs.seen(header.leader_epoch, header.base_offset);
-                position += header.size() as u64;
-            }
-        }
+        let mut epochs = epoch_recovery::rebuild(trusted)?;
         epochs.cut_before(log_start);
         if given.is_some() || !epochs.entries().is_empty() {
             self.found.push(Found::Epochs);
@@ -1173,7 +1175,7 @@ fn marker(walk: &mut Walk<'_>, position: u64, header: &Header) -> io::Result<Opt
 }
 
 /// The last whole entry of an index file; empty if there is none.
-fn last_entry(source: &dyn Source, entry_bytes: usize) -> io::Result<Vec<u8>> {
+pub(super) fn last_entry(source: &dyn Source, entry_bytes: usize) -> io::Result<Vec<u8>> {
     let entries = source.length() / entry_bytes as u64;
     let Some(last) = entries.checked_sub(1) else {
         return Ok(Vec::new());
@@ -1183,6 +1185,6 @@ fn last_entry(source: &dyn Source, entry_bytes: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn failed(base: Offset, kind: FileKind) -> impl Fn(io::Error) -> LoadError {
+pub(super) fn failed(base: Offset, kind: FileKind) -> impl Fn(io::Error) -> LoadError {
     move |error| LoadError { base, kind, error }
 }

@@ -26,6 +26,7 @@
 
 mod cleaning;
 mod compaction;
+mod epochs;
 mod fetched;
 pub mod files;
 mod load;
@@ -314,6 +315,8 @@ pub struct Store {
     unsealed: Vec<(Arc<Seal>, Offset)>,
     /// A flush has failed and is to be tried again.
     unflushed: bool,
+    /// `leader-epoch-checkpoint` is to be written once more.
+    owes_epochs: bool,
     /// The last append has failed, which has been said.
     is_failing: bool,
     /// Ends of seals and flushes that are done while an earlier seal is not.
@@ -368,6 +371,7 @@ impl Store {
             unopened: None,
             unsealed: Vec::new(),
             unflushed: false,
+            owes_epochs: false,
             is_failing: false,
             durable_to: Vec::new(),
             named: None,
@@ -609,11 +613,8 @@ impl Store {
                 Background::RemovingCleaned { bars },
                 Outcome::Done(TaskOutcome::Finished(result)),
             ) => self.cleaned_removed(bars, result),
-            // Derived from the batches: recovery makes it again.
             (Background::Epochs, Outcome::Done(TaskOutcome::Finished(result))) => {
-                if let Err(error) = result {
-                    tracing::warn!(directory = %self.directory.display(), "leader epochs: {error}");
-                }
+                self.epochs_written(result, out);
                 None
             }
             (_, outcome) => unreachable!("no operation of a store ends with {outcome:?}"),
@@ -746,7 +747,7 @@ impl Store {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();
-        if is_durable || self.offline {
+        if is_durable && !self.owes_epochs || self.offline {
             return false;
         }
         self.seal_again(out);
@@ -776,21 +777,6 @@ impl Store {
     /// Comes in the place of another store of the partition: what was found by that one means nothing here.
     pub fn succeed(&mut self, before: &Store) {
         self.generation = before.generation.wrapping_add(1);
-    }
-
-    /// This broker leads the partition with that epoch from here on.
-    pub fn lead(&mut self, epoch: LeaderEpoch, out: &mut Submissions) {
-        if self.log.lead(epoch) {
-            self.write_epochs(out);
-        }
-    }
-
-    fn write_epochs(&mut self, out: &mut Submissions) {
-        let task = Task::Note {
-            path: self.directory.join(files::LEADER_EPOCHS),
-            content: self.log.epochs().text().into_bytes(),
-        };
-        self.submit_background(Background::Epochs, Operation::Task(task), out);
     }
 
     // -- the lane
@@ -1080,6 +1066,9 @@ impl Store {
     }
 
     fn seal(&mut self, sealed: log::Sealed, next: Offset, out: &mut Submissions) {
+        if self.owes_epochs {
+            self.write_epochs(out);
+        }
         self.unsynced.sync_begins(next);
         let seal = Arc::new(Seal {
             directory: self.directory.clone(),

@@ -227,7 +227,10 @@ impl<'a> Run<'a> {
 
     fn is_finished(&mut self) -> bool {
         let all_done = self.ledger.borrow().done.len() == self.clients as usize;
-        all_done && self.agenda.is_empty() && replicas::are_equal(&mut self.world)
+        all_done
+            && self.agenda.is_empty()
+            && replicas::are_equal(&mut self.world)
+            && replicas::wrong_epochs(&self.world).is_none()
     }
 
     /// Says what is missing.
@@ -241,6 +244,9 @@ impl<'a> Run<'a> {
                 let (end, mark) = (log.log_end, log.high_watermark);
                 replicas += &format!(" {}:{topic}-{index} {mark}/{end}", machine + 1);
             }
+        }
+        if let Some(wrong) = replicas::wrong_epochs(&self.world) {
+            replicas += &format!("; {wrong}");
         }
         let image = replicas::image(&self.world).map(replicas::describe);
         panic!(

@@ -9,8 +9,10 @@ use crate::history::RecordId;
 use crate::records::{self, Found};
 use crate::world::World;
 use millstream::io::Disk;
+use millstream::log::Epochs;
 use millstream::metadata::{Image, Partition};
 use millstream::server::Worker;
+use millstream::store::files::LEADER_EPOCHS;
 use millstream::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -150,6 +152,27 @@ pub fn are_equal(world: &mut World<Worker>) -> bool {
     })
 }
 
+/// A replica whose `leader-epoch-checkpoint` contradicts one of its batches, in words.
+pub fn wrong_epochs(world: &World<Worker>) -> Option<String> {
+    for (topic, index, partition) in partitions(image(world)?).filter(|it| it.0 == TOPIC) {
+        for id in &partition.replicas {
+            let disk = &world.machines[machine(*id)].disk;
+            let text = disk.content(&directory(topic, index).join(LEADER_EPOCHS));
+            let text = String::from_utf8(text.unwrap_or_default()).unwrap_or_default();
+            let epochs = Epochs::parse(&text).unwrap_or_default();
+            for batch in records::read(&whole(disk, topic, index)) {
+                let (offset, epoch) = (batch.header.last_offset(), batch.header.leader_epoch);
+                if epochs.epoch_of(offset) != Some(epoch) {
+                    return Some(format!(
+                        "epoch {epoch} has written {topic}-{index} at {offset}, broker {id} has {text:?}"
+                    ));
+                }
+            }
+        }
+    }
+    None
+}
+
 /// When all is over: the logs are equal, byte by byte, and hold what they must.
 pub fn check_at_last(world: &World<Worker>, ledger: &mut Ledger) {
     let image = image(world).expect("the controller runs");
@@ -177,9 +200,13 @@ pub fn check_at_last(world: &World<Worker>, ledger: &mut Ledger) {
     }
 }
 
+fn directory(topic: &str, index: i32) -> PathBuf {
+    Path::new(DATA).join(format!("{topic}-{index}"))
+}
+
 /// The segments of a log, one behind the other.
 fn whole(disk: &SimDisk, topic: &str, index: i32) -> Vec<u8> {
-    let directory: PathBuf = Path::new(DATA).join(format!("{topic}-{index}"));
+    let directory = directory(topic, index);
     let entries = disk.list(&directory).unwrap_or_default();
     let mut names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
     names.retain(|name| name.ends_with(".log"));

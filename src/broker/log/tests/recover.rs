@@ -355,3 +355,44 @@ fn who_wrote_below_the_log_start_alone_is_known_after_every_crash() {
         disk = disk.open(loaded).disk;
     }
 }
+
+#[test]
+fn a_checkpoint_of_epochs_that_is_older_than_durable_batches_is_built_anew() {
+    let config = LogConfig {
+        segment_bytes: 1_000,
+        index_interval_bytes: 100,
+        ..config()
+    };
+    let mut store = Store::new(config.clone());
+    let mut texts = vec![String::new(), Epochs::default().text()];
+    for (epoch, batches) in [(0, 13), (2, 1), (3, 20), (7, 9)] {
+        for _ in 0..batches {
+            let appended = store.append_as(&batch(2, 50, NOW.0), LeaderEpoch(epoch));
+            appended.expect("it fits");
+        }
+        texts.push(store.log.epochs().text());
+    }
+    let right = texts.pop().expect("the newest");
+    assert_eq!(right, "0\n4\n0 0\n2 26\n3 28\n7 68\n");
+    // This replica has led at 60 without writing.
+    texts.push("0\n4\n0 0\n2 26\n3 28\n5 60\n".into());
+    let closed = store.close();
+    let mut rolled = closed.clone();
+    rolled.files.insert((Offset(86), FileKind::Log), Vec::new());
+    for mut disk in [closed, rolled] {
+        for (recovery_point, clean) in [(0, false), (40, false), (86, false), (86, true)] {
+            disk.epochs = Some(right.clone());
+            let loaded = disk.load(config.clone(), recovery_point, clean);
+            assert_eq!((loaded.epochs, loaded.found), (None, vec![]));
+            for old in &texts {
+                disk.epochs = Some(old.clone());
+                let loaded = disk.load(config.clone(), recovery_point, clean);
+                assert_eq!(
+                    loaded.epochs.as_ref(),
+                    Some(&right),
+                    "{old:?} {recovery_point} {clean}"
+                );
+            }
+        }
+    }
+}

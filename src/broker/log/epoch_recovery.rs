@@ -1,0 +1,88 @@
+//! The leader epochs of a log that is opened. `leader-epoch-checkpoint` is written without a sync, so after a power
+//! failure it may be older than batches that are durable. A replica with wrong epochs cannot find where its log
+//! diverges from its leader's.
+//!
+//! An epoch has one leader, and so one history before it: a checkpoint that is right about a batch is right about all
+//! earlier ones. One batch is therefore enough to check it.
+
+use super::epochs::Epochs;
+use super::index::{OFFSET_ENTRY_BYTES, OffsetIndex};
+use super::names::FileKind;
+use super::recovery::{LoadError, SegmentFiles, failed, last_entry};
+use super::scan::{Walk, first_header};
+use crate::batch::Header;
+use crate::types::Offset;
+
+/// Whether the epochs are right about the last batch of these segments.
+pub(super) fn agree(
+    epochs: &Epochs,
+    segments: &[SegmentFiles<'_>],
+    log_start: Offset,
+) -> Result<bool, LoadError> {
+    let Some(files) = segments.iter().rfind(|it| it.log.length() > 0) else {
+        return Ok(true);
+    };
+    // Old formats have no epochs, and those of deleted records are forgotten.
+    let last = last_header(files)?;
+    let last = last.filter(|it| it.leader_epoch.0 >= 0 && it.last_offset() >= log_start);
+    Ok(last.is_none_or(|it| epochs.epoch_of(it.last_offset()) == Some(it.leader_epoch)))
+}
+
+/// The epochs as the batches of these segments have them. Where the next segment begins in the same epoch, only the
+/// first header is read.
+pub(super) fn rebuild(segments: &[SegmentFiles<'_>]) -> Result<Epochs, LoadError> {
+    let first =
+        |it: &SegmentFiles<'_>| first_header(it.log).map_err(failed(it.base, FileKind::Log));
+    let firsts: Vec<Option<Header>> = segments.iter().map(first).collect::<Result<_, _>>()?;
+    let mut epochs = Epochs::default();
+    let mut enter = |header: Header| {
+        epochs.seen(
+            header.leader_epoch,
+            header.base_offset,
+            header.last_offset(),
+        );
+    };
+    for (at, files) in segments.iter().enumerate() {
+        match firsts[at..] {
+            [Some(first), Some(next), ..] if first.leader_epoch == next.leader_epoch => {
+                enter(first)
+            }
+            _ => {
+                each_header(files, 0, &mut enter)?;
+            }
+        }
+    }
+    Ok(epochs)
+}
+
+/// Looks from the last index entry on, and from the beginning if that does not lead to the file's end.
+fn last_header(files: &SegmentFiles<'_>) -> Result<Option<Header>, LoadError> {
+    let entry = files.index.map(|it| last_entry(it, OFFSET_ENTRY_BYTES));
+    let entry = entry
+        .transpose()
+        .map_err(failed(files.base, FileKind::Index))?;
+    let indexed = entry.and_then(|bytes| OffsetIndex::new(files.base, &bytes).last());
+    let mut last = None;
+    for from in indexed.map(|it| it.position).into_iter().chain([0]) {
+        let end = each_header(files, from, |header| last = Some(header))?;
+        if end > from && end == files.log.length() {
+            break;
+        }
+    }
+    Ok(last)
+}
+
+/// Visits the whole batches from `position` on. Returns the position behind them.
+fn each_header(
+    files: &SegmentFiles<'_>,
+    mut position: u64,
+    mut visit: impl FnMut(Header),
+) -> Result<u64, LoadError> {
+    let mut walk = Walk::headers(files.log, files.log.length());
+    let error = failed(files.base, FileKind::Log);
+    while let Some(header) = walk.header(position).map_err(&error)? {
+        position += header.size() as u64;
+        visit(header);
+    }
+    Ok(position)
+}

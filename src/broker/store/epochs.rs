@@ -1,0 +1,42 @@
+//! Keeps `leader-epoch-checkpoint` as the log has it. One write is under way at a time: tasks run on several threads,
+//! and an older text must not land on a newer one. The file is not synced; opening the log checks it against the batches.
+
+use super::{Background, Store, Submissions, Task, files};
+use crate::io::Operation;
+use crate::types::LeaderEpoch;
+use std::io;
+
+impl Store {
+    /// This broker leads the partition with that epoch from here on.
+    pub fn lead(&mut self, epoch: LeaderEpoch, out: &mut Submissions) {
+        if self.log.lead(epoch) {
+            self.write_epochs(out);
+        }
+    }
+
+    /// Writes the file now, or after the write that is under way.
+    pub(super) fn write_epochs(&mut self, out: &mut Submissions) {
+        let mut others = self.background.values();
+        self.owes_epochs = others.any(|it| matches!(it, Background::Epochs));
+        if self.owes_epochs {
+            return;
+        }
+        let task = Task::Note {
+            path: self.directory.join(files::LEADER_EPOCHS),
+            content: self.log.epochs().text().into_bytes(),
+        };
+        self.submit_background(Background::Epochs, Operation::Task(task), out);
+    }
+
+    /// A write that has failed is tried again when a segment is sealed.
+    pub(super) fn epochs_written(&mut self, result: io::Result<()>, out: &mut Submissions) {
+        match result {
+            Ok(()) if self.owes_epochs && !self.offline => self.write_epochs(out),
+            Ok(()) => {}
+            Err(error) => {
+                self.put_off("writing the leader epochs", &error);
+                self.owes_epochs = true;
+            }
+        }
+    }
+}
