@@ -45,7 +45,7 @@ impl Node for Worker {
     }
 
     fn logs(&mut self, now: Now) -> Vec<LogReport> {
-        Worker::report(self, now).logs
+        self.log_reports(now)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Outcome, Socket, Token};
 use crate::limits;
 use crate::metadata::Image;
-use crate::metrics::{Meter, Replicated, Report, Requests, Traffic};
+use crate::metrics::{LogReport, Meter, Replicated, Report, Requests, Traffic};
 use crate::net::{
     Budget, ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect, Frame, Pool,
     Reply, Reservation, SlotId,
@@ -249,6 +249,11 @@ impl Worker {
         }
         self.shard.report(now, &mut report);
         report
+    }
+
+    /// The figures of its logs alone, without the cost of histograms.
+    pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
+        self.shard.log_reports(now)
     }
 
     /// The id of the cluster that it serves.

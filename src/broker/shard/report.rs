@@ -1,7 +1,7 @@
 //! A shard's figures of its partitions, for the console.
 
-use super::Shard;
 use super::retention::rules;
+use super::{Partition, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{ClusterReport, LogReport, MemberReport, Report, Row, Unsynced};
 use crate::types::{Now, ShardId};
@@ -21,16 +21,34 @@ impl Shard {
     pub fn report(&self, now: Now, report: &mut Report) {
         report.gone += self.metrics.gone();
         report.segments_deleted = self.metrics.deleted_segments();
-        let clock = self.config.retention_clock;
+        for partition in self.served() {
+            *report.topics.entry(partition.topic.clone()).or_default() += partition.traffic;
+        }
+        report.logs = self.log_reports(now);
+        report.replicated = self.metrics.all_replicated();
+        report.in_sync_changes = self.metrics.in_sync_changes();
+        if self.id == ShardId(0) {
+            report.member = Some(self.member_report());
+        }
+        report.cluster = self.controller.as_ref().map(|_| self.cluster_report());
+    }
+
+    fn served(&self) -> impl Iterator<Item = &Partition> {
         let slots = self.partitions.slots();
-        for partition in slots.filter_map(|slot| self.slots[slot as usize].as_ref()) {
+        slots.filter_map(|slot| self.slots[slot as usize].as_ref())
+    }
+
+    /// The figures of each of its logs.
+    pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
+        let clock = self.config.retention_clock;
+        let mut logs = Vec::new();
+        for partition in self.served() {
             let log = partition.store.log();
             let (topic, id) = (&partition.topic, partition.id);
-            *report.topics.entry(topic.clone()).or_default() += partition.traffic;
             let unsynced = partition.store.unsynced();
             let known = self.image.partition(id.topic, id.index);
             let replicas = known.map_or(1, |(_, it)| it.replicas.len() - it.adding.len());
-            report.logs.push(LogReport {
+            logs.push(LogReport {
                 topic: topic.clone(),
                 topic_id: id.topic,
                 partition: id.index.0,
@@ -63,15 +81,8 @@ impl Shard {
                 outlook: log.outlook(rules(&partition.config, clock).as_ref(), now.wall),
             });
         }
-        report
-            .logs
-            .extend(self.missing.reports(&self.image, self.config.node_id));
-        report.replicated = self.metrics.all_replicated();
-        report.in_sync_changes = self.metrics.in_sync_changes();
-        if self.id == ShardId(0) {
-            report.member = Some(self.member_report());
-        }
-        report.cluster = self.controller.as_ref().map(|_| self.cluster_report());
+        logs.extend(self.missing.reports(&self.image, self.config.node_id));
+        logs
     }
 
     fn member_report(&self) -> MemberReport {
