@@ -23,7 +23,7 @@ pub const IOVECS_MAX: usize = 1024;
 /// clients keep at most 5 to a few hundred in flight (`max.in.flight.requests.per.connection`).
 pub const PIPELINED_REQUESTS_MAX: usize = 256;
 
-/// Requests one shard may have at another without an answer: the credit of a mail route.
+/// Produces one shard may have at another without an answer: the credit of a mail route.
 pub const MAIL_CREDIT: usize = 1024;
 
 /// Batches of one producer remembered per partition, for duplicates (KIP-98: clients keep at most 5

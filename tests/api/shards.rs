@@ -121,7 +121,7 @@ fn partitions_are_spread_over_log_directories_and_found_again() {
     }
 }
 
-/// Each ask to another shard costs a credit that its answer gives back: were any lost on the way, a
+/// Each produce to another shard costs a credit that its answer gives back: were any lost on the way, a
 /// shard would have none left after some thousands of asks, and stop for good.
 #[test]
 fn thousands_of_pipelined_requests_over_all_shards_use_up_nothing() {

@@ -1,8 +1,9 @@
-//! Mail to other shards, and the credit that it costs.
+//! Mail to other shards, and the credit that produces cost.
 //!
-//! Asks are paid for with credit ([`limits::MAIL_CREDIT`] per shard, given back by their answers), but for
-//! those that wait for other clients ([`Ask::waits_for_clients`]). What cannot be paid waits here, bounded
-//! by the requests that connections may have in flight.
+//! A connection may have many produces in flight, so they are paid for with credit ([`limits::MAIL_CREDIT`] per
+//! shard, given back by their answers). What cannot be paid waits here, in order. All other mail passes: a connection
+//! has one such request at a time, and produces with acks=all hold their credit until the fetches of followers have
+//! come through.
 
 use crate::limits;
 use crate::shard::{Ask, Mail, Outbox};
@@ -13,9 +14,9 @@ use std::collections::VecDeque;
 pub(super) struct Post {
     /// Mail that can leave.
     ready: Vec<(ShardId, Mail)>,
-    /// By shard: how many more asks it takes.
+    /// By shard: how many more produces it takes.
     credit: Vec<usize>,
-    /// By shard: asks that wait for credit.
+    /// By shard: produces that wait for credit.
     unpaid: Vec<VecDeque<Mail>>,
 }
 
@@ -38,37 +39,26 @@ impl Post {
         self.ready.extend(out.mail.drain(..));
     }
 
-    /// Mail to another shard. An ask is paid for, or waits until it can be, and so do later asks to that
-    /// shard.
+    /// Mail to another shard. A produce is paid for, or waits until it can be.
     pub(super) fn route(&mut self, to: ShardId, mail: Mail) {
-        if let Mail::Ask { ask, .. } = &mail
-            && !(self.unpaid[to.0 as usize].is_empty() && self.pays(to, ask))
+        if let Mail::Ask {
+            ask: Ask::Produce(_),
+            ..
+        } = &mail
         {
-            self.unpaid[to.0 as usize].push_back(mail);
-            return;
+            match &mut self.credit[to.0 as usize] {
+                0 => return self.unpaid[to.0 as usize].push_back(mail),
+                credit => *credit -= 1,
+            }
         }
         self.ready.push((to, mail));
     }
 
-    /// Pays for an ask, if there is credit for it.
-    fn pays(&mut self, to: ShardId, ask: &Ask) -> bool {
-        let cost = usize::from(!ask.waits_for_clients());
-        let left = self.credit[to.0 as usize].checked_sub(cost);
-        self.credit[to.0 as usize] = left.unwrap_or(0);
-        left.is_some()
-    }
-
-    /// That shard has answered an ask: the next one can be sent.
+    /// That shard has answered a produce: the next one can be sent.
     pub(super) fn give_credit_back(&mut self, from: ShardId) {
-        self.credit[from.0 as usize] += 1;
-        while let Some(mail) = self.unpaid[from.0 as usize].pop_front() {
-            if let Mail::Ask { ask, .. } = &mail
-                && !self.pays(from, ask)
-            {
-                self.unpaid[from.0 as usize].push_front(mail);
-                break;
-            }
-            self.ready.push((from, mail));
+        match self.unpaid[from.0 as usize].pop_front() {
+            Some(mail) => self.ready.push((from, mail)),
+            None => self.credit[from.0 as usize] += 1,
         }
     }
 

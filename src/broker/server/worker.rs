@@ -526,9 +526,11 @@ impl Worker {
     }
 
     fn handle_mail(&mut self, now: Now, from: ShardId, mail: Mail, out: &mut Outbox) {
-        if let Mail::Answer { answer, .. } = &mail
+        if let Mail::Answer {
+            answer: Answer::Produce(_),
+            ..
+        } = &mail
             && from != self.shard.id()
-            && !answer.waited_for_clients()
         {
             self.post.give_credit_back(from);
         }

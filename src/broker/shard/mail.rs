@@ -1,10 +1,8 @@
 //! What shards say to each other.
 //!
 //! A connection lives on one shard, a partition on another. The connection's shard *asks* the
-//! owner; each [`Ask`] gets exactly one [`Answer`], under the ticket that it named. Asks need credit
-//! from their target and answers use the place that their ask reserved, so two shards can never
-//! block each other; notes (`Watch`, `Unwatch`, `Moved`) need none, because a ticket has at most one
-//! of each under way per shard.
+//! owner; each [`Ask`] gets exactly one [`Answer`], under the ticket that it named. Produces need credit
+//! from their target (`server::post`); no other mail ever waits, so two shards cannot block each other.
 
 use super::admin::{AdminAnswer, AdminAsk, Change};
 use super::checkpoints::{CutLog, HighWatermark};
@@ -317,27 +315,6 @@ pub enum Answer {
     },
     /// The image is in force on that shard.
     Installed,
-}
-
-impl Ask {
-    /// Whether the answer may wait for what other clients do. Such an ask takes no credit of its route:
-    /// the others' asks have to come through. A coordinator keeps one of a member waiting at most.
-    pub fn waits_for_clients(&self) -> bool {
-        let Ask::Group { call, .. } = self else {
-            return false;
-        };
-        matches!(**call, Call::Join(_) | Call::Sync(_))
-    }
-}
-
-impl Answer {
-    /// Whether it answers such an ask.
-    pub fn waited_for_clients(&self) -> bool {
-        let Answer::Group(reply) = self else {
-            return false;
-        };
-        matches!(**reply, Reply::Joined(_) | Reply::Synced(_))
-    }
 }
 
 /// Record sets for partitions of one shard. Answered when this broker has written them or, for acks=-1, when
