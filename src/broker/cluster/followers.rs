@@ -133,7 +133,12 @@ impl Followers {
             }
             ReplicaNews::Failed(id) => {
                 if let Some(fetcher) = self.fetcher(id) {
-                    fetcher.append_failed(context.now, id);
+                    fetcher.append_failed(context.now, id, shard.position_here(id));
+                }
+            }
+            ReplicaNews::BeginsEarlier(id, first) => {
+                if self.fetcher(id).is_some_and(|it| it.begin_earlier(id)) {
+                    cut(shard, id, Cut::All(first), context);
                 }
             }
             ReplicaNews::Moved { id, position } => {
@@ -324,13 +329,8 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        let cut = |shard: &mut Shard, id, cut, context: &mut PeerContext<'_>| {
-            if let Err(error) = shard.truncate(id, cut, context.out) {
-                tracing::warn!("a follower's log cannot be cut now: {}", error.name());
-            }
-        };
         match step {
-            Step::Append(id) => shard.append_fetched(context.now, id, records, context.out),
+            Step::Append(id) => shard.append_fetched(context.now, id, records),
             Step::Cut(id, offset) => cut(shard, id, Cut::From(offset), context),
             Step::BeginAt(id, offset) => cut(shard, id, Cut::All(offset), context),
             Step::AskOffsets(id, epoch) => {
@@ -347,6 +347,12 @@ impl Followers {
             }
             Step::Mark(id, marks) => shard.follow_marks(context.now, id, marks, context.out),
         }
+    }
+}
+
+fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
+    if let Err(error) = shard.truncate(id, cut, context.out) {
+        tracing::warn!("a follower's log cannot be cut now: {}", error.name());
     }
 }
 

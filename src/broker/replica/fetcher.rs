@@ -155,6 +155,8 @@ pub struct Fetcher {
 struct Followed {
     leader_epoch: LeaderEpoch,
     position: Position,
+    /// Nothing before this offset is asked for, though the log may end earlier: see [`Fetcher::begin_earlier`].
+    floor: Offset,
     /// What the leader has told last.
     leader: Marks,
     phase: Phase,
@@ -272,6 +274,7 @@ impl Fetcher {
         let mut followed = Followed {
             leader_epoch,
             position,
+            floor: Offset(0),
             leader: Marks {
                 high_watermark: position.high_watermark,
                 log_start: position.log_start,
@@ -509,6 +512,7 @@ impl Fetcher {
         if followed.phase != Phase::Appending {
             return None;
         }
+        followed.floor = Offset(0);
         followed.position.end = end;
         followed.position.last_epoch = last_epoch;
         self.agenda.turns += 1;
@@ -517,36 +521,38 @@ impl Fetcher {
         followed.mark()
     }
 
-    /// The records of the last answer could not be appended: they are fetched again after a pause.
-    pub fn append_failed(&mut self, now: Now, id: PartitionId) {
-        let Some(followed) = self.partitions.get_mut(&id) else {
-            return;
-        };
-        if followed.phase == Phase::Appending {
+    /// The records of the last answer could not be appended, or only the first of them. After a pause they are fetched
+    /// from where the log stands, if it is open.
+    pub fn append_failed(&mut self, now: Now, id: PartitionId, position: Option<Position>) {
+        if let Some(followed) = self.partitions.get_mut(&id)
+            && followed.phase == Phase::Appending
+        {
+            followed.position = position.unwrap_or(followed.position);
             let phase = followed.wait(now, self.config.backoff_ms, &self.config);
             self.agenda.enter(id, followed, phase);
         }
     }
 
-    /// The log was cut or begun anew, and stands there.
+    /// The log is empty, and the first batch of the last answer begins before it. Says whether the log is to begin anew
+    /// with that batch, then [`Fetcher::moved`]. The same offset is asked for again: the leader has no earlier one.
+    pub fn begin_earlier(&mut self, id: PartitionId) -> bool {
+        let followed = self.partitions.get_mut(&id);
+        let Some(followed) = followed.filter(|it| it.phase == Phase::Appending) else {
+            return false;
+        };
+        followed.floor = followed.position.end;
+        self.agenda.enter(id, followed, Phase::Moving);
+        true
+    }
+
+    /// The log was cut, begun anew or opened in another directory, and stands there. Records that were on their way into
+    /// it are gone.
     pub fn moved(&mut self, id: PartitionId, position: Position) {
         if let Some(followed) = self.partitions.get_mut(&id)
-            && followed.phase == Phase::Moving
+            && matches!(followed.phase, Phase::Moving | Phase::Appending)
         {
             followed.position = position;
             self.agenda.enter(id, followed, Phase::Fetching);
-        }
-    }
-
-    /// The log begins later than it did: the leader is told.
-    pub fn log_start_moved(&mut self, id: PartitionId, log_start: Offset) {
-        if let Some(followed) = self.partitions.get_mut(&id)
-            && followed.position.log_start != log_start
-        {
-            followed.position.log_start = log_start;
-            if followed.phase == Phase::Fetching {
-                self.agenda.name(id, followed);
-            }
         }
     }
 
@@ -564,6 +570,7 @@ impl Fetcher {
         if followed.phase != Phase::AsksOffsets {
             return None;
         }
+        followed.floor = Offset(0);
         let own_end = followed.position.end;
         let (phase, step) = match leader {
             Some(leader) if leader.start < Offset(0) || leader.end < leader.start => (
@@ -600,7 +607,7 @@ impl Followed {
         FetchPartition {
             id,
             leader_epoch: self.leader_epoch,
-            offset: self.position.end,
+            offset: self.position.end.max(self.floor),
             last_epoch: self.position.last_epoch,
             log_start: self.position.log_start,
             bytes_max: config.partition_bytes_max,

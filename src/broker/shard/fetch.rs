@@ -53,6 +53,10 @@ impl LookUp {
             emptied: None,
         }
     }
+
+    fn is_of_follower(&self) -> bool {
+        self.want.isolation == Isolation::Replica && matches!(self.to, To::Part { .. })
+    }
 }
 
 /// A slice of a compacted segment that is looked through for batches without records.
@@ -186,7 +190,11 @@ impl Shard {
     fn go_on(&mut self, slot: u32, mut lookup: LookUp, found: Found, out: &mut Outbox) {
         let partition = self.slot(slot);
         let result = match found {
-            Found::Slice(slice) if partition.store.log().may_hold_emptied(slice.segment) => {
+            // A replica needs batches without records, too: they hold their producers' sequences.
+            Found::Slice(slice)
+                if partition.store.log().may_hold_emptied(slice.segment)
+                    && !lookup.is_of_follower() =>
+            {
                 let task = Task::Sift(slice.range.clone());
                 let sifting = Sifting {
                     id: partition.id,

@@ -691,6 +691,7 @@ impl Shard {
             store::Event::Durable { to } => {
                 self.durable(slot, to, out);
                 self.commit(now, slot, out);
+                self.follower_appended(slot);
             }
         }
     }

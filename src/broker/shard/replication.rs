@@ -9,14 +9,14 @@ use super::mail::{Elsewhere, Produced, ReadResult, ReplicaPart};
 use super::{Life, Outbox, Parts, ReturnTo, Shard, ShardId, fetch};
 use crate::config::Address;
 use crate::io::Pieces;
-use crate::log::Isolation;
+use crate::log::{Isolation, Misplaced};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::metrics::Replicated;
 use crate::replica::{
     self, ChangeAnswer, Comparison, EpochEnd, FetchRefusal, FollowerFetch, IsrChange,
     LeadershipConfig, Marks, Position,
 };
-use crate::store::Want;
+use crate::store::{FetchFault, Want};
 use crate::types::{Few, LeaderEpoch, NodeId, Now, Offset, PartitionId, Uuid};
 use crate::wire::ErrorCode;
 
@@ -47,8 +47,11 @@ pub enum ReplicaNews {
         /// The epoch that has written that.
         last_epoch: LeaderEpoch,
     },
-    /// What was fetched could not be appended.
+    /// What was fetched could not be appended, or not all of it.
     Failed(PartitionId),
+    /// Its log is empty, and the leader's first batch begins before it, at that offset: records were deleted up to the
+    /// middle of that batch.
+    BeginsEarlier(PartitionId, Offset),
     /// Its log was cut, and stands there.
     Moved {
         /// The partition.
@@ -127,9 +130,7 @@ impl Shard {
         partition.epoch = assigned.leader_epoch;
         partition.turn = turn;
         let id = partition.id;
-        if assigned.replicas.len() > 1 {
-            self.replica_news.push(ReplicaNews::Unfollow(id));
-        }
+        self.replica_news.push(ReplicaNews::Unfollow(id));
         if assigned.leader != me {
             self.step_down(slot, out);
         }
@@ -342,6 +343,10 @@ impl Shard {
                 return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
         }
+        // A position outside the log proves nothing of what the follower has.
+        if !(log.log_start()..=log.log_end()).contains(&part.offset) {
+            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+        }
         let Leadership::Leading(leadership) = &mut partition.leadership else {
             return Err(refused(no_replica(part.epoch)));
         };
@@ -428,7 +433,7 @@ impl Shard {
     // -- following
 
     /// Appends what was fetched from the leader of that epoch.
-    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces, out: &mut Outbox) {
+    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
         let is_stopping = self.is_stopping();
         let serving = self.serving(id).ok();
         // A log that is closed, or about to be, takes nothing more.
@@ -451,13 +456,20 @@ impl Shard {
                 });
                 self.follower_appended(slot);
             }
+            Err(FetchFault::Misplaced(Misplaced { first, last, next }))
+                if next == partition.store.log().log_start()
+                    && (Offset(0)..next).contains(&first)
+                    && last >= next =>
+            {
+                self.replica_news
+                    .push(ReplicaNews::BeginsEarlier(id, first));
+            }
             Err(fault) => {
                 let directory = partition.store.directory().display();
                 tracing::error!(%directory, "what the leader sent is not appended: {fault}");
                 self.replica_news.push(ReplicaNews::Failed(id));
             }
         }
-        let _ = out;
     }
 
     /// Whether this broker fetches only so much a second of that partition and others.
@@ -472,12 +484,17 @@ impl Shard {
         self.metrics.all_replicated().bytes_throttled
     }
 
-    /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it.
+    /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
+    /// disk where `flush.messages` demands that: the next fetch confirms these records.
     pub(super) fn follower_appended(&mut self, slot: u32) {
         let partition = self.slot(slot);
         let log = partition.store.log();
         let follows = matches!(partition.leadership, Leadership::Following { .. });
-        if follows && log.staged() == 0 && partition.turn.is_none() {
+        if follows
+            && log.staged() == 0
+            && log.replica_end() == log.log_end()
+            && partition.turn.is_none()
+        {
             let Position {
                 end, last_epoch, ..
             } = position(log);
@@ -528,6 +545,11 @@ impl Shard {
         EpochEnd { epoch, end }
     }
 
+    /// Where the log here stands.
+    pub fn position_here(&mut self, id: PartitionId) -> Option<Position> {
+        self.find(id).map(|(_, it)| position(it.store.log()))
+    }
+
     /// A log that was cut is there again.
     pub(super) fn follower_moved(&mut self, slot: u32) {
         let partition = self.slot(slot);
@@ -551,15 +573,13 @@ pub fn address_of(image: &Image, broker: NodeId, listener: &str) -> Option<Addre
     })
 }
 
-/// Where a log stands, as a follower tells its leader.
+/// Where a log stands, as a follower tells its leader. An empty one names no epoch: it has nothing that could diverge.
 fn position(log: &crate::log::Log) -> Position {
     let end = log.log_end();
     let last = log.epochs().epoch_of(Offset(end.0 - 1));
     Position {
         end,
-        last_epoch: last
-            .or(log.epochs().latest())
-            .unwrap_or(LeaderEpoch::UNKNOWN),
+        last_epoch: last.unwrap_or(LeaderEpoch::UNKNOWN),
         log_start: log.log_start(),
         high_watermark: log.high_watermark(),
     }

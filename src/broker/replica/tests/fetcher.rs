@@ -367,3 +367,31 @@ fn a_follower_whose_partitions_are_all_held_back_sleeps_until_there_is_room() {
     );
     assert_eq!(named(&fetcher.next_request(at_ms(300)).unwrap()), [0]);
 }
+
+#[test]
+fn after_an_append_that_failed_half_way_the_rest_is_fetched() {
+    let mut fetcher = following(1);
+    fetcher.next_request(at_ms(0)).expect("a request");
+    answer(&mut fetcher, 1, &[records(0)]);
+    fetcher.append_failed(at_ms(2), partition_id(0), Some(position(14, 4)));
+    assert_eq!(fetcher.next_request(at_ms(3)), None);
+    let asked = fetcher
+        .next_request(at_ms(1_002))
+        .expect("a request")
+        .partitions[0];
+    assert_eq!(
+        (asked.offset, asked.last_epoch),
+        (Offset(14), LeaderEpoch(4))
+    );
+}
+
+#[test]
+fn a_log_that_is_opened_anew_during_an_append_holds_no_other_partition_up() {
+    let mut fetcher = following(2);
+    fetcher.next_request(at_ms(0)).expect("a request");
+    answer(&mut fetcher, 1, &[records(0)]);
+    assert_eq!(fetcher.next_request(at_ms(2)), None);
+    fetcher.moved(partition_id(0), position(12, 3));
+    let plan = fetcher.next_request(at_ms(3)).expect("a request");
+    assert_eq!(plan.partitions[0].offset, Offset(12));
+}
