@@ -153,7 +153,7 @@ impl Shard {
         change: Arc<Change>,
         out: &mut Outbox,
     ) {
-        self.take_settings(&change.image);
+        let has_other_settings = self.take_settings(&change.image);
         self.tickets += 1;
         let install = self.tickets;
         let mut missing = 0;
@@ -171,7 +171,9 @@ impl Shard {
             }
         }
         missing += self.set_strays_aside(install, &change.image, out);
-        self.meet_brokers(now, &change.image, out);
+        if has_other_settings || !change.image.shares_brokers_with(&self.image) {
+            self.meet_brokers(now, &change.image, out);
+        }
         self.installs.insert(
             install,
             Install {

@@ -137,7 +137,7 @@ impl Shard {
         self.take_turn(now, slot, image, out);
     }
 
-    /// A leader takes in what the metadata say of its followers, in the epoch in which it leads.
+    /// A leader takes in what the metadata say of its followers and its settings, in the epoch in which it leads.
     fn take_followers(
         &mut self,
         now: Now,
@@ -146,9 +146,11 @@ impl Shard {
         image: &Image,
         out: &mut Outbox,
     ) {
+        let config = self.leadership_config(slot);
         if let Leadership::Leading(leadership) = &mut self.slot(slot).leadership
             && leadership.leader_epoch() == assigned.leader_epoch
         {
+            leadership.configure(now, config);
             leadership.install(now, assigned, image);
             let changes = leadership.take_changes();
             self.metrics.in_sync_sets_changed(changes);
@@ -157,12 +159,17 @@ impl Shard {
         }
     }
 
-    /// Brokers have registered, were fenced or are back: where this one leads, their replicas may join the in-sync set
-    /// now or not any more, though nothing was said of the partitions themselves.
-    pub(super) fn meet_brokers(&mut self, now: Now, image: &Image, out: &mut Outbox) {
-        if image.shares_brokers_with(&self.image) {
-            return;
+    fn leadership_config(&mut self, slot: u32) -> LeadershipConfig {
+        let min_insync = self.slot(slot).config.insync_replicas_min;
+        LeadershipConfig {
+            lag_ms_max: u32::try_from(self.config.replication.lag_ms_max).unwrap_or(u32::MAX),
+            min_insync: u16::try_from(min_insync).unwrap_or(u16::MAX),
         }
+    }
+
+    /// Brokers or their settings have changed, though nothing was said of the partitions themselves. Where this broker
+    /// leads, replicas may join the in-sync set now or not any more, and `min.insync.replicas` may be another.
+    pub(super) fn meet_brokers(&mut self, now: Now, image: &Image, out: &mut Outbox) {
         for slot in 0..self.slots.len() as u32 {
             let Some(partition) = &self.slots[slot as usize] else {
                 continue;
@@ -221,7 +228,7 @@ impl Shard {
 
     /// Takes up the role that a partition waits for, if nothing is on its way into its log.
     pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
-        let lag_ms_max = self.config.replication.lag_ms_max;
+        let config = self.leadership_config(slot);
         let me = self.config.node_id;
         let partition = self.slot(slot);
         let is_at_rest = partition.store.log().staged() == 0 && partition.converting.is_empty();
@@ -247,11 +254,6 @@ impl Shard {
                 partition.leadership = match assigned.replicas.len() {
                     0 | 1 => Leadership::Alone,
                     _ => {
-                        let config = LeadershipConfig {
-                            lag_ms_max: u32::try_from(lag_ms_max).unwrap_or(u32::MAX),
-                            min_insync: u16::try_from(partition.config.insync_replicas_min)
-                                .unwrap_or(u16::MAX),
-                        };
                         let log = partition.store.log();
                         let (end, committed) = (log.replica_end(), log.high_watermark());
                         Leadership::Leading(Box::new(replica::Leadership::new(

@@ -125,11 +125,11 @@ impl<T: PartialEq> Common<T> {
 
 impl Shard {
     /// Puts the dynamic settings of a broker into force: for what it does itself, and as defaults of
-    /// every topic's.
-    pub(super) fn take_settings(&mut self, image: &Image) {
+    /// every topic's. Says whether they have changed.
+    pub(super) fn take_settings(&mut self, image: &Image) -> bool {
         let config = effective(&self.config, image);
         if Arc::ptr_eq(&config, &self.config) {
-            return;
+            return false;
         }
         if config.cleaner != self.config.cleaner {
             self.hurry_compaction();
@@ -146,6 +146,7 @@ impl Shard {
             self.configure(slot, config);
         }
         self.configure_groups();
+        true
     }
 }
 
