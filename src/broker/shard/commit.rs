@@ -246,6 +246,15 @@ impl Shard {
         }
     }
 
+    /// The partition is not served here any more: producers, readers and groups that wait for it look for its leader.
+    pub(super) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
+        for ack in self.slot(slot).waiters.take() {
+            self.produced(ack.place, elsewhere(), out);
+        }
+        self.wake_watchers(slot, out);
+        self.give_groups_up(slot, out);
+    }
+
     /// Followers do not come any more: producers that wait for them send their records to the next leader, which may
     /// have them.
     pub(super) fn give_shared_acks_up(&mut self, out: &mut Outbox) {

@@ -6,9 +6,9 @@
 //! nothing of what may be written there next.
 
 use super::checkpoints::CutLog;
-use super::mail::{Mail, Produced};
+use super::mail::Mail;
 use super::missing::MissingPartition;
-use super::{Life, Outbox, Shard, Waiting};
+use super::{Life, Outbox, ReplicaNews, Shard, Waiting};
 use crate::log::Cut;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
 use crate::types::{Now, PartitionId, ShardId};
@@ -44,12 +44,7 @@ impl Shard {
         }
         partition.life = Life::Cutting(Step::Emptying(cut));
         partition.store.shut();
-        for ack in partition.waiters.take() {
-            let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            self.produced(ack.place, refused, out);
-        }
-        self.wake_watchers(slot, out);
-        self.give_groups_up(slot, out);
+        self.send_clients_away(slot, out);
         self.give_compaction_up(slot, out);
         self.slot_is_quiet(slot, out);
         Ok(())
@@ -184,9 +179,8 @@ impl Shard {
         fault: &LoadFault,
         out: &mut Outbox,
     ) {
-        let partition = self.slots[slot as usize].take().expect("a slot in use");
-        self.free_slots.push(slot);
-        self.metrics.forget(partition.traffic);
+        let partition = self.vacate(slot, out);
+        self.replica_news.push(ReplicaNews::Unfollow(partition.id));
         self.partitions.remove_one(partition.id);
         let missing = MissingPartition {
             id: partition.id,

@@ -400,30 +400,30 @@ impl Shard {
     fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
         let gone = self.partitions.remove(topic);
         for slot in &gone {
-            let partition = self.slot(*slot);
-            partition.life = Life::Dying { install };
-            let id = partition.id;
-            self.replica_news.push(ReplicaNews::Unfollow(id));
-            self.wake_watchers(*slot, out);
-            self.give_groups_up(*slot, out);
-            self.bury_when_quiet(*slot, out);
+            self.retire(install, *slot, out);
         }
-        gone.len() + self.remove_missing_of(install, topic, out)
+        gone.len() + self.remove_missing_if(install, |id| id.topic == topic, out)
     }
 
     /// Takes a partition that others hold now out of service; returns how many directories are on their way out
     /// of the way.
     fn remove_partition(&mut self, install: u64, id: PartitionId, out: &mut Outbox) -> usize {
         let Some(slot) = self.partitions.get(id) else {
-            return 0;
+            return self.remove_missing_if(install, |it| it == id, out);
         };
         self.partitions.remove_one(id);
+        self.retire(install, slot, out);
+        1
+    }
+
+    fn retire(&mut self, install: u64, slot: u32, out: &mut Outbox) {
+        let partition = self.slot(slot);
+        partition.life = Life::Dying { install };
+        let id = partition.id;
         self.replica_news.push(ReplicaNews::Unfollow(id));
-        self.slot(slot).life = Life::Dying { install };
         self.wake_watchers(slot, out);
         self.give_groups_up(slot, out);
         self.bury_when_quiet(slot, out);
-        1
     }
 
     /// Sets the directory of a dying partition aside once nothing of it is in flight.
@@ -435,9 +435,7 @@ impl Shard {
         if !partition.is_quiet() {
             return;
         }
-        let partition = self.slots[slot as usize].take().expect("just seen");
-        self.metrics.forget(partition.traffic);
-        self.free_slots.push(slot);
+        let partition = self.vacate(slot, out);
         let directory = partition.store.directory().to_owned();
         self.put_aside(install, directory, &partition.topic, partition.id, out);
     }
@@ -486,6 +484,15 @@ impl Shard {
         if let TaskOutcome::Finished(Err(error)) = outcome {
             tracing::warn!("a deleted partition's files stay until the next start: {error}");
         }
+    }
+
+    /// Takes a partition out of its slot. No client is left waiting for it.
+    pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
+        self.send_clients_away(slot, out);
+        let partition = self.slots[slot as usize].take().expect("a slot in use");
+        self.metrics.forget(partition.traffic);
+        self.free_slots.push(slot);
+        partition
     }
 
     fn free_slot(&mut self) -> u32 {

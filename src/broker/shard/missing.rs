@@ -11,7 +11,7 @@ use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
 use crate::sorted::SortedSet;
 use crate::store::{LoadFault, LogToLoad, Remembered, Task, TaskOutcome};
-use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId, TopicId};
+use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::io::Error;
 use std::path::PathBuf;
@@ -241,24 +241,23 @@ impl Shard {
         self.missing.due_us = Some(0);
     }
 
-    /// The topic is deleted: what has been made of its missing partitions goes. Returns how many directories
-    /// are on their way out.
-    pub(super) fn remove_missing_of(
+    /// Partitions are deleted, or moved to other brokers: what has been made of the missing ones goes. Returns how many
+    /// directories are on their way out.
+    pub(super) fn remove_missing_if(
         &mut self,
         install: u64,
-        topic: TopicId,
+        is_gone: impl Fn(PartitionId) -> bool,
         out: &mut Outbox,
     ) -> usize {
         let mut count = 0;
         if let Some((id, deleted)) = &mut self.missing.trying
-            && id.topic == topic
+            && is_gone(*id)
         {
             *deleted = Some(install);
             count += 1;
         }
         let waiting = std::mem::take(&mut self.missing.waiting);
-        let (gone, stay): (Vec<_>, Vec<_>) =
-            waiting.into_iter().partition(|it| it.id.topic == topic);
+        let (gone, stay): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|it| is_gone(it.id));
         self.missing.waiting = stay.into();
         for partition in gone {
             self.remove_missing(install, partition, out);

@@ -5,7 +5,7 @@
 //! leaders, questions to the controller) hears of it by [`ReplicaNews`].
 
 use super::commit::Leadership;
-use super::mail::{Elsewhere, Produced, ReadResult, ReplicaPart};
+use super::mail::{Elsewhere, ReadResult, ReplicaPart};
 use super::{Life, Outbox, Parts, ReturnTo, Shard, ShardId, fetch};
 use crate::config::Address;
 use crate::io::Pieces;
@@ -208,12 +208,7 @@ impl Shard {
         let partition = self.slot(slot);
         let high_watermark = partition.store.log().high_watermark();
         partition.leadership = Leadership::Following { high_watermark };
-        for ack in partition.waiters.take() {
-            let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            self.produced(ack.place, refused, out);
-        }
-        self.wake_watchers(slot, out);
-        self.give_groups_up(slot, out);
+        self.send_clients_away(slot, out);
     }
 
     /// Something that was on its way into a partition's log, or the log itself, has arrived: the role that waits for
