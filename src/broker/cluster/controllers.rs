@@ -18,8 +18,8 @@ use super::{Joining, Leader, Question};
 use crate::config::{Address, Replication};
 use crate::io::Pieces;
 use crate::metadata::{Image, versions};
-use crate::shard::{Ask, Change};
-use crate::types::{Desk, LeaderEpoch, NodeId, Now, PartitionId, ReturnTo, ShardId, Uuid};
+use crate::shard::{Ask, Change, Mail};
+use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use crate::wire::{
     BrokerHeartbeatResponse, BrokerRegistrationResponse, DecodeError, FetchResponse,
     FetchSnapshotResponse, decode_response,
@@ -64,6 +64,8 @@ pub struct Controllers {
     node: NodeId,
     /// What all shards have.
     installed: Image,
+    /// The offset of its last record; nothing before the first image.
+    installed_offset: Option<Offset>,
     installing: Option<Installing>,
     /// Why this broker can be no part of the cluster.
     failure: Option<String>,
@@ -114,6 +116,7 @@ impl Controllers {
                 context.now,
             ),
             installed: Image::new(),
+            installed_offset: None,
             installing: None,
             failure: None,
             config: config.clone(),
@@ -436,16 +439,35 @@ impl Controllers {
         if image.shares_all_with(&self.installed) {
             return;
         }
+        // Topics of one name share the paths of their directories: the old one is gone from all shards before the new
+        // one is made on any.
+        let cleared = self.installed.without_topics_replaced_in(image);
+        let (image, offset) = cleared
+            .zip(self.installed_offset)
+            .unwrap_or_else(|| (image.clone(), self.observer.applied()));
         let change = Arc::new(Change {
-            image: Arc::new(image.clone()),
-            offset: self.observer.applied(),
             touched: image.topics_changed_since(&self.installed),
+            image: Arc::new(image),
+            offset,
         });
-        change.send(INSTALLED, self.shards, context.out);
         self.installing = Some(Installing {
-            change,
+            change: change.clone(),
             missing: self.shards,
         });
+        if self.installed_offset.is_some() {
+            return self.send_image(context);
+        }
+        let (from, ask) = (INSTALLED, Ask::ForgetStrays(change));
+        context
+            .out
+            .mail
+            .push_back((ShardId(0), Mail::Ask { from, ask }));
+    }
+
+    /// Sends the image that is being installed to all shards.
+    pub(super) fn send_image(&self, context: &mut PeerContext<'_>) {
+        let installing = self.installing.as_ref().expect("an image is on its way");
+        installing.change.send(INSTALLED, self.shards, context.out);
     }
 
     /// One more shard has the image.
@@ -457,6 +479,7 @@ impl Controllers {
         }
         let done = self.installing.take().expect("just seen");
         self.installed = (*done.change.image).clone();
+        self.installed_offset = Some(done.change.offset);
         self.membership.opened(context.now);
         let own = self.installed.broker(self.node);
         let names_none = own.is_some_and(|broker| broker.log_dirs.is_empty());

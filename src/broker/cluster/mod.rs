@@ -185,6 +185,7 @@ impl Cluster {
     pub fn answered(&mut self, answer: Answer, shard: &mut Shard, context: &mut PeerContext<'_>) {
         match (answer, &mut self.controllers) {
             (Answer::Installed, Some(controllers)) => controllers.installed(context),
+            (Answer::StraysForgotten, Some(controllers)) => controllers.send_image(context),
             (
                 Answer::InSyncSet {
                     id,

@@ -4,6 +4,7 @@
 use super::image::{Image, Resource, Topic};
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
+use crate::wire::RemoveTopicRecord;
 use std::sync::Arc;
 
 impl Image {
@@ -25,6 +26,22 @@ impl Image {
     /// Whether both say the same of every broker.
     pub fn shares_brokers_with(&self, other: &Image) -> bool {
         Arc::ptr_eq(&self.brokers, &other.brokers)
+    }
+
+    /// This image without the topics whose names belong to others in a newer one; nothing if there are none.
+    pub fn without_topics_replaced_in(&self, newer: &Image) -> Option<Image> {
+        if Arc::ptr_eq(&self.topics, &newer.topics) {
+            return None;
+        }
+        let mut cleared = None;
+        for topic in self.topics() {
+            if newer.topic(&topic.name).is_some_and(|it| it.id != topic.id) {
+                let image = cleared.get_or_insert_with(|| self.clone());
+                let removal = RemoveTopicRecord { topic_id: topic.id };
+                image.replay(&removal.into()).expect("the topic is there");
+            }
+        }
+        cleared
     }
 
     /// The topics that were made, deleted or changed since the other image, or whose settings were, by id.

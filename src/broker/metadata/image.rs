@@ -458,6 +458,12 @@ impl Image {
         self
     }
 
+    /// Whether that broker has a replica of the partition.
+    pub fn has_replica(&self, id: PartitionId, node: NodeId) -> bool {
+        let partition = self.partition(id.topic, id.index);
+        partition.is_some_and(|(_, it)| it.replicas.contains(&node))
+    }
+
     /// All partitions, by topic name and index.
     pub fn partitions(&self) -> impl Iterator<Item = (&Arc<Topic>, PartitionIndex, &Partition)> {
         self.topics().flat_map(|topic| {

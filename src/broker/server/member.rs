@@ -180,6 +180,7 @@ fn remember_partitions(
                     log_dir,
                     remembered: directory.remembered(topic, index),
                 };
+                shards[0].note_found(id, &found);
                 shards[owner_of(id, count).0 as usize].remember(id, found);
             }
         }

@@ -9,13 +9,15 @@
 //!
 //! Shards tell shard 0 of changes; it writes a file at most once per that file's interval. An entry that is too low
 //! costs time at the next start, or has a log compacted once more. One that is too high would lose data: only
-//! offsets whose fsync has returned get here, a topic's deletion is not answered before its logs' starts are out of
-//! the file (one of the same name may come next), and a log is not cut before nothing here lies behind the cut.
+//! offsets whose fsync has returned get here, an image that takes a partition away is not in force before its entries
+//! are out of the files (a log of the same name may come next), and a log is not cut before nothing here lies behind
+//! the cut.
 
 use super::mail::ClosedLog;
-use super::{Mail, Outbox, Shard, Waiting};
+use super::{Answer, Change, FoundDirectory, Mail, Outbox, ReturnTo, Shard, Waiting};
 use crate::log;
-use crate::sorted::SortedMap;
+use crate::metadata::Image;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Task, TaskOutcome};
 use crate::types::{Now, Offset, PartitionId, ShardId};
 use std::path::PathBuf;
@@ -94,13 +96,13 @@ impl Checkpoint {
         true
     }
 
-    /// The entries of a topic go. Says whether there were any.
-    fn forget(&mut self, topic: &str) -> bool {
+    /// Entries stay that this holds for, by directory and partition. Says whether any went.
+    fn retain(&mut self, stays: impl Fn(usize, &(Arc<str>, i32)) -> bool) -> bool {
         let mut any = false;
-        for (known, is_behind) in self.known.iter_mut().zip(&mut self.is_behind) {
+        for (log_dir, known) in self.known.iter_mut().enumerate() {
             let before = known.len();
-            known.retain(|(name, _), _| **name != *topic);
-            *is_behind |= known.len() < before;
+            known.retain(|key, _| stays(log_dir, key));
+            self.is_behind[log_dir] |= known.len() < before;
             any |= known.len() < before;
         }
         any
@@ -110,6 +112,7 @@ impl Checkpoint {
 /// Something that goes on when the files say what is known now.
 enum Awaiting {
     Install(u64),
+    FirstImage(ReturnTo),
     Cut(ShardId, PartitionId),
     Place(ShardId, PartitionId),
 }
@@ -121,6 +124,8 @@ pub struct Checkpoints {
     log_starts: Checkpoint,
     cleaned: Checkpoint,
     high_watermarks: Checkpoint,
+    /// Whose directories the start of a member has found, until its first image: the files know names only.
+    found: SortedMap<(usize, (Arc<str>, i32)), PartitionId>,
     /// Installs and cuts that wait for the next write.
     awaiting: Vec<Awaiting>,
     /// Those that wait for the write under way.
@@ -157,6 +162,21 @@ impl Checkpoints {
             &mut self.cleaned,
             &mut self.high_watermarks,
         ]
+    }
+
+    /// Drops the entries that this does not hold for, and has the files written at once. Says whether there were any:
+    /// only then `awaiting` waits.
+    fn retain(
+        &mut self,
+        stays: impl Fn(usize, &(Arc<str>, i32)) -> bool,
+        awaiting: Awaiting,
+    ) -> bool {
+        let any = self.all().map(|it| it.retain(&stays)).contains(&true);
+        if any {
+            self.awaiting.push(awaiting);
+            self.is_due(0);
+        }
+        any
     }
 
     /// Something is to be written, then at the latest.
@@ -197,7 +217,7 @@ impl Shard {
         recovery_point: Offset,
     ) {
         // A log that was deleted meanwhile: one of the same name may be there already.
-        if self.image.topic_by_id(partition.topic).is_none() {
+        if !self.holds(partition) {
             return;
         }
         let interval_us = u64::from(self.config.recovery_point_checkpoint_ms) * 1000;
@@ -218,9 +238,7 @@ impl Shard {
         partition: PartitionId,
         log_start: Option<Offset>,
     ) {
-        // Also where the deletion is on its way into force.
-        let id = partition.topic;
-        if self.image.topic_by_id(id).is_none() || self.is_being_deleted(id) {
+        if !self.holds(partition) {
             return;
         }
         let interval_us = u64::from(self.config.log_start_checkpoint_ms) * 1000;
@@ -240,7 +258,7 @@ impl Shard {
         partition: PartitionId,
         cleaned: Offset,
     ) {
-        if self.image.topic_by_id(partition.topic).is_none() {
+        if !self.holds(partition) {
             return;
         }
         let key = (topic, partition.index.0);
@@ -254,7 +272,7 @@ impl Shard {
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub(super) fn note_high_watermarks(&mut self, now: Now, marks: Vec<HighWatermark>) {
         for mark in marks {
-            if self.image.topic_by_id(mark.partition.topic).is_none() {
+            if !self.holds(mark.partition) {
                 continue;
             }
             let key = (mark.topic, mark.partition.index.0);
@@ -299,8 +317,7 @@ impl Shard {
             first_segment,
             remembered,
         } = log;
-        let is_gone = self.image.topic_by_id(partition.topic).is_none();
-        if is_gone || self.is_being_deleted(partition.topic) || self.checkpoints.stopped {
+        if !self.holds(partition) || self.checkpoints.stopped {
             let is_written = false;
             let mail = Mail::PlaceNoted {
                 partition,
@@ -335,27 +352,52 @@ impl Shard {
         checkpoints.is_due(now.monotonic_us);
     }
 
-    /// A topic is being deleted: its logs' starts go out of the file now. Says whether the install has
-    /// to wait for that.
-    pub(super) fn forget_log_starts(&mut self, install: u64, topic: &str) -> bool {
-        let checkpoints = &mut self.checkpoints;
-        let known = checkpoints.log_starts.forget(topic);
-        if known {
-            checkpoints.awaiting.push(Awaiting::Install(install));
-            checkpoints.due_us = Some(0);
+    /// Partitions that a change takes from this broker go out of the files. Says whether the install has to wait for
+    /// that.
+    pub(super) fn forget_departed(&mut self, install: u64, change: &Change) -> bool {
+        if self.id != ShardId(0) {
+            return false;
         }
-        known
+        let me = self.config.node_id;
+        let mut departed = SortedSet::new();
+        for topic in change
+            .touched
+            .iter()
+            .filter_map(|id| self.image.topic_by_id(*id))
+        {
+            for (index, before) in &topic.partitions {
+                let id = PartitionId {
+                    topic: topic.id,
+                    index: *index,
+                };
+                if before.replicas.contains(&me) && !change.image.has_replica(id, me) {
+                    departed.insert((topic.name.clone(), index.0));
+                }
+            }
+        }
+        let awaiting = Awaiting::Install(install);
+        !departed.is_empty()
+            && self
+                .checkpoints
+                .retain(|_, key| !departed.contains(key), awaiting)
     }
 
-    /// A deleted topic's logs are no longer spoken of, at once: one of the same name starts anew, and
-    /// what is not durable of it must not be taken for durable.
-    pub(super) fn forget_durable(&mut self, topic: &str) {
-        let checkpoints = &mut self.checkpoints;
-        let mut any = checkpoints.recovery_points.forget(topic);
-        any |= checkpoints.cleaned.forget(topic);
-        any |= checkpoints.high_watermarks.forget(topic);
-        if any {
-            checkpoints.due_us = Some(0);
+    /// The start of a member has found a partition's directory (shard 0).
+    pub fn note_found(&mut self, id: PartitionId, found: &FoundDirectory) {
+        let key = (found.log_dir, (found.topic.clone(), id.index.0));
+        self.checkpoints.found.insert(key, id);
+    }
+
+    /// Partitions that went while the broker was away go out of the files, before its first image makes others of
+    /// their names.
+    pub(super) fn forget_strays(&mut self, from: ReturnTo, image: &Image, out: &mut Outbox) {
+        let found = std::mem::take(&mut self.checkpoints.found);
+        let stays = |log_dir, key: &(Arc<str>, i32)| {
+            let id = found.get(&(log_dir, key.clone()));
+            id.is_some_and(|id| image.has_replica(*id, self.config.node_id))
+        };
+        if !self.checkpoints.retain(stays, Awaiting::FirstImage(from)) {
+            out.answer(from, Answer::StraysForgotten);
         }
     }
 
@@ -418,6 +460,7 @@ impl Shard {
         for awaiting in std::mem::take(&mut self.checkpoints.written_for) {
             match awaiting {
                 Awaiting::Install(install) => self.one_less(install, out),
+                Awaiting::FirstImage(to) => out.answer(to, Answer::StraysForgotten),
                 Awaiting::Cut(shard, partition) if is_written => {
                     out.mail.push_back((shard, Mail::CutNoted { partition }));
                 }

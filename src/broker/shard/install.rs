@@ -162,14 +162,10 @@ impl Shard {
                 Some(topic) => {
                     missing += self.install_topic(now, install, topic, &change.image, out);
                 }
-                None => {
-                    missing += self.remove_topic(install, *id, out);
-                    if let Some(gone) = self.image.topic_by_id(*id).cloned() {
-                        missing += usize::from(self.forget_log_starts(install, &gone.name));
-                    }
-                }
+                None => missing += self.remove_topic(install, *id, out),
             }
         }
+        missing += usize::from(self.forget_departed(install, &change));
         missing += self.set_strays_aside(install, &change.image, out);
         if has_other_settings || !change.image.shares_brokers_with(&self.image) {
             self.meet_brokers(now, &change.image, out);
@@ -357,10 +353,11 @@ impl Shard {
         self.note_directory(id, Some(log_dir), image);
     }
 
-    /// Whether a change that is not in force yet takes the topic away.
-    pub(super) fn is_being_deleted(&self, topic: Uuid) -> bool {
-        let mut changes = self.installs.values().map(|install| &install.change);
-        changes.any(|change| change.image.topic_by_id(topic).is_none())
+    /// Whether this broker has a replica of the partition, by the newest image, which may not be in force yet.
+    pub(super) fn holds(&self, id: PartitionId) -> bool {
+        let coming = self.installs.values().last();
+        let newest = coming.map_or(&self.image, |install| &install.change.image);
+        newest.has_replica(id, self.config.node_id)
     }
 
     pub(super) fn one_less(&mut self, install: u64, out: &mut Outbox) {
@@ -385,7 +382,6 @@ impl Shard {
             self.topic_news.has_any = true;
             match (before.topic_by_id(*id), self.image.topic_by_id(*id)) {
                 (Some(gone), None) => {
-                    self.forget_durable(&gone.name);
                     self.topic_news.gone.push(gone.name.to_string());
                 }
                 (None, Some(_)) => self.topic_news.has_created = true,

@@ -270,6 +270,8 @@ pub enum Ask {
         /// The directory.
         directory: Uuid,
     },
+    /// Drop from the checkpoints what the first image of a member does not give it (shard 0).
+    ForgetStrays(Arc<Change>),
     /// Take over a new image (from shard 0).
     Install(Arc<Change>),
 }
@@ -313,6 +315,8 @@ pub enum Answer {
         /// The answer.
         answer: ChangeAnswer,
     },
+    /// The checkpoints are without them.
+    StraysForgotten,
     /// The image is in force on that shard.
     Installed,
 }

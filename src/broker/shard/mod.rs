@@ -477,6 +477,7 @@ impl Shard {
                     out.mail.push_back((self.id, Mail::Ask { from, ask }));
                 }
                 Ask::Admin(ask) => self.admin(now, from, ask, out),
+                Ask::ForgetStrays(change) => self.forget_strays(from, &change.image, out),
                 Ask::Install(change) => self.install(now, from, change, out),
             },
             Mail::Watch {
