@@ -67,6 +67,8 @@ pub struct Controllers {
     /// The offset of its last record; nothing before the first image.
     installed_offset: Option<Offset>,
     installing: Option<Installing>,
+    /// The logs are about to be closed: no image follows.
+    is_stopping: bool,
     /// Why this broker can be no part of the cluster.
     failure: Option<String>,
 }
@@ -118,6 +120,7 @@ impl Controllers {
             installed: Image::new(),
             installed_offset: None,
             installing: None,
+            is_stopping: false,
             failure: None,
             config: config.clone(),
         }
@@ -141,6 +144,12 @@ impl Controllers {
     /// Has the controller move what this broker leads, so that it may stop.
     pub(super) fn leave(&mut self, now: Now) {
         self.membership.leave(now);
+    }
+
+    /// Installs no further image. Says whether the last one is in force on all shards.
+    pub(super) fn end_installs(&mut self) -> bool {
+        self.is_stopping = true;
+        self.installing.is_none()
     }
 
     /// A leader here wants another in-sync set.
@@ -432,7 +441,7 @@ impl Controllers {
     /// Hands the newest committed image to the shards, unless they have it or are taking one over.
     fn install(&mut self, context: &mut PeerContext<'_>) {
         let is_wanted = !matches!(self.phase(), Phase::Registering | Phase::CatchingUp);
-        if !is_wanted || self.installing.is_some() {
+        if !is_wanted || self.is_stopping || self.installing.is_some() {
             return;
         }
         let image = self.observer.image();
@@ -480,6 +489,9 @@ impl Controllers {
         let done = self.installing.take().expect("just seen");
         self.installed = (*done.change.image).clone();
         self.installed_offset = Some(done.change.offset);
+        if self.is_stopping {
+            return;
+        }
         self.membership.opened(context.now);
         let own = self.installed.broker(self.node);
         let names_none = own.is_some_and(|broker| broker.log_dirs.is_empty());

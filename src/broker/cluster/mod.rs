@@ -154,6 +154,13 @@ impl Cluster {
         self.go_on(shard, context);
     }
 
+    /// The logs are to be closed, so no further image may open any. Says whether the last one is in force.
+    pub fn end_installs(&mut self) -> bool {
+        self.controllers
+            .as_mut()
+            .is_none_or(Controllers::end_installs)
+    }
+
     /// When [`Cluster::handle_timeout`] is next due, microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         let controllers = self.controllers.as_ref();

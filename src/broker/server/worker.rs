@@ -450,12 +450,13 @@ impl Worker {
         };
         act(&mut self.cluster, &mut self.shard, &mut context);
         match self.cluster.phase() {
+            _ if self.stop_asked => {}
             // Not before the cluster has this broker: some clients that are told of no brokers ask again only after
             // minutes.
             Some(Phase::Serving) if !self.entrance.is_open() && self.is_in_cluster() => {
                 self.entrance.open(out);
             }
-            Some(Phase::Gone) if !self.stop_asked => self.stop(out),
+            Some(Phase::Gone) => self.stop(out),
             _ => {}
         }
     }
@@ -671,7 +672,11 @@ impl Worker {
                 });
             } else if self.failure().is_some() && !self.stop_asked {
                 self.stop(out);
-            } else if self.draining.is_some() && !self.drained && self.connections.is_empty() {
+            } else if self.draining.is_some()
+                && !self.drained
+                && self.connections.is_empty()
+                && self.cluster.end_installs()
+            {
                 self.drained = true;
                 // No connection is left, so unsent asks are obsolete. Other shards may already be closing
                 // their logs.
