@@ -94,7 +94,9 @@ impl Controllers {
             identity,
             previous_epoch,
         } = joining;
-        let log = peers.add(servers[0].clone(), context);
+        // The successor of a silent leader must be found before it ends this broker's session.
+        let timeout_ms = config.controller_timeout_ms + WAIT_MS as u64;
+        let log = peers.add_with_timeout(servers[0].clone(), timeout_ms, context);
         Controllers {
             shards,
             next_server: 0,
@@ -365,7 +367,10 @@ impl Controllers {
 
     /// Asks the next of the configured controllers who leads.
     fn ask_another(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        self.next_server = (self.next_server + 1) % self.servers.len();
+        let count = self.servers.len();
+        let mut following = (1..=count).map(|step| (self.next_server + step) % count);
+        let other = following.find(|at| self.servers[*at] != *peers.address(self.log));
+        self.next_server = other.unwrap_or(self.next_server);
         peers.turn(self.log, &self.servers[self.next_server], context);
     }
 
@@ -501,8 +506,3 @@ impl Controllers {
         self.install(context);
     }
 }
-
-const _: () = assert!(
-    WAIT_MS < 2000,
-    "a fetch that waits is no controller that is silent"
-);

@@ -82,8 +82,9 @@ struct Peer {
     asked: VecDeque<Question>,
     correlation: i32,
     pause_us: u64,
-    /// The last failure has been told to the operator, or need not be.
-    has_complained: bool,
+    settings: CallerSettings,
+    /// Its addresses whose failure is in the broker's log, and that have not been reached since.
+    complained_of: Vec<Address>,
     /// Nothing is asked of it.
     is_watched: bool,
     /// Nothing listened at its address when it was called last.
@@ -120,18 +121,34 @@ impl Peers {
 
     /// Adds a node, which is called at once.
     pub(super) fn add(&mut self, address: Address, context: &mut PeerContext<'_>) -> PeerId {
-        self.add_one(address, false, context)
+        self.add_one(address, self.settings, false, context)
+    }
+
+    /// Adds a node that counts as lost when a connection or an answer takes longer than that.
+    pub(super) fn add_with_timeout(
+        &mut self,
+        address: Address,
+        timeout_ms: u64,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        let settings = CallerSettings {
+            connect_us: timeout_ms * 1000,
+            request_timeout_us: timeout_ms * 1000,
+            ..self.settings
+        };
+        self.add_one(address, settings, false, context)
     }
 
     /// Adds a node that is not asked: what counts is whether its connection stands. That it is closed when it has been
     /// idle for long is no failure.
     pub(super) fn watch(&mut self, address: Address, context: &mut PeerContext<'_>) -> PeerId {
-        self.add_one(address, true, context)
+        self.add_one(address, self.settings, true, context)
     }
 
     fn add_one(
         &mut self,
         address: Address,
+        settings: CallerSettings,
         is_watched: bool,
         context: &mut PeerContext<'_>,
     ) -> PeerId {
@@ -143,7 +160,8 @@ impl Peers {
             asked: VecDeque::new(),
             correlation: 0,
             pause_us: PAUSE_US_MIN,
-            has_complained: is_watched,
+            settings,
+            complained_of: Vec::new(),
             is_watched,
             refuses: false,
         };
@@ -160,7 +178,7 @@ impl Peers {
     }
 
     /// Turns to another address, unless the peer has it already. Returns the questions that nobody answers
-    /// any more.
+    /// any more. From one address that has failed to another the pause goes on: all of them may be down.
     pub(super) fn turn(
         &mut self,
         id: PeerId,
@@ -172,8 +190,10 @@ impl Peers {
             return Vec::new();
         }
         peer.address = address.clone();
+        if matches!(peer.stage, Stage::Pausing { .. }) && peer.complained_of.contains(address) {
+            return Vec::new();
+        }
         peer.pause_us = PAUSE_US_MIN;
-        peer.has_complained = false;
         let stage = std::mem::replace(&mut peer.stage, Stage::Pausing { until_us: 0 });
         let asked = std::mem::take(&mut peer.asked);
         self.hang_up(stage, context);
@@ -357,9 +377,9 @@ impl Peers {
 
     fn connect(&mut self, id: PeerId, address: SocketAddr, context: &mut PeerContext<'_>) {
         let token = self.token();
-        let caller = Caller::new(token, address, self.settings, context.now);
-        self.callers.insert(token, (id, caller));
         let peer = self.peers.get_mut(&id).expect("a peer is there");
+        let caller = Caller::new(token, address, peer.settings, context.now);
+        self.callers.insert(token, (id, caller));
         peer.stage = Stage::Calling {
             caller: token,
             stands: false,
@@ -409,7 +429,7 @@ impl Peers {
         match (peer, heard) {
             (Some(peer), Heard::Connected) => {
                 peer.pause_us = PAUSE_US_MIN;
-                peer.has_complained = peer.is_watched;
+                peer.complained_of.retain(|it| *it != peer.address);
                 peer.refuses = false;
                 peer.stage = Stage::Calling {
                     caller: from,
@@ -444,7 +464,8 @@ impl Peers {
     /// There is no connection: the next attempt follows after a pause.
     fn lost(&mut self, id: PeerId, why: &str, now: Now) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
-        if !std::mem::replace(&mut peer.has_complained, true) {
+        if !peer.is_watched && !peer.complained_of.contains(&peer.address) {
+            peer.complained_of.push(peer.address.clone());
             tracing::warn!("{} cannot be asked: {why}", peer.address);
         }
         peer.stage = Stage::Pausing {

@@ -285,7 +285,7 @@ const MAIN: &[Property] = &[
     int("controller.quorum.fetch.timeout.ms").default("2000").at_least(0).high().not_needed(QUORUM)
         .doc("How long a voter goes without a fetch before it asks for an election."),
     int("controller.quorum.request.timeout.ms").default("2000").at_least(0)
-        .doc("How long a request between voters may take."),
+        .doc("How long a controller may be silent before another one is asked."),
     int("controller.quorum.append.linger.ms").default("25").at_least(0).not_needed(QUORUM)
         .doc("How long the controller gathers records before it writes them."),
     int("controller.quorum.retry.backoff.ms").default("20").at_least(0).low().not_needed(QUORUM)
