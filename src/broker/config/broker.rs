@@ -150,6 +150,8 @@ pub struct BrokerConfig {
     pub offsets_topic_segment_bytes: u32,
     /// `offsets.topic.compression.codec`, by its number in a batch's attributes.
     pub offsets_topic_codec: u8,
+    /// `offsets.commit.timeout.ms`.
+    pub offsets_commit_timeout_ms: u64,
 
     /// `max.request.partition.size.limit`.
     pub partitions_per_page_max: i32,
@@ -359,6 +361,7 @@ impl BrokerConfig {
             offsets_topic_replication_factor: settings.number("offsets.topic.replication.factor"),
             offsets_topic_segment_bytes: settings.number("offsets.topic.segment.bytes"),
             offsets_topic_codec: settings.number("offsets.topic.compression.codec"),
+            offsets_commit_timeout_ms: settings.number("offsets.commit.timeout.ms"),
 
             partitions_per_page_max: settings.number("max.request.partition.size.limit"),
             fetch_bytes_max: settings.number("fetch.max.bytes"),

@@ -66,7 +66,7 @@ impl Leadership {
     }
 
     /// Whether what is committed is on as many brokers as `min.insync.replicas` wants.
-    fn has_enough_replicas(&self) -> bool {
+    pub(super) fn has_enough_replicas(&self) -> bool {
         match self {
             Leadership::Leading(leadership) => leadership.in_sync() != replica::MinInSync::Under,
             Leadership::Alone | Leadership::Following { .. } => true,

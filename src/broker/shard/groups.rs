@@ -3,7 +3,7 @@
 //! What a coordinator decides is appended to its partition like anything that is produced; its replies
 //! leave when everything that was decided before them is committed. When an append fails, or the disk
 //! does, the coordinator no longer agrees with the log: all waiting callers get an error, and it is loaded
-//! again (`group_load`).
+//! again (`group_load`). Replies wait for other brokers for `offsets.commit.timeout.ms` at most.
 
 use super::group_load::Load;
 use super::mail::Answer;
@@ -29,6 +29,8 @@ pub(super) struct Groups {
     pub(super) loading: Option<Load>,
     /// What leaves when batches are committed, in their order.
     pending: VecDeque<Pending>,
+    /// The last record that the coordinator has appended, until that is committed.
+    uncommitted: Option<Offset>,
     /// When the coordinator wants to hear that time has passed, as `Shard::group_timers` has it.
     due_us: Option<u64>,
     /// How many members it hears of, as far as `Shard::group_members` counts them.
@@ -49,6 +51,8 @@ pub(super) struct TopicNews {
 /// Replies that wait for a batch.
 struct Pending {
     last: Offset,
+    /// When they fail, if they wait for other brokers.
+    until_us: Option<u64>,
     replies: Vec<(ReturnTo, Reply)>,
 }
 
@@ -58,6 +62,7 @@ impl Groups {
             coordinator: Coordinator::new(config),
             loading: None,
             pending: VecDeque::new(),
+            uncommitted: None,
             due_us: None,
             members: 0,
         }
@@ -65,10 +70,11 @@ impl Groups {
 }
 
 impl Shard {
-    /// Takes up the coordination of a partition that is there now, if it is one of groups.
+    /// Takes up the coordination of a partition that is there now, if it is one of groups. A coordinator that is there
+    /// stays through a new leader epoch: its log has not changed.
     pub(super) fn coordinate(&mut self, slot: u32) {
         let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
-        if *partition.topic != *OFFSETS_TOPIC_NAME {
+        if *partition.topic != *OFFSETS_TOPIC_NAME || partition.groups.is_some() {
             return;
         }
         let config = group_config(&self.config, &partition.config);
@@ -85,7 +91,7 @@ impl Shard {
         call: Call,
         out: &mut Outbox,
     ) {
-        let slot = match self.coordinator_at(id) {
+        let slot = match self.coordinator_at(id, &call) {
             Ok(slot) => slot,
             Err(error) => {
                 return out.answer(from, Answer::Group(Box::new(call.refuse(error))));
@@ -96,8 +102,8 @@ impl Shard {
         });
     }
 
-    /// The partition's slot, if its groups are coordinated here.
-    fn coordinator_at(&mut self, id: PartitionId) -> Result<u32, ErrorCode> {
+    /// The partition's slot, if its groups are coordinated here and the call can be taken.
+    fn coordinator_at(&mut self, id: PartitionId, call: &Call) -> Result<u32, ErrorCode> {
         if self.is_leaving {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -105,6 +111,13 @@ impl Shard {
         match &partition.groups {
             // Its next epoch begins when the log is at rest.
             Some(_) if partition.turn.is_some() => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            // It could not be committed, and would hold up the heartbeats behind it.
+            Some(_)
+                if matches!(call, Call::Commit(_))
+                    && !partition.leadership.has_enough_replicas() =>
+            {
+                Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            }
             Some(groups) if groups.loading.is_none() => Ok(slot),
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None => Err(ErrorCode::NOT_COORDINATOR),
@@ -157,10 +170,7 @@ impl Shard {
     fn take_group_step(&mut self, now: Now, slot: u32, step: Step, out: &mut Outbox) {
         let Step { records, replies } = step;
         if records.is_empty() {
-            match self.groups_mut(slot).pending.back_mut() {
-                Some(last) => last.replies.extend(replies),
-                None => tell(replies, out),
-            }
+            self.reply_when_committed(now, slot, replies, out);
         } else {
             let codec = Codec::from_id(self.config.offsets_topic_codec);
             let codec = codec.unwrap_or(Codec::None);
@@ -168,18 +178,40 @@ impl Shard {
             match self.append_group_batch(now, slot, &bytes) {
                 Some(_) if planted(Mutation::CommittedBeforeWritten) => tell(replies, out),
                 Some(last) => {
-                    let pending = Pending { last, replies };
-                    self.groups_mut(slot).pending.push_back(pending);
+                    self.groups_mut(slot).uncommitted = Some(last);
+                    self.reply_when_committed(now, slot, replies, out);
                 }
                 None => {
-                    let failed = replies.into_iter();
-                    let failed = failed.map(|(to, reply)| (to, reply.fail(FAILED)));
-                    tell(failed, out);
+                    fail(replies, FAILED, out);
                     return self.group_appends_failed(slot, out);
                 }
             }
         }
         self.mind_group_timers(slot);
+    }
+
+    /// Sends replies once all that was decided before them is committed.
+    fn reply_when_committed(
+        &mut self,
+        now: Now,
+        slot: u32,
+        replies: Vec<(ReturnTo, Reply)>,
+        out: &mut Outbox,
+    ) {
+        let Some(last) = self.groups_mut(slot).uncommitted else {
+            return tell(replies, out);
+        };
+        let until_us = now.monotonic_us + self.config.offsets_commit_timeout_ms * 1000;
+        let until_us = self
+            .slot(slot)
+            .leadership
+            .waits_for_others()
+            .then_some(until_us);
+        self.groups_mut(slot).pending.push_back(Pending {
+            last,
+            until_us,
+            replies,
+        });
     }
 
     /// The offset of the batch's last record, if the log takes it.
@@ -213,6 +245,7 @@ impl Shard {
         let Some(groups) = &mut partition.groups else {
             return;
         };
+        groups.uncommitted.take_if(|last| *last < high_watermark);
         while let Some(first) = groups.pending.front()
             && first.last < high_watermark
         {
@@ -235,9 +268,10 @@ impl Shard {
     fn unload_groups(&mut self, slot: u32, error: ErrorCode, out: &mut Outbox) {
         let groups = self.groups_mut(slot);
         let pending = std::mem::take(&mut groups.pending);
+        groups.uncommitted = None;
         let waiting = groups.coordinator.unload();
         let pending = pending.into_iter().flat_map(|it| it.replies);
-        tell(pending.map(|(to, reply)| (to, reply.fail(error))), out);
+        fail(pending, error, out);
         tell(waiting, out);
         self.mind_group_timers(slot);
     }
@@ -279,7 +313,15 @@ impl Shard {
         let counted = std::mem::replace(&mut groups.members, members);
         let due_us = match groups.loading {
             Some(_) => None,
-            None => groups.coordinator.poll_timeout(),
+            None => {
+                let late_us = groups.pending.front().and_then(|it| it.until_us);
+                groups
+                    .coordinator
+                    .poll_timeout()
+                    .into_iter()
+                    .chain(late_us)
+                    .min()
+            }
         };
         let before = std::mem::replace(&mut groups.due_us, due_us);
         self.group_members = self.group_members + members - counted;
@@ -297,6 +339,11 @@ impl Shard {
         while let Some((due_us, slot)) = self.group_timers.first().copied()
             && due_us <= now.monotonic_us
         {
+            // Their batches are in the log, and may be committed later.
+            let is_late = |it: &mut Pending| it.until_us.is_some_and(|us| us <= now.monotonic_us);
+            while let Some(late) = self.groups_mut(slot).pending.pop_front_if(is_late) {
+                fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
+            }
             self.with_coordinator(now, slot, out, |coordinator, context| {
                 coordinator.handle_timeout(context)
             });
@@ -350,6 +397,15 @@ fn tell(replies: impl IntoIterator<Item = (ReturnTo, Reply)>, out: &mut Outbox) 
     for (to, reply) in replies {
         out.answer(to, Answer::Group(Box::new(reply)));
     }
+}
+
+fn fail(replies: impl IntoIterator<Item = (ReturnTo, Reply)>, error: ErrorCode, out: &mut Outbox) {
+    tell(
+        replies
+            .into_iter()
+            .map(|(to, reply)| (to, reply.fail(error))),
+        out,
+    );
 }
 
 /// The records of a step as a batch.

@@ -61,7 +61,7 @@ pub(super) const TABLE: &[Property] = &[
         .doc("How often subscriptions by pattern are looked over."),
     int("group.consumer.session.timeout.ms").default("45000").at_least(1)
         .doc("How long a member of a consumer group may be silent."),
-    int("offsets.commit.timeout.ms").default("5000").at_least(1).high().later("a commit waits as long as its replicas take")
+    int("offsets.commit.timeout.ms").default("5000").at_least(1).high()
         .doc("How long a commit waits for its replicas."),
     int("offsets.load.buffer.size").default("5242880").at_least(1).high().not_needed(STRETCHES)
         .doc("Bytes read at once when a coordinator loads committed offsets."),
