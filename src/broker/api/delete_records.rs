@@ -78,10 +78,10 @@ pub(super) fn begin(
         missing: parts.len(),
     };
     for (owner, parts) in by_owner(context, parts) {
-        context
-            .asks
-            .asks
-            .push((owner, Ask::DeleteRecords(parts.into_vec())));
+        context.asks.asks.push((
+            owner,
+            Ask::DeleteRecords(parts.into_vec(), request.timeout_ms),
+        ));
     }
     Ok(waiting.progress())
 }

@@ -219,8 +219,8 @@ pub enum Ask {
         /// What the one who asks may see.
         isolation: Isolation,
     },
-    /// Delete what lies before an offset, one part per partition.
-    DeleteRecords(Vec<DeletePart>),
+    /// Delete what lies before an offset, one part per partition, and wait for followers for so many ms at most.
+    DeleteRecords(Vec<DeletePart>, i32),
     /// Have replicas lie in other log directories.
     MoveReplicas(Vec<MovePart>),
     /// Ask the coordinator of a group.

@@ -212,6 +212,7 @@ pub struct Shard {
     installs: SortedMap<u64, install::Install>,
     missing: missing::Missing,
     moves: moves::Moves,
+    deletions: delete_records::Deletions,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
     found: SortedMap<PartitionId, strays::FoundDirectory>,
     /// When producers that have not been heard of are forgotten next.
@@ -308,6 +309,7 @@ impl Shard {
             installs: SortedMap::new(),
             missing: missing::Missing::default(),
             moves: moves::Moves::default(),
+            deletions: delete_records::Deletions::default(),
             found: SortedMap::new(),
             expire_us: 0,
             retention: retention::Retention::default(),
@@ -373,6 +375,7 @@ impl Shard {
             self.control_due_us(),
             self.missing.poll_timeout(),
             self.moves.poll_timeout(),
+            self.deletions.poll_timeout(),
             self.flushes.first().map(|(due_us, _)| *due_us),
             self.late_acks.first().map(|(due_us, _)| *due_us),
             self.high_watermarks_due_us,
@@ -396,6 +399,7 @@ impl Shard {
         }
         self.flush_what_is_due(now, out);
         self.give_late_acks_up(now, out);
+        self.answer_deletions(now, out);
         self.control(now, out);
         if now.monotonic_us >= self.followers_due_us {
             self.look_after_followers(now, out);
@@ -445,7 +449,9 @@ impl Shard {
                     self.read_replica(now, from, follower, parts, out);
                 }
                 Ask::Offsets { parts, isolation } => self.offsets(from, parts, isolation, out),
-                Ask::DeleteRecords(parts) => self.delete_records(from, parts, out),
+                Ask::DeleteRecords(parts, timeout_ms) => {
+                    self.delete_records(now, from, parts, timeout_ms, out);
+                }
                 Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
                 Ask::Group { partition, call } => {
                     self.group_call(now, from, partition, *call, out);
