@@ -206,8 +206,7 @@ impl Alone {
     /// The partition's leader has sent these records.
     pub fn follow(&mut self, records: Vec<u8>) {
         let records = Pieces::from(&records[..]);
-        self.shard
-            .append_fetched(self.now, PARTITION, records, &mut self.out);
+        self.shard.append_fetched(self.now, PARTITION, records);
         self.settle();
     }
 

@@ -52,6 +52,20 @@ struct Led {
     fetcher: Fetcher,
 }
 
+impl Led {
+    /// These questions have no answer.
+    fn lost(&mut self, questions: &[Question], now: Now) {
+        for question in questions {
+            match question {
+                Question::LogStart(id, _) | Question::LogEnd(id, _) => {
+                    self.fetcher.offsets_answered(now, *id, None);
+                }
+                _ => self.fetcher.failed(now),
+            }
+        }
+    }
+}
+
 impl Followers {
     pub(super) fn new(node: NodeId, config: &Replication) -> Followers {
         Followers {
@@ -75,7 +89,7 @@ impl Followers {
         let ready = self
             .leaders
             .values()
-            .filter(|it| peers.is_connected(it.peer));
+            .filter(|it| peers.is_connected(it.peer) && !peers.is_asked(it.peer));
         ready.filter_map(|it| it.fetcher.poll_timeout()).min()
     }
 
@@ -107,9 +121,8 @@ impl Followers {
                     peer: peers.add(address.clone(), context),
                     fetcher: Fetcher::new(self.config),
                 });
-                if !peers.turn(led.peer, &address, context).is_empty() {
-                    led.fetcher.failed(context.now);
-                }
+                let unanswered = peers.turn(led.peer, &address, context);
+                led.lost(&unanswered, context.now);
                 led.fetcher.follow(id, epoch, position);
             }
             ReplicaNews::Unfollow(id) => {
@@ -227,16 +240,8 @@ impl Followers {
 
     /// A connection is gone, and with it the answers to its questions.
     pub(super) fn lost(&mut self, peer: PeerId, questions: &[Question], now: Now) {
-        let Some(led) = self.led_by(peer) else {
-            return;
-        };
-        for question in questions {
-            match question {
-                Question::LogStart(id, _) | Question::LogEnd(id, _) => {
-                    led.fetcher.offsets_answered(now, *id, None);
-                }
-                _ => led.fetcher.failed(now),
-            }
+        if let Some(led) = self.led_by(peer) {
+            led.lost(questions, now);
         }
     }
 
@@ -281,24 +286,35 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> Result<(), DecodeError> {
-        let start = offset_told(frame)?;
-        let topic = shard
-            .image()
-            .topic_by_id(id.topic)
-            .map(|it| it.name.clone());
-        match (start, topic) {
-            (Some(start), Some(topic)) => {
-                let request = offsets(self.node, &topic, id.index, epoch, LATEST);
-                let question = Question::LogEnd(id, start);
-                peers.ask(peer, LIST_OFFSETS, &request, question, context);
-            }
-            _ => {
-                if let Some(fetcher) = self.fetcher(id) {
-                    fetcher.offsets_answered(context.now, id, None);
-                }
-            }
+        match offset_told(frame)? {
+            Some(start) => self.ask_offset(peer, (id, epoch), Some(start), shard, peers, context),
+            None => self.lost(peer, &[Question::LogStart(id, epoch)], context.now),
         }
         Ok(())
+    }
+
+    /// Asks a leader where its log begins or, once that is known, where it ends. The request names the topic, whose image
+    /// may not be in force here yet: then the partition tries again later.
+    fn ask_offset(
+        &mut self,
+        peer: PeerId,
+        (id, epoch): (PartitionId, LeaderEpoch),
+        start: Option<Offset>,
+        shard: &Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let (which, question) = match start {
+            None => (EARLIEST, Question::LogStart(id, epoch)),
+            Some(start) => (LATEST, Question::LogEnd(id, start)),
+        };
+        match shard.image().topic_by_id(id.topic) {
+            Some(topic) if peers.is_connected(peer) => {
+                let request = offsets(self.node, &topic.name, id.index, epoch, which);
+                peers.ask(peer, LIST_OFFSETS, &request, question, context);
+            }
+            _ => self.lost(peer, &[question], context.now),
+        }
     }
 
     /// A leader has said where its log ends, too.
@@ -334,16 +350,7 @@ impl Followers {
             Step::Cut(id, offset) => cut(shard, id, Cut::From(offset), context),
             Step::BeginAt(id, offset) => cut(shard, id, Cut::All(offset), context),
             Step::AskOffsets(id, epoch) => {
-                let topic = shard
-                    .image()
-                    .topic_by_id(id.topic)
-                    .map(|it| it.name.clone());
-                let Some(topic) = topic else {
-                    return;
-                };
-                let request = offsets(self.node, &topic, id.index, epoch, EARLIEST);
-                let question = Question::LogStart(id, epoch);
-                peers.ask(peer, LIST_OFFSETS, &request, question, context);
+                self.ask_offset(peer, (id, epoch), None, shard, peers, context);
             }
             Step::Mark(id, marks) => shard.follow_marks(context.now, id, marks, context.out),
         }

@@ -340,11 +340,12 @@ impl Cluster {
                 if let Some(controllers) = &mut self.controllers {
                     controllers.answered(question, &frame, peers, context);
                 }
-                Ok(())
+                return;
             }
         };
         if let Err(error) = taken {
             tracing::error!("another broker gives an answer that makes no sense: {error}");
+            followers.lost(peer, &[question], context.now);
             peers.call_again(peer, context);
         }
     }
