@@ -8,6 +8,7 @@ use millstream::wire::{
     CreateTopic, CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
 };
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -205,6 +206,17 @@ impl Broker {
     /// What Ctrl-C sends.
     pub fn interrupt(&self) {
         self.signal(Signal::SIGINT);
+    }
+
+    /// Has it do nothing until [`Broker::resume`].
+    pub fn pause(&self) {
+        self.signal(Signal::SIGSTOP);
+        let pid = Pid::from_raw(self.child.id() as i32);
+        waitpid(pid, Some(WaitPidFlag::WUNTRACED)).expect("it is our child");
+    }
+
+    pub fn resume(&self) {
+        self.signal(Signal::SIGCONT);
     }
 
     /// Stops it cleanly.

@@ -1,66 +1,13 @@
 //! `millstream cluster` and `/metrics` beside three real brokers, the first of which is their controller.
 
-use crate::broker::{Broker, Directory};
-use crate::command_line::{Ran, run_at};
 use crate::members::until;
 use crate::metrics::ask;
+use crate::three::Three;
 use serde_json::Value;
-use std::net::TcpListener;
 
-/// Three brokers in racks of their own. Silence is allowed for an hour: the controller fences a broker because it sees
-/// that the process has ended.
-struct Three {
-    brokers: Vec<Broker>,
-    _directories: Vec<Directory>,
-}
+const SETTINGS: [&str; 2] = ["min.insync.replicas=3", "replica.lag.time.max.ms=2000"];
 
 impl Three {
-    fn start() -> Three {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = free.local_addr().expect("it is bound").port();
-        drop(free);
-        let directories: Vec<Directory> = (0..3).map(|_| Directory::new()).collect();
-        let start = |(directory, id): (&Directory, usize)| {
-            let mut settings = vec![
-                format!("node.id={id}"),
-                format!("broker.rack=rack-{id}"),
-                "num.shards=2".to_owned(),
-                "min.insync.replicas=3".to_owned(),
-                "controller.listener.names=CONTROLLER".to_owned(),
-                "replica.lag.time.max.ms=2000".to_owned(),
-                "broker.session.timeout.ms=3600000".to_owned(),
-            ];
-            settings.extend(match id {
-                1 => [
-                    "process.roles=broker,controller".to_owned(),
-                    format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}"),
-                ],
-                _ => [
-                    "process.roles=broker".to_owned(),
-                    format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}"),
-                ],
-            });
-            let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-            Broker::start(directory, &settings)
-        };
-        let three = Three {
-            brokers: directories.iter().zip(1..).map(start).collect(),
-            _directories: directories,
-        };
-        let live = || {
-            let cluster = three.cluster();
-            let brokers = cluster["brokers"].as_array().expect("a list");
-            brokers.iter().filter(|it| it["fenced"] == false).count()
-        };
-        until(live, |count| *count == 3);
-        three
-    }
-
-    fn run(&self, arguments: &str, input: &str) -> Ran {
-        let arguments: Vec<&str> = arguments.split(' ').collect();
-        run_at(&self.brokers[0], &arguments, input.as_bytes())
-    }
-
     fn json(&self, arguments: &str) -> Value {
         let out = self.run(&format!("{arguments} --json"), "").ok();
         serde_json::from_str(&out).expect("it is JSON")
@@ -72,7 +19,7 @@ impl Three {
 
     /// One figure of a broker, which has no labels.
     fn figure(&self, broker: usize, name: &str) -> f64 {
-        let port = self.brokers[broker].metrics_port();
+        let port = self.broker(broker).metrics_port();
         let page = ask(port, b"GET /metrics HTTP/1.1\r\n\r\n");
         let line = page.lines().find_map(|line| line.strip_prefix(name));
         let value = line.unwrap_or_else(|| panic!("no {name}"));
@@ -82,7 +29,7 @@ impl Three {
 
 #[test]
 fn a_cluster_is_shown_with_what_it_lacks() {
-    let mut three = Three::start();
+    let mut three = Three::start(&SETTINGS);
     three.run("topics create orders -p 6 -r 3", "").ok();
     let input: String = (0..500).map(|it| format!("{it}\n")).collect();
     three.run("produce orders", &input).ok();
@@ -111,7 +58,7 @@ fn a_cluster_is_shown_with_what_it_lacks() {
     assert_eq!(text.lines().count(), 5, "{text}");
 
     // The third one dies, and more records come.
-    three.brokers.pop().expect("it was there").kill();
+    three.take(3).kill();
     until(
         || of_each(&three.cluster(), "fenced"),
         |it| *it == [false, false, true],
@@ -145,20 +92,20 @@ fn a_cluster_is_shown_with_what_it_lacks() {
     assert!(described.contains("OFFLINE  ELIGIBLE\n"), "{described}");
 
     assert_eq!(
-        three.figure(0, "kafka_controller_kafkacontroller_fencedbrokercount"),
-        1.0
-    );
-    assert_eq!(
-        three.figure(0, "kafka_controller_kafkacontroller_activecontrollercount"),
+        three.figure(1, "kafka_controller_kafkacontroller_fencedbrokercount"),
         1.0
     );
     assert_eq!(
         three.figure(1, "kafka_controller_kafkacontroller_activecontrollercount"),
+        1.0
+    );
+    assert_eq!(
+        three.figure(2, "kafka_controller_kafkacontroller_activecontrollercount"),
         0.0
     );
     let led = |name: &str| {
         let name = format!("kafka_server_replicamanager_{name}");
-        three.figure(0, &name) + three.figure(1, &name)
+        three.figure(1, &name) + three.figure(2, &name)
     };
     assert_eq!(led("leadercount"), 6.0);
     assert_eq!(led("partitioncount"), 12.0);
@@ -168,7 +115,7 @@ fn a_cluster_is_shown_with_what_it_lacks() {
 
 #[test]
 fn replicas_move_to_other_brokers_with_all_their_records() {
-    let three = Three::start();
+    let three = Three::start(&SETTINGS);
     three.run("topics create moved -p 4 -r 2", "").ok();
     let input: String = (0..500).map(|it| format!("{it}\n")).collect();
     three.run("produce moved", &input).ok();

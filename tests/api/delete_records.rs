@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const NEWEST: i16 = 2;
 const HIGH_WATERMARK: i64 = -1;
 
-fn request(topic: &str, partitions: &[(i32, i64)]) -> DeleteRecordsRequest<'static> {
+pub fn request(topic: &str, partitions: &[(i32, i64)]) -> DeleteRecordsRequest<'static> {
     DeleteRecordsRequest {
         topics: vec![DeleteRecordsTopic {
             name: topic.to_string().into(),
@@ -47,7 +47,7 @@ fn delete_in(
     (it.error_code, it.low_watermark)
 }
 
-fn delete(client: &mut Client, topic: &Topic, offset: i64) -> (ErrorCode, i64) {
+pub fn delete(client: &mut Client, topic: &Topic, offset: i64) -> (ErrorCode, i64) {
     delete_in(client, NEWEST, &topic.name, 0, offset)
 }
 

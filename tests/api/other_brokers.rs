@@ -7,6 +7,7 @@ use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, large};
 use crate::settings::{BROKER, DELETE, TOPIC, alter, set};
+use crate::three::{self, reassign};
 use millstream::metadata::versions;
 use millstream::types::Uuid;
 use millstream::wire::*;
@@ -101,40 +102,12 @@ impl Guest {
         response
     }
 
-    /// A topic of one partition on these brokers, the first of which leads it.
     fn topic_on(&mut self, name: &str, replicas: &[i32]) -> Topic {
-        let request = CreateTopicsRequest {
-            topics: vec![CreateTopic {
-                name: name.to_string().into(),
-                num_partitions: -1,
-                replication_factor: -1,
-                assignments: vec![CreateTopicAssignment {
-                    partition_index: 0,
-                    broker_ids: replicas.to_vec(),
-                }],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let response: CreateTopicsResponse = self.client.call(7, &request);
-        let made = &response.topics[0];
-        assert_eq!(made.error_code, ErrorCode::NONE, "{:?}", made.error_message);
-        Topic {
-            name: name.into(),
-            id: made.topic_id,
-        }
+        three::topic_on(&mut self.client, name, replicas)
     }
 
     fn partition(&mut self, topic: &Topic) -> MetadataPartitionResponse {
-        let request = MetadataRequest {
-            topics: Some(vec![MetadataTopic {
-                name: Some(topic.name.clone().into()),
-                ..Default::default()
-            }]),
-            ..Default::default()
-        };
-        let response: MetadataResponse = self.client.call(12, &request);
-        response.topics[0].partitions[0].clone()
+        three::partition(&mut self.client, topic).expect("it is there")
     }
 
     /// As the partition's leader, asks for this in-sync set.
@@ -270,21 +243,6 @@ fn a_partition_moves_when_its_new_replica_is_in_sync() {
     let moved = guest.partition(&topic);
     assert_eq!((moved.leader_id, moved.replica_nodes), (1, vec![1]));
     assert!(list(&mut guest.client).topics.is_empty());
-}
-
-fn reassign(client: &mut Client, topic: &Topic, replicas: Option<&[i32]>) -> ErrorCode {
-    let request = AlterPartitionReassignmentsRequest {
-        topics: vec![ReassignableTopic {
-            name: topic.name.clone().into(),
-            partitions: vec![ReassignablePartition {
-                partition_index: 0,
-                replicas: replicas.map(<[i32]>::to_vec),
-            }],
-        }],
-        ..Default::default()
-    };
-    let response: AlterPartitionReassignmentsResponse<'_> = client.call(0, &request);
-    response.responses[0].partitions[0].error_code
 }
 
 /// Its only in-sync replica falls silent: the other one may lead when it is allowed to lose records.
