@@ -150,9 +150,14 @@ impl Followers {
                 }
             }
             ReplicaNews::BeginsEarlier(id, first) => {
-                if self.fetcher(id).is_some_and(|it| it.begin_earlier(id)) {
-                    cut(shard, id, Cut::All(first), context);
+                let Some(fetcher) = self.fetcher(id) else {
+                    return;
+                };
+                if fetcher.begin_earlier(id) {
+                    return cut(shard, id, Cut::All(first), context);
                 }
+                tracing::error!(?id, "the leader's batch at {first} overlaps the log here");
+                fetcher.append_failed(context.now, id, None);
             }
             ReplicaNews::Moved { id, position } => {
                 if let Some(fetcher) = self.fetcher(id) {

@@ -3,7 +3,7 @@
 //! diverges from its leader's.
 //!
 //! An epoch has one leader, and so one history before it: a checkpoint that is right about a batch is right about all
-//! earlier ones. One batch is therefore enough to check it.
+//! earlier ones, unless it has forgotten them. That happens when records were deleted and a crash has brought them back.
 
 use super::epochs::Epochs;
 use super::index::{OFFSET_ENTRY_BYTES, OffsetIndex};
@@ -13,7 +13,7 @@ use super::scan::{Walk, first_header};
 use crate::batch::Header;
 use crate::types::Offset;
 
-/// Whether the epochs are right about the last batch of these segments.
+/// Whether the epochs are right about the last batch of these segments, and reach back to the log's start.
 pub(super) fn agree(
     epochs: &Epochs,
     segments: &[SegmentFiles<'_>],
@@ -25,15 +25,24 @@ pub(super) fn agree(
     // Old formats have no epochs, and those of deleted records are forgotten.
     let last = last_header(files)?;
     let last = last.filter(|it| it.leader_epoch.0 >= 0 && it.last_offset() >= log_start);
-    Ok(last.is_none_or(|it| epochs.epoch_of(it.last_offset()) == Some(it.leader_epoch)))
+    let Some(last) = last else {
+        return Ok(true);
+    };
+    if epochs.epoch_of(last.last_offset()) != Some(last.leader_epoch) {
+        return Ok(false);
+    }
+    if epochs.epoch_of(log_start).is_some() {
+        return Ok(true);
+    }
+    // Compaction leaves a gap before the first batch.
+    let first = first_of(&segments[0])?.filter(|it| it.leader_epoch.0 >= 0);
+    Ok(first.is_none_or(|it| epochs.epoch_of(it.base_offset).is_some()))
 }
 
 /// The epochs as the batches of these segments have them. Where the next segment begins in the same epoch, only the
 /// first header is read.
 pub(super) fn rebuild(segments: &[SegmentFiles<'_>]) -> Result<Epochs, LoadError> {
-    let first =
-        |it: &SegmentFiles<'_>| first_header(it.log).map_err(failed(it.base, FileKind::Log));
-    let firsts: Vec<Option<Header>> = segments.iter().map(first).collect::<Result<_, _>>()?;
+    let firsts: Vec<Option<Header>> = segments.iter().map(first_of).collect::<Result<_, _>>()?;
     let mut epochs = Epochs::default();
     let mut enter = |header: Header| {
         epochs.seen(
@@ -53,6 +62,10 @@ pub(super) fn rebuild(segments: &[SegmentFiles<'_>]) -> Result<Epochs, LoadError
         }
     }
     Ok(epochs)
+}
+
+fn first_of(files: &SegmentFiles<'_>) -> Result<Option<Header>, LoadError> {
+    first_header(files.log).map_err(failed(files.base, FileKind::Log))
 }
 
 /// Looks from the last index entry on, and from the beginning if that does not lead to the file's end.

@@ -533,13 +533,17 @@ impl Fetcher {
         }
     }
 
-    /// The log is empty, and the first batch of the last answer begins before it. Says whether the log is to begin anew
-    /// with that batch, then [`Fetcher::moved`]. The same offset is asked for again: the leader has no earlier one.
+    /// The log ends in the middle of the first batch of the last answer: records were deleted up to there. If nothing
+    /// before counts any more, here or at the leader, the log is to begin anew with that batch, then
+    /// [`Fetcher::moved`]. Says whether it is. The same offset is asked for again: the leader serves no earlier one.
     pub fn begin_earlier(&mut self, id: PartitionId) -> bool {
         let followed = self.partitions.get_mut(&id);
         let Some(followed) = followed.filter(|it| it.phase == Phase::Appending) else {
             return false;
         };
+        if followed.position.log_start.max(followed.leader.log_start) < followed.position.end {
+            return false;
+        }
         followed.floor = followed.position.end;
         self.agenda.enter(id, followed, Phase::Moving);
         true

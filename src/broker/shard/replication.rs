@@ -49,8 +49,7 @@ pub enum ReplicaNews {
     },
     /// What was fetched could not be appended, or not all of it.
     Failed(PartitionId),
-    /// Its log is empty, and the leader's first batch begins before it, at that offset: records were deleted up to the
-    /// middle of that batch.
+    /// Its log ends in the middle of the batch that the leader has sent, which begins at that offset.
     BeginsEarlier(PartitionId, Offset),
     /// Its log was cut, and stands there.
     Moved {
@@ -454,9 +453,7 @@ impl Shard {
                 self.follower_appended(slot);
             }
             Err(FetchFault::Misplaced(Misplaced { first, last, next }))
-                if next == partition.store.log().log_start()
-                    && (Offset(0)..next).contains(&first)
-                    && last >= next =>
+                if (Offset(0)..next).contains(&first) && last >= next =>
             {
                 self.replica_news
                     .push(ReplicaNews::BeginsEarlier(id, first));

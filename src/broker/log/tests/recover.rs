@@ -376,6 +376,8 @@ fn a_checkpoint_of_epochs_that_is_older_than_durable_batches_is_built_anew() {
     assert_eq!(right, "0\n4\n0 0\n2 26\n3 28\n7 68\n");
     // This replica has led at 60 without writing.
     texts.push("0\n4\n0 0\n2 26\n3 28\n5 60\n".into());
+    // Records before 30 were deleted, and the checkpoint of log starts does not say so.
+    texts.push("0\n2\n3 30\n7 68\n".into());
     let closed = store.close();
     let mut rolled = closed.clone();
     rolled.files.insert((Offset(86), FileKind::Log), Vec::new());

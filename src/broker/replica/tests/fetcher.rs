@@ -395,3 +395,23 @@ fn a_log_that_is_opened_anew_during_an_append_holds_no_other_partition_up() {
     let plan = fetcher.next_request(at_ms(3)).expect("a request");
     assert_eq!(plan.partitions[0].offset, Offset(12));
 }
+
+#[test]
+fn a_log_that_ends_in_the_middle_of_a_batch_begins_anew_only_if_all_of_it_is_deleted() {
+    let mut fetcher = following(2);
+    fetcher.next_request(at_ms(0)).expect("a request");
+    let from = |at, start| PartitionAnswer {
+        log_start: Offset(start),
+        ..records(at)
+    };
+    answer(&mut fetcher, 1, &[from(0, 10), from(1, 9)]);
+    assert!(fetcher.begin_earlier(partition_id(0)));
+    assert!(!fetcher.begin_earlier(partition_id(1)));
+    fetcher.append_failed(at_ms(1), partition_id(1), None);
+    fetcher.moved(partition_id(0), position(8, -1));
+    let plan = fetcher.next_request(at_ms(2)).expect("a request");
+    assert_eq!(
+        (named(&plan), plan.partitions[0].offset),
+        (vec![0], Offset(10))
+    );
+}
