@@ -189,7 +189,10 @@ impl<T> Brokers<T> {
         if !topic.error_code.is_none() {
             return;
         }
-        self.topic = Some(topic.topic_id);
+        // The epochs of a topic that was made again begin anew.
+        if self.topic.replace(topic.topic_id) != Some(topic.topic_id) {
+            self.leaders.clear();
+        }
         for partition in &topic.partitions {
             let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
             let index = partition.partition_index;

@@ -37,6 +37,10 @@ pub struct Counts {
     pub group_commits: u64,
     /// Leaders of partitions that were seen.
     pub leaders: u64,
+    /// Reassignments that were accepted.
+    pub moves: u64,
+    /// Deletions of records that were acknowledged.
+    pub trims: u64,
 }
 
 impl Counts {
@@ -48,6 +52,8 @@ impl Counts {
         self.read += other.read;
         self.group_commits += other.group_commits;
         self.leaders += other.leaders;
+        self.moves += other.moves;
+        self.trims += other.trims;
     }
 }
 

@@ -4,7 +4,8 @@
 //! First links are cut, wholly and one way, and slow; brokers are killed, lose their power, are stopped for longer than
 //! their session and stop in order. At most one of them has lost its power, and only while another replica in sync has
 //! all that it had: otherwise what was committed may be gone. Then all is healed, and within [`HEALED_US_MAX`] every replica must
-//! be in sync and equal to the others, and hold what was promised (`ledger.rs`).
+//! be in sync and equal to the others, and hold what was promised (`ledger.rs`). In some clusters replicas are moved
+//! and topics deleted all the while (`operator.rs`).
 
 mod brokers;
 mod cluster;
@@ -12,6 +13,7 @@ mod committer;
 mod consumer;
 mod founder;
 mod ledger;
+mod operator;
 mod plan;
 mod play;
 mod producer;
@@ -35,6 +37,13 @@ const REPLICAS_MAX: u64 = 3;
 const HEALED_US_MAX: u64 = 60_000_000;
 
 const SEEDS: u64 = 20;
+
+/// Seeds that have found something, run every time.
+const KEPT: [u64; 2] = [
+    // A follower's timer stayed due while it asked where its leader's log begins.
+    20811, // After a loss of power a follower had its records, and no leader epochs.
+    20858,
+];
 
 /// Planted bugs, each with the seeds within which it must be caught.
 const MUTATIONS: [(Mutation, u64); 6] = [
@@ -69,9 +78,10 @@ fn a_cluster_keeps_its_promises() {
     let first = number("SIM_FIRST").unwrap_or(0);
     let total = Mutex::new(Summary::default());
     let failures = Mutex::new(Vec::new());
+    let seeds: Vec<u64> = KEPT.into_iter().chain(first..first + count).collect();
     on_all_cores(
-        count,
-        |at| run(first + at, mutation, Detail::Count),
+        seeds.len() as u64,
+        |at| run(seeds[at as usize], mutation, Detail::Count),
         |result| match result {
             Ok(summary) => {
                 total.lock().expect("nobody panics with it").add(&summary);
@@ -90,7 +100,11 @@ fn a_cluster_keeps_its_promises() {
     let failures = failures.into_inner().expect("all threads ended");
     report(&failures, |seed| run(seed, mutation, Detail::Text));
     let counts = total.counts;
-    let is_tested = counts.committed > 0 && counts.read > 0 && counts.group_commits > 0;
+    let is_tested = counts.committed > 0
+        && counts.read > 0
+        && counts.group_commits > 0
+        && counts.moves > 0
+        && counts.trims > 0;
     assert!(is_tested || count < SEEDS, "nothing was tested");
 }
 

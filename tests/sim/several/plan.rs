@@ -40,6 +40,8 @@ pub struct Plan {
     pub consumers: u32,
     /// Groups that commit.
     pub committers: u32,
+    /// Whether replicas are moved, and topics deleted.
+    pub has_operator: bool,
     /// When what happens, microseconds after the beginning.
     pub faults: Vec<(u64, Fault)>,
     /// The time of faults.
@@ -99,6 +101,10 @@ impl Plan {
                 duration_us,
             ));
         }
+        let apart = &mut random.fork("short life");
+        if apart.percent(20) {
+            faults.extend(Fault::short_life(apart, count, duration_us));
+        }
         faults.sort_by_key(|(at_us, _)| *at_us);
         let min_in_sync = random.between(1, 2);
         Plan {
@@ -115,6 +121,7 @@ impl Plan {
             producers: random.between(1, 3) as u32,
             consumers: random.between(1, 2) as u32,
             committers: random.between(0, 1) as u32,
+            has_operator: seed.is_multiple_of(3),
             faults,
             duration_us,
         }
@@ -222,6 +229,18 @@ impl Fault {
         vec![
             (at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us)),
             (at_us + 1, Fault::Cut(ways, cut_us)),
+        ]
+    }
+
+    /// A broker is asked to stop while it joins the cluster and opens its logs.
+    fn short_life(random: &mut Random, brokers: usize, duration_us: u64) -> [(u64, Fault); 2] {
+        let at_us = random.between(CALM_US, duration_us);
+        let broker = random.below(brokers as u64) as usize;
+        let down_us = random.magnitude(100_000, 2_000_000);
+        let stop_us = at_us + down_us + random.magnitude(10_000, 500_000);
+        [
+            (at_us, Fault::Crash(broker, Crash::Kill, down_us)),
+            (stop_us, Fault::Stop(broker, down_us)),
         ]
     }
 

@@ -6,6 +6,7 @@ use super::committer::Committer;
 use super::consumer::Consumer;
 use super::founder::Founder;
 use super::ledger::{Counts, Ledger, Phase};
+use super::operator::Operator;
 use super::plan::{Fault, Plan};
 use super::producer::Producer;
 use super::replicas::{self, Marks, Unpowered};
@@ -161,6 +162,11 @@ impl<'a> Run<'a> {
             self.world.add_actor(Box::new(consumer), start_us);
             self.clients += 1;
         }
+        if plan.has_operator {
+            let operator = Operator::new(self.clients, plan.partitions, count, ledger());
+            self.world.add_actor(Box::new(operator), start_us);
+            self.clients += 1;
+        }
         for _ in 0..plan.committers {
             let committer = Committer::new(self.clients, count, ledger());
             self.world.add_actor(Box::new(committer), start_us);
@@ -215,7 +221,7 @@ impl<'a> Run<'a> {
         }
         self.summary.healed_ms = (self.world.now_us() - healed_us) / 1_000;
         let mut ledger = self.ledger.borrow_mut();
-        replicas::check_at_last(&self.world, &mut ledger);
+        replicas::check_at_last(&mut self.world, &mut ledger);
         let trace = self.trace.borrow();
         Summary {
             hash: trace.hash(),
@@ -229,6 +235,7 @@ impl<'a> Run<'a> {
         let all_done = self.ledger.borrow().done.len() == self.clients as usize;
         all_done
             && self.agenda.is_empty()
+            && self.stopping.is_empty()
             && replicas::are_equal(&mut self.world)
             && replicas::wrong_epochs(&self.world).is_none()
     }
@@ -383,7 +390,8 @@ impl<'a> Run<'a> {
         let are_safe = partitions.all(|(.., it)| it.isr.len() > 1);
         // Where one replica in sync is enough, the controller may take the one that has lost its log for the last.
         let is_known = self.plan.min_in_sync > 1 || self.world.now_us() >= self.silent_until_us;
-        are_safe && is_known && self.crashed.is_empty()
+        // A move may leave that broker with the only replica.
+        are_safe && is_known && self.crashed.is_empty() && !self.plan.has_operator
     }
 
     /// Looks what has happened, and whether all is as it should be.

@@ -8,12 +8,13 @@ use crate::disk::SimDisk;
 use crate::history::RecordId;
 use crate::records::{self, Found};
 use crate::world::World;
+use millstream::batch::scan;
 use millstream::io::Disk;
 use millstream::log::Epochs;
 use millstream::metadata::{Image, Partition};
 use millstream::server::Worker;
 use millstream::store::files::LEADER_EPOCHS;
-use millstream::types::NodeId;
+use millstream::types::{NodeId, TopicId};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -37,6 +38,10 @@ pub fn partitions(image: &Image) -> impl Iterator<Item = (&str, i32, &Partition)
     all.map(|(topic, index, partition)| (&*topic.name, index.0, partition))
 }
 
+fn id_of(image: &Image, topic: &str) -> TopicId {
+    image.topic(topic).expect("it is there").id
+}
+
 /// Who leads what, for people.
 pub fn describe(image: &Image) -> String {
     let all = partitions(image).map(|(topic, index, it)| {
@@ -53,16 +58,16 @@ pub fn describe(image: &Image) -> String {
 pub type Unpowered = BTreeMap<usize, i64>;
 
 /// How far each partition is committed, by topic and index: what any of its replicas has ever known.
-pub type Marks = BTreeMap<(String, i32), i64>;
+pub type Marks = BTreeMap<(TopicId, i32), i64>;
 
 /// Where a log ends and how far it is committed, by machine, topic and partition.
-type Ends = BTreeMap<(usize, String, i32), (i64, i64)>;
+type Ends = BTreeMap<(usize, TopicId, i32), (i64, i64)>;
 
 fn ends(world: &mut World<Worker>) -> Ends {
     let mut ends = Ends::new();
     for machine in 0..world.machines.len() {
         for log in world.logs(machine) {
-            let key = (machine, log.topic.to_string(), log.partition);
+            let key = (machine, log.topic_id, log.partition);
             ends.insert(key, (log.log_end.0, log.high_watermark.0));
         }
     }
@@ -76,7 +81,7 @@ pub fn note_marks(world: &mut World<Worker>, marks: &mut Marks) {
 
 fn raise(marks: &mut Marks, ends: &Ends) {
     for ((_, topic, index), (_, here)) in ends {
-        let mark = marks.entry((topic.clone(), *index)).or_insert(0);
+        let mark = marks.entry((*topic, *index)).or_insert(0);
         *mark = (*mark).max(*here);
     }
 }
@@ -92,11 +97,14 @@ pub fn check_ends(
     raise(marks, &ends);
     let Some(image) = image(world) else { return };
     for (topic, index, partition) in partitions(image) {
-        let mark = marks.get(&(topic.to_owned(), index)).copied().unwrap_or(0);
+        let mark = marks
+            .get(&(id_of(image, topic), index))
+            .copied()
+            .unwrap_or(0);
         let known = if topic == TOPIC { ledger.end(index) } else { 0 };
         let committed = mark.max(known);
         for id in &partition.isr {
-            let end = ends.get(&(machine(*id), topic.to_owned(), index));
+            let end = ends.get(&(machine(*id), id_of(image, topic), index));
             let Some((end, _)) = end.filter(|_| !unpowered.contains_key(&machine(*id))) else {
                 continue;
             };
@@ -116,7 +124,7 @@ pub fn check_contents(world: &mut World<Worker>, unpowered: &Unpowered, ledger: 
         let mut seen: BTreeMap<(i64, i32), RecordId> = BTreeMap::new();
         for id in &partition.replicas {
             let at = machine(*id);
-            if !ends.contains_key(&(at, topic.to_owned(), index)) {
+            if !ends.contains_key(&(at, id_of(image, topic), index)) {
                 continue;
             }
             let (records, epochs) = read(&world.machines[at].disk, topic, index);
@@ -142,7 +150,7 @@ pub fn are_equal(world: &mut World<Worker>) -> bool {
         return false;
     };
     partitions(image).all(|(topic, index, partition)| {
-        let end = |id: &NodeId| ends.get(&(machine(*id), topic.to_owned(), index));
+        let end = |id: &NodeId| ends.get(&(machine(*id), id_of(image, topic), index));
         let mut all = partition.replicas.iter().map(end);
         let first = all.next().flatten();
         let is_committed = first.is_some_and(|(end, mark)| end == mark);
@@ -174,10 +182,23 @@ pub fn wrong_epochs(world: &World<Worker>) -> Option<String> {
 }
 
 /// When all is over: the logs are equal, byte by byte, and hold what they must.
-pub fn check_at_last(world: &World<Worker>, ledger: &mut Ledger) {
+pub fn check_at_last(world: &mut World<Worker>, ledger: &mut Ledger) {
+    let logs: Vec<_> = (0..world.machines.len())
+        .flat_map(|at| world.logs(at))
+        .collect();
     let image = image(world).expect("the controller runs");
     for (topic, index, partition) in partitions(image) {
-        let log = |id: &NodeId| whole(&world.machines[machine(*id)].disk, topic, index);
+        // Each replica drops deleted records in its own time.
+        let own = logs
+            .iter()
+            .filter(|it| *it.topic == *topic && it.partition == index);
+        let start = own.map(|it| it.log_start).max().unwrap_or_default();
+        let log = |id: &NodeId| {
+            let mut bytes = whole(&world.machines[machine(*id)].disk, topic, index);
+            let deleted = scan(&bytes).take_while(|(_, header)| header.last_offset() < start);
+            let deleted: usize = deleted.map(|(_, header)| header.size()).sum();
+            bytes.split_off(deleted)
+        };
         let first = log(&partition.replicas[0]);
         for id in &partition.replicas {
             let other = log(id);
