@@ -26,6 +26,10 @@ impl Epochs {
     /// Reads `leader-epoch-checkpoint`; `None` if it is damaged or its entries do not ascend. An
     /// empty file has no entries.
     pub fn parse(file: &str) -> Option<Epochs> {
+        // The last number of a torn file may lack digits.
+        if !file.is_empty() && !file.ends_with('\n') {
+            return None;
+        }
         let mut epochs = Epochs::default();
         for line in lines(file)? {
             let (epoch, start) = line.split_once(' ')?;
@@ -205,6 +209,7 @@ mod tests {
             "0\n1\n0 9223372036854775807\n",
             "0\n2\n1 5\n0 6\n",
             "0",
+            "0\n2\n0 0\n4 63",
         ] {
             assert_eq!(Epochs::parse(bad), None, "{bad:?}");
         }
