@@ -108,6 +108,9 @@ impl Log {
         } = *batch;
         let size = header.size() as u32;
         let last_offset = header.last_offset();
+        if header.record_count <= 0 && !header.is_legacy() {
+            self.emptied_below = header.next_offset();
+        }
         let ahead = &self.ahead;
         // Behind a large gap also an empty segment is too far away for its index.
         let is_far = last_offset.0 - ahead.base.0 > i64::from(i32::MAX);

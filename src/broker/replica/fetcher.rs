@@ -351,6 +351,16 @@ impl Fetcher {
             return None;
         }
         self.under_way = true;
+        // A partition is back that the session still has. What the leader has told of it meanwhile was not taken, and
+        // only a new session has that told again.
+        let is_back = |id| {
+            self.partitions
+                .get(id)
+                .is_some_and(|it| it.phase == Phase::Fetching)
+        };
+        if self.agenda.forgotten.iter().any(is_back) {
+            self.session_epoch = 0;
+        }
         let (partitions, forgotten) = match self.session_epoch {
             0 => (self.name_all(), Vec::new()),
             _ => self.name_changed(),
@@ -408,7 +418,6 @@ impl Fetcher {
             followed.queued = false;
             if followed.phase == Phase::Fetching {
                 followed.in_session = true;
-                self.agenda.forgotten.remove(&id);
                 named.push(followed.ask(id, &self.config));
             }
         }

@@ -6,6 +6,7 @@
 //! nothing of what may be written there next.
 
 use super::checkpoints::CutLog;
+use super::commit::Leadership;
 use super::mail::Mail;
 use super::missing::MissingPartition;
 use super::{Life, Outbox, ReplicaNews, Shard, Waiting};
@@ -152,6 +153,10 @@ impl Shard {
         log.begin_high_watermark(before.log().high_watermark());
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
         store.succeed(before);
+        // After an unclean election other records take the place of committed ones.
+        if let Leadership::Following { high_watermark } = &mut partition.leadership {
+            *high_watermark = store.log().high_watermark();
+        }
         partition.store = store;
         if matches!(partition.life, Life::Dying { .. }) {
             return self.slot_is_quiet(slot, out);

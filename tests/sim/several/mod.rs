@@ -39,7 +39,10 @@ const HEALED_US_MAX: u64 = 60_000_000;
 const SEEDS: u64 = 20;
 
 /// Seeds that have found something, run every time.
-const KEPT: [u64; 2] = [
+const KEPT: [u64; 4] = [
+    // After a cut a follower was not told the high watermark again.
+    96, // A torn checkpoint of epochs was believed.
+    542,
     // A follower's timer stayed due while it asked where its leader's log begins.
     20811, // After a loss of power a follower had its records, and no leader epochs.
     20858,
