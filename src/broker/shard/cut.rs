@@ -163,7 +163,7 @@ impl Shard {
         }
         partition.life = Life::Serving;
         let topic = partition.topic.clone();
-        let image = self.image.clone();
+        let image = self.newest_image().clone();
         let config = self.topic_config(&image, &topic);
         self.configure(slot, &config);
         if self.slot(slot).leadership.leads() {

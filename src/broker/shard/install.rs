@@ -353,11 +353,15 @@ impl Shard {
         self.note_directory(id, Some(log_dir), image);
     }
 
-    /// Whether this broker has a replica of the partition, by the newest image, which may not be in force yet.
-    pub(super) fn holds(&self, id: PartitionId) -> bool {
+    /// The image that the partitions have their roles and settings from. It may not be in force for clients yet.
+    pub(super) fn newest_image(&self) -> &Arc<Image> {
         let coming = self.installs.values().last();
-        let newest = coming.map_or(&self.image, |install| &install.change.image);
-        newest.has_replica(id, self.config.node_id)
+        coming.map_or(&self.image, |install| &install.change.image)
+    }
+
+    /// Whether this broker has a replica of the partition, by that image.
+    pub(super) fn holds(&self, id: PartitionId) -> bool {
+        self.newest_image().has_replica(id, self.config.node_id)
     }
 
     pub(super) fn one_less(&mut self, install: u64, out: &mut Outbox) {

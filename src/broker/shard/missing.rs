@@ -233,7 +233,7 @@ impl Shard {
         };
         tracing::info!(%directory, "the partition is there now");
         let id = partition.id;
-        let image = self.image.clone();
+        let image = self.newest_image().clone();
         self.take_in(now, partition, opened, &image, out);
         self.tell_of_missing(id, false, out);
         // Where there is room for one there is room for more, as a rule.

@@ -215,7 +215,7 @@ impl Shard {
     pub(super) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.slots[slot as usize].as_ref();
         if partition.is_some_and(|it| it.turn.is_some()) {
-            let image = self.image.clone();
+            let image = self.newest_image().clone();
             self.take_turn(now, slot, &image, out);
         }
     }
