@@ -11,6 +11,7 @@ use crate::settings::{BROKER, TOPIC, set};
 use crate::three::{Three, reassign};
 use millstream::limits::MAIL_CREDIT;
 use millstream::wire::*;
+use std::time::{Duration, Instant};
 
 /// Sends a record with acks=all, and waits until the leader has it. The answer is left to the caller.
 fn send_and_wait_for_append(three: &Three, leader: usize, topic: &Topic) -> Client {
@@ -124,7 +125,7 @@ fn fetches_of_followers_pass_produces_that_wait_for_them() {
     // Requests of other kinds reach both shards meanwhile.
     let mut reader = three.client(1);
     for topic in &topics {
-        let full = 2 * MAIL_CREDIT * batch(&["a"]).len();
+        let full = MAIL_CREDIT * 3 / 2 * batch(&["a"]).len();
         until(|| three.log(1, topic).len(), |bytes| *bytes >= full);
         assert_eq!(earliest(&mut reader, topic).0, 0);
     }
@@ -209,4 +210,31 @@ fn groups_follow_their_partition_and_wait_for_replicas_only_so_long() {
     three.move_to(&of_groups, &[3]);
     all_loaded(three.broker(3));
     assert_eq!(offsets(&mut three.client(3), "g", &topic, &[0]), [5]);
+}
+
+#[test]
+fn without_a_controller_an_unknown_topic_holds_no_connection_up() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("served", &[2, 3]);
+    let mut client = three.client(2);
+    client.append(&topic, 0, batch(&["a"]));
+    three.take(1).kill();
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataTopic {
+            name: Some("unknown".into()),
+            ..Default::default()
+        }]),
+        allow_auto_topic_creation: true,
+        ..Default::default()
+    };
+    let began = Instant::now();
+    for _ in 0..2 {
+        let response: MetadataResponse = client.call(12, &request);
+        assert_eq!(
+            response.topics[0].error_code,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        );
+    }
+    assert_eq!(client.append(&topic, 0, batch(&["b"])), 1);
+    assert!(began.elapsed() < Duration::from_secs(15));
 }

@@ -117,10 +117,16 @@ impl AutoCreate {
         let AdminAnswer::Created(created) = answer else {
             unreachable!("a creation is answered by its results")
         };
+        // The topic is just unknown then, and the client asks again.
+        let passing = [
+            ErrorCode::TOPIC_ALREADY_EXISTS,
+            ErrorCode::REQUEST_TIMED_OUT,
+            ErrorCode::NOT_CONTROLLER,
+        ];
         let errors = created
             .into_iter()
             .filter_map(|(name, result)| Some((name, result.err()?.code)))
-            .filter(|(_, error)| *error != ErrorCode::TOPIC_ALREADY_EXISTS)
+            .filter(|(_, error)| !passing.contains(error))
             .collect();
         self::answer(context, &self.head, &self.asked, &errors)
     }

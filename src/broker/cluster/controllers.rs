@@ -1,8 +1,8 @@
 //! The conversation of a broker with the controllers of its cluster, on shard 0.
 //!
-//! One connection follows the metadata log, at any controller until one names the leader. Another one goes to
-//! the leader alone, with what only it decides: fetches wait there for news, and nothing else may wait behind
-//! them.
+//! One connection follows the metadata log, at any controller until one names the leader. Two more go to the
+//! leader alone: one with heartbeats, one with what only it decides. A controller answers a connection's requests in
+//! order, and a heartbeat must not wait behind a long poll or a hundred new topics.
 //!
 //! Every committed state of the log that differs from the last one is installed on all shards, one at a time:
 //! what comes meanwhile goes together into the next.
@@ -36,7 +36,7 @@ const HEARTBEAT: i16 = 1;
 const HEARTBEAT_WITH_CORDONED: i16 = 2;
 
 /// The pause after a refusal that another attempt may mend, in microseconds.
-const AGAIN_US: u64 = 100_000;
+pub(super) const AGAIN_US: u64 = 100_000;
 
 /// Where the answers to installations go: to this conversation.
 const INSTALLED: ReturnTo = Desk::Cluster.of(ShardId(0));
@@ -56,6 +56,8 @@ pub struct Controllers {
     log_again_us: u64,
     /// The leader, once it is known.
     active: Option<PeerId>,
+    /// The same node, for registration and heartbeats.
+    beats: Option<PeerId>,
     observer: Observer,
     membership: Membership,
     in_sync: InSyncSets,
@@ -106,6 +108,7 @@ impl Controllers {
             log,
             log_again_us: 0,
             active: None,
+            beats: None,
             in_sync: InSyncSets::default(),
             decisions: Decisions::default(),
             directories: Directories::default(),
@@ -177,7 +180,8 @@ impl Controllers {
     /// When [`Controllers::drive`] has something to do without news, microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
         let can_tell = self.active.is_some_and(|it| peers.is_connected(it));
-        let beat = self.membership.poll_timeout().filter(|_| can_tell);
+        let can_beat = self.beats.is_some_and(|it| peers.is_connected(it));
+        let beat = self.membership.poll_timeout().filter(|_| can_beat);
         let can_read = peers.is_connected(self.log) && !peers.is_asked(self.log);
         let log = Some(self.log_again_us).filter(|_| can_read);
         let decisions = self.decisions.poll_timeout();
@@ -207,8 +211,8 @@ impl Controllers {
         {
             self.read_log(peers, context);
         }
-        if let Some(active) = self.active
-            && peers.is_connected(active)
+        if let Some(beats) = self.beats
+            && peers.is_connected(beats)
         {
             let applied = self.observer.applied();
             self.membership.applied(now, applied);
@@ -218,7 +222,7 @@ impl Controllers {
             match self.membership.next(now, applied, log_dirs) {
                 Some(Said::Register(request)) => {
                     peers.ask(
-                        active,
+                        beats,
                         REGISTRATION,
                         &request,
                         Question::Registration,
@@ -231,10 +235,14 @@ impl Controllers {
                         None => HEARTBEAT,
                     };
                     let question = Question::Heartbeat(version);
-                    peers.ask(active, version, &request, question, context);
+                    peers.ask(beats, version, &request, question, context);
                 }
                 None => {}
             }
+        }
+        if let Some(active) = self.active
+            && peers.is_connected(active)
+        {
             let own = (self.node, self.membership.epoch());
             self.in_sync.ask(own, active, peers, context);
             self.decisions.ask_controller(own, active, peers, context);
@@ -348,12 +356,19 @@ impl Controllers {
             return;
         }
         peers.turn(self.log, &leader.address, context);
-        match self.active {
-            Some(active) => {
-                let unanswered = peers.turn(active, &leader.address, context);
-                self.forget(unanswered, context);
-            }
-            None => self.active = Some(peers.add(leader.address.clone(), context)),
+        let address = &leader.address;
+        // A heartbeat that is lost leaves time for another one.
+        let timeout_ms =
+            (self.config.session_timeout_ms / 2).max(self.config.controller_timeout_ms);
+        let beats = *self
+            .beats
+            .get_or_insert_with(|| peers.add_with_timeout(address.clone(), timeout_ms, context));
+        let active = *self
+            .active
+            .get_or_insert_with(|| peers.add(address.clone(), context));
+        for peer in [beats, active] {
+            let unanswered = peers.turn(peer, address, context);
+            self.forget(unanswered, context);
         }
         if self.leader.as_ref() != Some(&leader) {
             let (node, epoch) = (leader.node, leader.epoch);

@@ -2,6 +2,7 @@
 //! (KIP-590), topics that are made on the way, producer ids. Questions wait here while no controller leads.
 
 use super::Question;
+use super::controllers::AGAIN_US;
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::io::Pieces;
 use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
@@ -24,6 +25,8 @@ const ALLOCATE_PRODUCER_IDS: i16 = 0;
 
 /// How long a client waits for a controller, in microseconds.
 const PATIENCE_US: u64 = 30_000_000;
+/// How long it waits for one to make topics on the way: its produces and fetches wait behind that.
+const TOPICS_PATIENCE_US: u64 = 500_000;
 /// How long a topic that was made may take to be known here.
 const KNOWN_US: u64 = 5_000_000;
 
@@ -41,6 +44,8 @@ pub(super) enum Wish {
         frame: Bytes,
         /// The client.
         client: IpAddr,
+        /// Until when the client waits, microseconds.
+        until_us: u64,
     },
     /// Topics.
     Topics {
@@ -58,6 +63,8 @@ pub(super) enum Wish {
 pub(super) struct Decisions {
     /// Each with the time until which it may wait, microseconds.
     waiting: VecDeque<(u64, Wish)>,
+    /// The controller has said that it is none any more: nothing is asked before this time.
+    again_us: Option<u64>,
     /// Ids that the controller has given and no producer has yet.
     producer_ids: Range<i64>,
     /// Producers that wait for an id.
@@ -70,13 +77,14 @@ pub(super) struct Decisions {
 impl Decisions {
     /// A client's request is handed on.
     pub(super) fn forward(&mut self, now: Now, from: ReturnTo, frame: Bytes, client: IpAddr) {
+        let until_us = now.monotonic_us + PATIENCE_US;
         let wish = Wish::Request {
             from,
             frame,
             client,
+            until_us,
         };
-        self.waiting
-            .push_back((now.monotonic_us + PATIENCE_US, wish));
+        self.waiting.push_back((until_us, wish));
     }
 
     /// This broker itself wants something.
@@ -89,7 +97,7 @@ impl Decisions {
             AdminAsk::CreateTopics { topics, .. } => {
                 let wish = Wish::Topics { from, topics };
                 self.waiting
-                    .push_back((now.monotonic_us + PATIENCE_US, wish));
+                    .push_back((now.monotonic_us + TOPICS_PATIENCE_US, wish));
             }
             ask => unreachable!("a client's {ask:?} is handed on as it came"),
         }
@@ -114,19 +122,18 @@ impl Decisions {
     /// When something has waited too long, microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let made = self.made.iter().map(|(until_us, ..)| *until_us);
-        let waiting = self.waiting.front().map(|(until_us, _)| *until_us);
-        made.chain(waiting).min()
+        let waiting = self.waiting.iter().map(|(until_us, _)| *until_us);
+        made.chain(waiting).chain(self.again_us).min()
     }
 
     /// Gives up what has waited too long, and answers what the image here shows now.
     pub(super) fn settle(&mut self, now: Now, image: &Image, out: &mut Outbox) {
-        while self
-            .waiting
-            .front()
-            .is_some_and(|(until_us, _)| *until_us <= now.monotonic_us)
-        {
-            let (_, wish) = self.waiting.pop_front().expect("just seen");
-            self.refuse(wish, out);
+        self.again_us.take_if(|us| *us <= now.monotonic_us);
+        for (until_us, wish) in std::mem::take(&mut self.waiting) {
+            match until_us <= now.monotonic_us {
+                true => self.refuse(wish, out),
+                false => self.waiting.push_back((until_us, wish)),
+            }
         }
         let is_known = |answer: &AdminAnswer| {
             let AdminAnswer::Created(topics) = answer else {
@@ -152,6 +159,12 @@ impl Decisions {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
+        if self
+            .again_us
+            .is_some_and(|us| context.now.monotonic_us < us)
+        {
+            return;
+        }
         for (_, wish) in std::mem::take(&mut self.waiting) {
             match &wish {
                 Wish::Request { frame, client, .. } => {
@@ -193,9 +206,15 @@ impl Decisions {
     ) -> Result<(), DecodeError> {
         let (now, out) = (context.now, &mut *context.out);
         match wish {
-            Wish::Request { from, .. } => {
+            Wish::Request { from, until_us, .. } => {
                 let (_, response) =
                     decode_response::<EnvelopeResponse<'_>>(frame.chunks(), ENVELOPE)?;
+                // Nothing was done: its successor is asked.
+                if response.error_code == ErrorCode::NOT_CONTROLLER {
+                    self.again_us = Some(now.monotonic_us + AGAIN_US);
+                    self.waiting.push_back((until_us, wish));
+                    return Ok(());
+                }
                 let data = response
                     .response_data
                     .filter(|_| response.error_code == ErrorCode::NONE);
