@@ -4,7 +4,7 @@ use crate::broker::{Topic, shard_of};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::delete_records::{self, delete, earliest};
 use crate::members::{
-    COMMIT, all_loaded, commit_request, find, nowhere, offsets, the_error, until,
+    COMMIT, Member, all_loaded, commit_request, find, nowhere, offsets, the_error, until,
 };
 use crate::records::{batch, values};
 use crate::settings::{BROKER, TOPIC, set};
@@ -203,8 +203,10 @@ fn groups_follow_their_partition_and_wait_for_replicas_only_so_long() {
         until(|| commit(2, offset), |error| error.is_none());
     }
     assert_eq!(commit(3, 9), ErrorCode::NOT_COORDINATOR);
+    let mut stranger = Member::of(three.broker(2), "other");
     three.broker(3).pause();
     assert_eq!(commit(2, 4), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    assert_eq!(stranger.heartbeat(), ErrorCode::UNKNOWN_MEMBER_ID);
     three.broker(3).resume();
     until(|| commit(2, 5), |error| error.is_none());
     three.move_to(&of_groups, &[3]);

@@ -111,7 +111,7 @@ impl Shard {
         match &partition.groups {
             // Its next epoch begins when the log is at rest.
             Some(_) if partition.turn.is_some() => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            // It could not be committed, and would hold up the heartbeats behind it.
+            // It could not be committed, and would hold up the replies behind it.
             Some(_)
                 if matches!(call, Call::Commit(_))
                     && !partition.leadership.has_enough_replicas() =>
@@ -169,7 +169,10 @@ impl Shard {
 
     fn take_group_step(&mut self, now: Now, slot: u32, step: Step, out: &mut Outbox) {
         let Step { records, replies } = step;
-        if records.is_empty() {
+        if records.is_empty() && matches!(replies[..], [(_, Reply::Heartbeat(_))]) {
+            // It shows nothing of the log: members keep their places while replicas are missing.
+            tell(replies, out);
+        } else if records.is_empty() {
             self.reply_when_committed(now, slot, replies, out);
         } else {
             let codec = Codec::from_id(self.config.offsets_topic_codec);
