@@ -41,14 +41,18 @@ impl Context<'_> {
     }
 }
 
-/// The replicas that cannot be read, as clients are told: those of brokers that are gone or fenced, and the
-/// only one where it has no leader, because its disk or its broker has no room for it.
+/// The replicas that cannot be read, as clients are told: those of brokers that are gone or fenced, those in a
+/// failed directory, and the only one where it has no leader, because its disk or its broker has no room for it.
 pub(super) fn offline_replicas(image: &Image, partition: &Partition) -> Vec<i32> {
     let is_lost = partition.leader == NO_LEADER && partition.replicas.len() == 1;
-    let is_offline = |id: &NodeId| is_lost || image.broker(*id).is_none_or(|it| it.fenced);
-    let replicas = partition.replicas.iter();
-    replicas
-        .filter(|id| is_offline(id))
-        .map(|id| id.0)
-        .collect()
+    let is_offline = |(at, id): &(usize, &NodeId)| {
+        let directory = partition.directories.get(*at).copied().unwrap_or_default();
+        let has_failed = |it: &Broker| !it.has_online(directory) && !partition.isr.contains(id);
+        is_lost
+            || image
+                .broker(**id)
+                .is_none_or(|it| it.fenced || has_failed(it))
+    };
+    let replicas = partition.replicas.iter().enumerate();
+    replicas.filter(is_offline).map(|(_, id)| id.0).collect()
 }
