@@ -8,6 +8,7 @@ MILLSTREAM is the binary (default target/dist/millstream), CACHE holds Kafka's j
 Every process ends with the cluster.
 """
 
+import json
 import os
 import random
 import signal
@@ -18,7 +19,7 @@ import time
 import uuid
 from base64 import urlsafe_b64encode
 from pathlib import Path
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Self
 
@@ -62,9 +63,8 @@ def free_ports(count: int) -> list[int]:
     return ports
 
 
-def java(main: str, *arguments: str, options: list[str] = QUICK, release: str | None = None) -> list[str]:
-    """The command line of one of Kafka's programs, of the present release or of another one."""
-    jars = CACHE / "jars" if release is None else CACHE / "kafka-versions" / release
+def java(main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars") -> list[str]:
+    """The command line of one of Kafka's programs."""
     options = [*options, "-Xlog:disable", "-Xlog:all=error:stderr", f"-Dlog4j2.configurationFile={JAVA_LOG}"]
     return ["java", *options, "-cp", f"{jars}/*", main, *arguments]
 
@@ -156,6 +156,12 @@ class Node:
             self.process = None
 
 
+def processor_seconds(nodes: Iterable[Node]) -> float:
+    """What these processes have used since they began."""
+    # The clock of a process, as clock_getcpuclockid(3) makes it from the process's id.
+    return sum(time.clock_gettime((~node.process.pid << 3) | 2) for node in nodes if node.process)
+
+
 class Cluster:
     """A quorum of Apache Kafka's controllers, and brokers of either kind. Without controllers the first broker, which
     is of Millstream, is the others' controller, too. `hosts` has an address for each node, controllers first; without
@@ -233,6 +239,36 @@ class Cluster:
             node.start(wait_for_port=False)
         for node in self.controllers + self.brokers:
             wait(f"{node} listens", node.is_listening, START_SECONDS)
+
+    def millstream(self, *arguments: str, given: str = "") -> str:
+        """What the command line prints that asks the first broker."""
+        environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVER": self.brokers[0].address}
+        done = subprocess.run([str(MILLSTREAM), *arguments], input=given, env=environment, capture_output=True, text=True, timeout=300)
+        if done.returncode != 0:
+            raise Failed(f"{' '.join(arguments)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def wait_until_whole(self) -> None:
+        """Until every broker serves and every replica is in sync."""
+
+        def is_whole() -> bool:
+            try:
+                shown = json.loads(self.millstream("cluster", "--json"))
+            except Failed:  # the first broker admits no clients yet
+                return False
+            serving = [it for it in shown["brokers"] if not it["fenced"] and not it["silent"]]
+            return len(serving) == len(self.brokers) and shown["under_replicated"] == shown["offline"] == 0
+
+        wait("all replicas are in sync", is_whole, START_SECONDS, 0.3)
+
+    def active_controller(self) -> Node:
+        """The one that decides."""
+        if len(self.controllers) < 2:
+            return [*self.controllers, *self.brokers][0]
+        asked = ("--bootstrap-controller", self.controllers[0].address)
+        status = tool("org.apache.kafka.tools.MetadataQuorumCommand", *asked, "describe", "--status")
+        leader = next(line.split()[1] for line in status.splitlines() if line.startswith("LeaderId"))
+        return next(it for it in self.controllers if it.number == int(leader))
 
     def __enter__(self) -> Self:
         return self
