@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use std::fs::File;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -334,4 +335,19 @@ pub fn shard_of(topic: &Topic, index: i32, shards: u16) -> u16 {
         index: PartitionIndex(index),
     };
     millstream::shard::owner_of(partition, shards).0
+}
+
+/// A port that is free, and stays so until it is bound: it lies below those that the kernel gives out, and no other test
+/// of this process gets it.
+pub fn free_port() -> u16 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let next = || {
+        std::process::id()
+            .wrapping_mul(101)
+            .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed))
+    };
+    let mut ports = std::iter::repeat_with(|| 15_000 + (next() % 17_000) as u16);
+    ports
+        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .expect("endless")
 }

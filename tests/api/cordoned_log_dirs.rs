@@ -1,10 +1,9 @@
 //! Cordoned log directories (KIP-1066): no new partition is placed there, what lies there is served.
 
-use crate::broker::{Broker, Directory};
+use crate::broker::{Broker, Directory, free_port};
 use crate::command_line::run_at;
 use crate::members::until;
 use crate::metadata_log::format;
-use std::net::TcpListener;
 use std::path::Path;
 
 fn partitions(directory: &Path, topic: &str) -> usize {
@@ -56,9 +55,7 @@ fn new_partitions_keep_out_of_cordoned_directories() {
 
 #[test]
 fn the_controller_hears_which_directories_of_others_are_cordoned() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = free.local_addr().unwrap().port();
-    drop(free);
+    let port = free_port();
     let (first, second) = (Directory::new(), Directory::new());
     format(&first.data(), 33);
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");

@@ -1,7 +1,7 @@
 //! A node that is controller and broker has others join it: its controller's listener, asked by a made-up broker
 //! that registers, sends heartbeats, leads, and falls silent.
 
-use crate::broker::{Broker, Directory, Topic};
+use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetch_topic, produce_request};
 use crate::members::until;
 use crate::metrics::ask;
@@ -11,7 +11,6 @@ use crate::three::{self, reassign};
 use millstream::metadata::versions;
 use millstream::types::Uuid;
 use millstream::wire::*;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 /// The made-up broker.
@@ -31,9 +30,7 @@ struct Guest {
 impl Guest {
     /// A controller that fences a broker after `session_ms`, and the guest as one of its brokers.
     fn join(session_ms: u32) -> Guest {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = free.local_addr().expect("it is bound").port();
-        drop(free);
+        let port = free_port();
         let directory = Directory::new();
         let host = Broker::start(
             &directory,

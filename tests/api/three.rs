@@ -1,11 +1,10 @@
 //! A cluster of three real brokers, the first of which is their controller, and requests about replicas.
 
-use crate::broker::{Broker, Directory, Topic};
+use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::until;
 use millstream::wire::*;
-use std::net::TcpListener;
 
 /// Brokers 1 to 3, in racks of their own and with two shards each. Silence is allowed for an hour: the controller fences
 /// a broker because it sees that the process has ended.
@@ -18,14 +17,12 @@ pub struct Three {
 
 impl Three {
     pub fn start(settings: &[&'static str]) -> Three {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut three = Three {
             brokers: [None, None, None],
             directories: [(); 3].map(|()| Directory::new()),
-            controller_port: free.local_addr().expect("it is bound").port(),
+            controller_port: free_port(),
             settings: settings.to_vec(),
         };
-        drop(free);
         for id in 1..=3 {
             three.start_broker(id);
         }
