@@ -113,6 +113,14 @@ impl Ledger {
         );
     }
 
+    /// Whether another broker has led the partition after the leader of that epoch.
+    pub fn is_deposed(&self, partition: i32, epoch: i32) -> bool {
+        let leaders = &self.logs[&partition].leaders;
+        leaders
+            .range(epoch..)
+            .any(|(_, leader)| *leader != leaders[&epoch])
+    }
+
     fn value(&mut self, partition: i32, offset: i64, id: RecordId, how: &str) {
         let values = &mut self.logs.entry(partition).or_default().values;
         let known = *values.entry(offset).or_insert(id);

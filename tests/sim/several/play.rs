@@ -1,6 +1,5 @@
 //! Plays what is in store for a cluster, and looks whether it keeps its promises.
 
-use super::HEALED_US_MAX;
 use super::cluster;
 use super::committer::Committer;
 use super::consumer::Consumer;
@@ -10,6 +9,7 @@ use super::operator::Operator;
 use super::plan::{Fault, Plan};
 use super::producer::Producer;
 use super::replicas::{self, Marks, Unpowered};
+use super::{HEALED_US_MAX, TOPIC};
 use crate::disk::Crash;
 use crate::network::Way;
 use crate::random::Random;
@@ -415,6 +415,11 @@ impl<'a> Run<'a> {
         {
             is_alert = true;
             self.known = image.clone();
+            for (_, index, it) in replicas::partitions(image).filter(|it| it.0 == TOPIC) {
+                self.ledger
+                    .borrow_mut()
+                    .led(index, it.leader_epoch.0, it.leader.0);
+            }
             let mut trace = self.trace.borrow_mut();
             trace.note(
                 self.world.now_us(),

@@ -264,7 +264,7 @@ impl Producer {
                 let at = (*partition, *round, *first);
                 if !error.is_none() {
                     stage.note(format_args!("{partition} #{first}: {error:?}"));
-                    self.refused(at, error);
+                    self.refused(at, *epoch, error);
                     return self.brokers.find_leaders(stage);
                 }
                 self.note(*partition, (*first, *count), result.base_offset, *epoch);
@@ -296,14 +296,21 @@ impl Producer {
         }
     }
 
-    fn refused(&mut self, (partition, round, first): (i32, u32, u64), error: ErrorCode) {
+    fn refused(
+        &mut self,
+        (partition, round, first): (i32, u32, u64),
+        epoch: i32,
+        error: ErrorCode,
+    ) {
         let lane = self.lanes.get_mut(&partition).expect("it was sent");
         if lane.round != round {
             return;
         }
         let is_next = lane.pending.front().is_some_and(|it| it.first == first);
-        // One that follows a refused batch is out of order; the first one never is.
-        let follows = !is_next && error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+        // One that follows a refused batch is out of order. The first one is only for a deposed leader that does not
+        // know it yet, and lacks what its successor has acknowledged: a produce names no epoch.
+        let has_gap = !is_next || self.ledger.borrow().is_deposed(partition, epoch);
+        let follows = has_gap && error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
         assert!(
             follows || NEWS.contains(&error),
             "producer {}: partition {partition}, record {first}: {error:?}",
