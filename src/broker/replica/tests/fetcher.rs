@@ -122,14 +122,18 @@ fn what_is_not_followed_any_more_is_forgotten_and_its_answers_ignored() {
     let mut fetcher = following(3);
     fetcher.next_request(at_ms(0)).unwrap();
     fetcher.unfollow(partition_id(0));
-    fetcher.unfollow(partition_id(1));
-    fetcher.follow(partition_id(1), LeaderEpoch(5), position(8, 3));
-    assert_eq!(answer(&mut fetcher, 1, &[records(0), records(1)]), []);
+    assert_eq!(answer(&mut fetcher, 1, &[records(0)]), []);
     let plan = fetcher.next_request(at_ms(1)).unwrap();
     assert_eq!(
         (named(&plan), plan.forgotten),
-        (vec![1], vec![partition_id(0)])
+        (vec![], vec![partition_id(0)])
     );
+    // One that is followed anew has missed an answer: a new session tells everything again.
+    fetcher.unfollow(partition_id(1));
+    fetcher.follow(partition_id(1), LeaderEpoch(5), position(8, 3));
+    assert_eq!(answer(&mut fetcher, 2, &[records(1)]), []);
+    let plan = fetcher.next_request(at_ms(2)).unwrap();
+    assert_eq!((session(&plan), named(&plan)), ((77, 0), vec![1, 2]));
     assert_eq!(plan.partitions[0].leader_epoch, LeaderEpoch(5));
 }
 
