@@ -389,7 +389,8 @@ impl<'a> Run<'a> {
         let mut partitions = replicas::partitions(image);
         let are_safe = partitions.all(|(.., it)| it.isr.len() > 1);
         // Where one replica in sync is enough, the controller may take the one that has lost its log for the last.
-        let is_known = self.plan.min_in_sync > 1 || self.world.now_us() >= self.silent_until_us;
+        let all_stay = self.world.now_us() >= self.silent_until_us && self.stopping.is_empty();
+        let is_known = self.plan.min_in_sync > 1 || all_stay;
         // A move may leave that broker with the only replica.
         are_safe && is_known && self.crashed.is_empty() && !self.plan.has_operator
     }
