@@ -227,7 +227,7 @@ impl Alone {
         self.answers.iter().any(|(of, _)| *of == ticket)
     }
 
-    fn answer(&mut self, ticket: u64) -> Answer {
+    pub fn answer(&mut self, ticket: u64) -> Answer {
         let at = self.answers.iter().position(|(of, _)| *of == ticket);
         self.answers.remove(at.expect("it is answered")).1
     }
@@ -262,7 +262,7 @@ impl Alone {
     }
 
     /// Lets everything end that has been begun, and no more.
-    fn finish_operations(&mut self) {
+    pub fn finish_operations(&mut self) {
         for (token, operation) in std::mem::take(&mut self.out.operations) {
             let outcome = self.perform(operation);
             let completion = Completion { token, outcome };

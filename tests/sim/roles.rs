@@ -1,14 +1,18 @@
 //! What becomes of a partition's role when metadata come at a bad time.
 
 use crate::alone::{Alone, PARTITION, disk, partition, topic};
-use millstream::batch::Builder;
-use millstream::log::Cut;
+use millstream::batch::{Builder, HEADER_BYTES, Header};
+use millstream::io::Pieces;
+use millstream::log::{Cut, Isolation};
+use millstream::metadata::Resource;
+use millstream::replica::Marks;
 use millstream::shard::{
-    Ask, FoundDirectory, HIGH_WATERMARKS, MissingPartition, ReadPart, ReplicaNews, ReplicaPart,
+    Answer, Ask, FoundDirectory, HIGH_WATERMARKS, MissingPartition, ReadPart, ReplicaNews,
+    ReplicaPart, Replicas,
 };
 use millstream::store::Remembered;
 use millstream::types::{Few, LeaderEpoch, NodeId, Offset, Timestamp};
-use millstream::wire::{ErrorCode, MetadataRecord, RegisterBrokerRecord};
+use millstream::wire::{ConfigRecord, ErrorCode, MetadataRecord, RegisterBrokerRecord};
 use std::path::Path;
 
 fn registered(id: i32, epoch: i64, fenced: bool) -> MetadataRecord<'static> {
@@ -37,15 +41,19 @@ fn wanted(alone: &mut Alone) -> Option<Vec<i32>> {
     sets.next_back()
 }
 
-/// Broker 2 fetches from there on.
-fn fetch(alone: &mut Alone, offset: i64, broker_epoch: i64, epoch: i32) {
-    let part = ReadPart {
+fn read_part(offset: i64, epoch: i32) -> ReadPart {
+    ReadPart {
         index: 0,
         partition: PARTITION,
         offset: Offset(offset),
         bytes_max: 1,
         epoch: LeaderEpoch(epoch),
-    };
+    }
+}
+
+/// Broker 2 fetches from there on. Returns the ticket.
+fn fetch(alone: &mut Alone, offset: i64, broker_epoch: i64, epoch: i32) -> u64 {
+    let part = read_part(offset, epoch);
     alone.ask(Ask::Replicate {
         follower: (NodeId(2), broker_epoch),
         parts: Few::from_buf([ReplicaPart {
@@ -53,7 +61,7 @@ fn fetch(alone: &mut Alone, offset: i64, broker_epoch: i64, epoch: i32) {
             last_epoch: LeaderEpoch::UNKNOWN,
             log_start: Offset(0),
         }]),
-    });
+    })
 }
 
 #[test]
@@ -219,4 +227,118 @@ fn a_stop_before_the_first_image_leaves_what_is_known_of_the_logs() {
         assert_eq!(marks, b"0\n1\nt 0 7\n");
         assert_eq!(content(".kafka_cleanshutdown").is_ok(), clean);
     }
+}
+
+/// A follower of broker 2 in epoch 1, with these records of the metadata besides.
+fn follower(more: &[MetadataRecord<'static>]) -> Alone {
+    let mut alone = Alone::new(disk());
+    let first = [
+        registered(1, 1, false),
+        registered(2, 2, false),
+        topic(),
+        partition(&[2, 1], &[2, 1], 2, 1),
+    ];
+    alone.take_records(&[&first, more].concat());
+    alone.settle();
+    alone.shard.take_replica_news();
+    alone
+}
+
+#[test]
+fn a_follower_that_becomes_the_only_replica_stops_fetching() {
+    let mut alone = follower(&[]);
+    alone.take_records(&[partition(&[1], &[1], 1, 2)]);
+    assert!(
+        alone
+            .shard
+            .take_replica_news()
+            .contains(&ReplicaNews::Unfollow(PARTITION))
+    );
+}
+
+#[test]
+fn with_flush_messages_a_follower_confirms_records_when_they_are_durable() {
+    let setting = ConfigRecord {
+        resource_type: Resource::TOPIC,
+        resource_name: "t".into(),
+        name: "flush.messages".into(),
+        value: Some("1".into()),
+    };
+    let mut alone = follower(&[setting.into()]);
+    alone
+        .shard
+        .append_fetched(alone.now, PARTITION, Pieces::from(&records(0)[..]));
+    alone.shard.end_round(alone.now, &mut alone.out);
+    alone.finish_operations();
+    assert_eq!(
+        (alone.end_here(), alone.shard.take_replica_news()),
+        (1, vec![])
+    );
+    alone.finish();
+    let news = alone.shard.take_replica_news();
+    assert!(
+        matches!(news[..], [ReplicaNews::Appended { end: Offset(1), .. }]),
+        "{news:?}"
+    );
+}
+
+#[test]
+fn records_in_the_place_of_committed_ones_that_were_cut_are_not_committed_yet() {
+    let mut alone = follower(&[]);
+    alone.follow([records(0), records(1)].concat());
+    let marks = Marks {
+        high_watermark: Offset(2),
+        log_start: Offset(0),
+    };
+    alone
+        .shard
+        .follow_marks(alone.now, PARTITION, marks, &mut alone.out);
+    let cut = alone
+        .shard
+        .truncate(PARTITION, Cut::From(Offset(1)), &mut alone.out);
+    assert_eq!(cut, Ok(()));
+    alone.settle();
+    alone.follow(records(1));
+    let position = alone.shard.position_here(PARTITION).expect("it is here");
+    assert_eq!(
+        (position.end, position.high_watermark),
+        (Offset(2), Offset(1))
+    );
+}
+
+#[test]
+fn a_fetch_beyond_the_leaders_end_commits_nothing() {
+    let mut alone = follower(&[partition(&[2, 1], &[2, 1], 1, 2)]);
+    fetch(&mut alone, 1_000, 2, 2);
+    let ticket = alone.produce(-1);
+    alone.finish();
+    assert!(!alone.is_answered(ticket));
+    fetch(&mut alone, 1, 2, 2);
+    alone.deliver();
+    assert_eq!(alone.produced(ticket), (ErrorCode::NONE, 0));
+}
+
+#[test]
+fn batches_without_records_go_to_replicas_and_not_to_consumers() {
+    let mut emptied = records(0)[..HEADER_BYTES].to_vec();
+    emptied[8..12].copy_from_slice(&(HEADER_BYTES as u32 - 12).to_be_bytes());
+    emptied[HEADER_BYTES - 4..].fill(0);
+    let (mut crc, from) = Header::find(&emptied).expect("a header").crc_of_kind();
+    crc.update(&emptied[from..]);
+    emptied[from - 4..from].copy_from_slice(&crc.value().to_be_bytes());
+    let mut alone = follower(&[]);
+    alone.follow([emptied, records(1)].concat());
+    alone.take_records(&[partition(&[2, 1], &[1], 1, 2)]);
+    let of_replica = fetch(&mut alone, 0, 2, 2);
+    let of_consumer = alone.ask(Ask::Read {
+        parts: Few::from_buf([read_part(0, 2)]),
+        isolation: Isolation::ReadUncommitted,
+        replicas: Replicas::Leader,
+    });
+    alone.settle();
+    let positions = [of_replica, of_consumer].map(|ticket| match alone.answer(ticket) {
+        Answer::Read(parts) => parts[0].1.range.as_ref().map(|it| it.position),
+        other => panic!("{other:?} answers no fetch"),
+    });
+    assert_eq!(positions, [Some(0), Some(HEADER_BYTES as u64)]);
 }

@@ -355,7 +355,7 @@ impl Shard {
 
     /// The image that the partitions have their roles and settings from. It may not be in force for clients yet.
     pub(super) fn newest_image(&self) -> &Arc<Image> {
-        let coming = self.installs.values().last();
+        let coming = self.installs.values().next_back();
         coming.map_or(&self.image, |install| &install.change.image)
     }
 
