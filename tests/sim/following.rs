@@ -52,6 +52,7 @@ fn open(disk: &SimDisk, remembered: Remembered, cut: Option<Cut>) -> Result<Open
         topic: Uuid([7; 16]),
         config: config(),
         remembered,
+        is_replicated: true,
         cut,
         now: TIME.wall,
     };

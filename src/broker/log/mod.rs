@@ -21,6 +21,7 @@
 mod aborted;
 mod checkpoint;
 mod compaction;
+mod damage;
 mod derive;
 mod epoch_recovery;
 mod epochs;
@@ -47,6 +48,7 @@ pub use compaction::{
     Cleaner, CompactionPlan, CompactionRules, CompactionSource, Fate, OffsetMap, Replacement,
     Rewriting, Stretch, TakeBatch, Unreadable, each_batch,
 };
+pub use damage::{Fault, Found};
 pub use epochs::{EpochStart, Epochs};
 pub use fetched::{FetchedBatch, Misplaced};
 pub use index::{
@@ -59,7 +61,7 @@ pub use names::{
     swaps_to_finish,
 };
 pub use producers::ProducerState;
-pub use recovery::{Cut, Fault, Files, Found, LoadError, Loaded, Rebuilt, SegmentFiles, load};
+pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
 pub use retention::{AgeClock, RetentionRules};
 pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;

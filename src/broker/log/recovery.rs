@@ -6,6 +6,7 @@
 //! An I/O error ends the load. It never cuts: a disk that cannot be read may hold good data.
 
 use super::aborted::{Aborted, parse_aborted};
+use super::damage::{Fault, Found};
 use super::derive::Derived;
 use super::epoch_recovery;
 use super::epochs::Epochs;
@@ -75,6 +76,8 @@ pub struct Files<'a> {
     pub log_start: Offset,
     /// It was closed in order.
     pub clean: bool,
+    /// Other brokers have the partition, too.
+    pub is_replicated: bool,
     /// The records that are cut.
     pub cut: Option<Cut>,
 }
@@ -113,148 +116,6 @@ pub struct Rebuilt {
     pub timeindex: Bytes,
     /// Its `.txnindex`; none: there must be no such file.
     pub txnindex: Option<Bytes>,
-}
-
-/// Something that was not as it should be.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Found {
-    /// The log is cut: what follows is not a whole and right batch.
-    Cut {
-        /// The segment.
-        segment: Offset,
-        /// Where in its file.
-        position: u64,
-        /// Bytes that go.
-        bytes: u64,
-        /// What is wrong there.
-        fault: Fault,
-        /// It lies below the recovery point: not a torn write, but damage to what was durable.
-        durable: bool,
-    },
-    /// Segments behind the cut go.
-    Dropped {
-        /// How many.
-        segments: usize,
-        /// Their bytes.
-        bytes: u64,
-    },
-    /// A sealed segment of a log that was stopped cleanly is damaged. It is kept as it is.
-    Damaged {
-        /// The segment.
-        segment: Offset,
-        /// Where in its file.
-        position: u64,
-        /// What is wrong there.
-        fault: Fault,
-    },
-    /// An index was missing or could not be one; it is built anew.
-    Index {
-        /// The segment.
-        segment: Offset,
-        /// Which.
-        kind: FileKind,
-    },
-    /// A producer snapshot is damaged; an older one is used.
-    Snapshot(Offset),
-    /// `leader-epoch-checkpoint` is missing, damaged or older than the batches; it is built anew.
-    Epochs,
-    /// The whole log lies below its start: it begins anew there.
-    BelowLogStart(Offset),
-}
-
-/// What is wrong where a batch should begin.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
-    /// No header, or its length reaches beyond the file: a torn write, zeros, something else.
-    NotWhole,
-    /// Its bytes are not those that were written.
-    Crc,
-    /// Its offsets do not follow the ones before, or do not belong into the segment: they may be those of
-    /// the next.
-    Offsets,
-    /// The same of a batch that is sound otherwise and of a kind that old brokers have written so: a message
-    /// of format 0 or 1, or one too far behind the segment's base for its index.
-    OldOffsets,
-    /// A sound batch of a format that is not known yet.
-    Format(i8),
-    /// Nothing: the log is to be cut there.
-    GivenUp,
-}
-
-impl Fault {
-    /// Whether what is there may be valid: it is not to be cut away.
-    fn may_be_valid(self) -> bool {
-        matches!(self, Fault::OldOffsets | Fault::Format(_))
-    }
-}
-
-impl fmt::Display for Found {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let log = |base: &Offset| super::file_name(*base, FileKind::Log);
-        match self {
-            Found::Cut {
-                segment,
-                position,
-                bytes,
-                fault,
-                durable,
-            } => {
-                let durable = match durable {
-                    true => ", below the recovery point: the disk has damaged it",
-                    false => "",
-                };
-                let log = log(segment);
-                write!(
-                    f,
-                    "{log} cut at {position}: {fault}, {bytes} bytes go{durable}"
-                )
-            }
-            Found::Dropped { segments, bytes } => {
-                write!(f, "{segments} segments behind the cut go, {bytes} bytes")
-            }
-            Found::Damaged {
-                segment,
-                position,
-                fault,
-            } => write!(f, "{} is damaged at {position}: {fault}", log(segment)),
-            Found::Index { segment, kind } => {
-                let name = super::file_name(*segment, *kind);
-                write!(f, "{name} is missing or damaged and was built anew")
-            }
-            Found::Snapshot(offset) => {
-                let name = super::file_name(*offset, FileKind::Snapshot);
-                write!(f, "{name} is damaged and goes")
-            }
-            Found::Epochs => {
-                write!(
-                    f,
-                    "leader-epoch-checkpoint is missing or damaged and was built anew"
-                )
-            }
-            Found::BelowLogStart(start) => {
-                write!(
-                    f,
-                    "all records lie below the log's start and go; it begins at {start}"
-                )
-            }
-        }
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Fault::NotWhole => write!(f, "there is no whole batch"),
-            Fault::Crc => write!(f, "the CRC does not match"),
-            Fault::Offsets => write!(f, "the offsets do not follow"),
-            Fault::OldOffsets => write!(
-                f,
-                "a sound batch of an old broker has offsets that do not follow"
-            ),
-            Fault::GivenUp => write!(f, "the leader does not have what follows"),
-            Fault::Format(format) => write!(f, "a sound batch has the unknown format {format}"),
-        }
-    }
 }
 
 /// A file that could not be read.
@@ -568,7 +429,10 @@ impl Loading<'_> {
             segments.push(read.segment);
             let segment = &self.files.segments[at];
             let length = segment.log.length();
-            let Some(fault) = self.to_cut(at, &read)? else {
+            let lost = self
+                .has_lost_end(at, read.end, log_start)
+                .then_some(Fault::EndLost);
+            let Some(fault) = self.to_cut(at, &read)?.or(lost) else {
                 if at + 1 == count {
                     return Ok(Outcome {
                         segments,
@@ -613,6 +477,27 @@ impl Loading<'_> {
             });
         }
         unreachable!("the last segment ends the loop")
+    }
+
+    /// Whether a power failure has taken the last batches of a replica's segment, which now ends at `end`, and has left
+    /// the next segment. A follower only fetches behind its log's end, so the gap would stay in a replica that counts as
+    /// in sync. The only copy of a log keeps what it has.
+    ///
+    /// Compaction leaves gaps, too. Where it is off now, it did so in segments that were closed, and closing ends with
+    /// the snapshot behind the segment.
+    fn has_lost_end(&self, at: usize, end: Offset, log_start: Offset) -> bool {
+        let files = &self.files;
+        let Some(next) = files.segments.get(at + 1) else {
+            return false;
+        };
+        let is_gap = end >= files.recovery_point && end.max(log_start) < next.base;
+        let is_closed = || {
+            files
+                .snapshots
+                .iter()
+                .any(|(offset, _)| *offset == next.base)
+        };
+        files.is_replicated && !self.config.compact && is_gap && !is_closed()
     }
 
     /// The producers as of a segment's base, behind every batch before it, which may be a gap away. A start

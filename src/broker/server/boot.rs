@@ -879,6 +879,7 @@ impl Opener<'_> {
             topic: one.id.topic,
             config: log_config(self.config, &one.config, one.id),
             remembered,
+            is_replicated: one.replicas > 1,
             cut: None,
             now: self.now.wall,
         };

@@ -98,7 +98,7 @@ impl Leadership {
 
     /// Whether other brokers have the partition, too.
     #[inline]
-    fn is_shared(&self) -> bool {
+    pub(super) fn is_shared(&self) -> bool {
         !matches!(self, Leadership::Alone)
     }
 

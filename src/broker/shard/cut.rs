@@ -101,6 +101,7 @@ impl Shard {
             topic: id.topic,
             config: partition.store.log().config().clone(),
             remembered: partition.store.remembered(),
+            is_replicated: true,
             cut: Some(cut),
             now: now.wall,
         };

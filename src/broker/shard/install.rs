@@ -240,6 +240,7 @@ impl Shard {
                 topic: topic.id,
                 config: log_config(&self.config, &config, id),
                 remembered,
+                is_replicated: assigned.replicas.len() > 1,
                 cut: None,
                 now: now.wall,
             };

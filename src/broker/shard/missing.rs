@@ -179,6 +179,7 @@ impl Shard {
         let next = self.missing.waiting.pop_front().expect("just seen");
         self.missing.trying = Some((next.id, None));
         let config = topic_config(&self.config, &self.image, &next.topic);
+        let assigned = self.image.partition(next.id.topic, next.id.index);
         let load = LogToLoad {
             directory: next.directory.clone(),
             topic: next.id.topic,
@@ -188,6 +189,7 @@ impl Shard {
                 clean: next.remembered.clean && next.remembered.recovery_point > Offset(0),
                 ..next.remembered
             },
+            is_replicated: assigned.is_some_and(|(_, it)| it.replicas.len() > 1),
             cut: None,
             now: now.wall,
         };

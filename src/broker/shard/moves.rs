@@ -410,6 +410,7 @@ impl Shard {
             topic: id.topic,
             config: partition.store.log().config().clone(),
             remembered: partition.store.remembered(),
+            is_replicated: partition.leadership.is_shared(),
             cut: None,
             now,
         };

@@ -1,5 +1,5 @@
 //! Keeps `leader-epoch-checkpoint` as the log has it. One write is under way at a time: tasks run on several threads,
-//! and an older text must not land on a newer one. The file is not synced; opening the log checks it against the batches.
+//! and an older text must not land on a newer one. The file is not synced; opening the log checks it.
 
 use super::{Background, Store, Submissions, Task, files};
 use crate::io::Operation;

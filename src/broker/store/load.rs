@@ -89,6 +89,8 @@ pub struct LogToLoad {
     pub config: LogConfig,
     /// What is known of it.
     pub remembered: Remembered,
+    /// Other brokers have the partition, too.
+    pub is_replicated: bool,
     /// The part that is cut before the log is opened.
     pub cut: Option<Cut>,
     /// The time.
@@ -153,6 +155,7 @@ impl LogToLoad {
             &self.directory,
             self.config,
             (recovery_point, log_start, clean),
+            self.is_replicated,
             self.cut,
             self.now,
         )?;
@@ -179,7 +182,7 @@ pub fn open_partition(
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
     let known = (recovery_point, log_start, clean);
-    open_cut(disk, directory, config, known, None, now)
+    open_cut(disk, directory, config, known, false, None, now)
 }
 
 /// The same without what is to be cut. A process that dies meanwhile leaves a log that ends somewhere between
@@ -189,6 +192,7 @@ fn open_cut(
     directory: &Path,
     config: LogConfig,
     (recovery_point, log_start, clean): (Offset, Offset, bool),
+    is_replicated: bool,
     cut: Option<Cut>,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
@@ -228,6 +232,7 @@ fn open_cut(
         recovery_point,
         log_start,
         clean,
+        is_replicated,
         cut,
     };
     let mut loaded = log::load(config, found, now).map_err(LoadFault::Log)?;

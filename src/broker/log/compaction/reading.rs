@@ -2,7 +2,7 @@
 //! have. What is damaged is not compacted.
 
 use crate::batch::{self, Header};
-use crate::log::recovery::Fault;
+use crate::log::damage::Fault;
 use crate::log::scan::{Source, Walk};
 use crate::types::Offset;
 use std::ops::{ControlFlow, Range};

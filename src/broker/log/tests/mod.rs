@@ -90,6 +90,7 @@ impl Source for Bytes<'_> {
 struct Disk {
     files: SortedMap<(Offset, FileKind), Vec<u8>>,
     epochs: Option<String>,
+    is_replicated: bool,
     /// When a segment was changed, where that is not now.
     modified: SortedMap<Offset, Timestamp>,
 }
@@ -294,6 +295,7 @@ impl Disk {
             recovery_point: Offset(recovery_point),
             log_start: Offset(log_start),
             clean,
+            is_replicated: self.is_replicated,
             cut,
         };
         load(config, files, NOW)

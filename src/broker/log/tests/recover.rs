@@ -196,6 +196,7 @@ fn a_segment_that_is_larger_than_any_is_not_opened() {
         }
     }
     let files = Files {
+        is_replicated: false,
         cut: None,
         segments: vec![SegmentFiles {
             base: Offset(0),
@@ -397,4 +398,36 @@ fn a_checkpoint_of_epochs_that_is_older_than_durable_batches_is_built_anew() {
             }
         }
     }
+}
+
+#[test]
+fn a_replica_is_cut_where_a_segment_has_lost_its_end() {
+    let each = batch(1, 100, NOW.0);
+    let config = LogConfig {
+        segment_bytes: 4 * each.len() as u64,
+        ..config()
+    };
+    let mut store = Store::new(config.clone());
+    for _ in 0..6 {
+        store.append(&each).expect("it fits");
+    }
+    let mut disk = Disk {
+        is_replicated: true,
+        ..store.disk
+    };
+    disk.log(0).truncate(2 * each.len());
+    let end = |disk: &Disk, compact, recovery_point| {
+        let config = LogConfig {
+            compact,
+            ..config.clone()
+        };
+        disk.load(config, recovery_point, false).log.log_end().0
+    };
+    assert_eq!(end(&disk, false, 0), 6, "the segment was closed");
+    disk.files.retain(|(_, kind), _| *kind == FileKind::Log);
+    assert_eq!(end(&disk, false, 0), 2);
+    assert_eq!(end(&disk, false, 3), 6, "the gap was durable");
+    assert_eq!(end(&disk, true, 0), 6, "it may be one of compaction");
+    disk.is_replicated = false;
+    assert_eq!(end(&disk, false, 0), 6, "there is no other copy");
 }
