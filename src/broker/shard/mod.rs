@@ -698,7 +698,9 @@ impl Shard {
             store::Event::Durable { to } => {
                 self.durable(slot, to, out);
                 self.commit(now, slot, out);
-                self.follower_appended(slot);
+                if self.slot(slot).life == Life::Serving {
+                    self.follower_appended(slot);
+                }
             }
         }
     }
