@@ -4,6 +4,7 @@ A suite that uses them runs in namespaces of its own (`inside`), which end with 
 """
 
 import fcntl
+import errno
 import os
 import struct
 import subprocess
@@ -151,9 +152,17 @@ class Disk:
         subprocess.run(["fsfreeze", "--unfreeze", str(self.path)], capture_output=True)
 
     def fill(self) -> None:
+        """Takes all room but a few blocks, also what has become free since it was last called."""
         space = os.statvfs(self.path)
-        with self.filler.open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, max(space.f_bavail - 8, 1) * space.f_frsize)
+        if space.f_bavail <= 8:
+            return
+        with self.filler.open("ab") as file:
+            try:
+                os.posix_fallocate(file.fileno(), file.tell(), (space.f_bavail - 8) * space.f_frsize)
+            except OSError as error:
+                # A broker may have written meanwhile.
+                if error.errno != errno.ENOSPC:
+                    raise
 
     def empty(self) -> None:
         """There is room again."""

@@ -53,6 +53,8 @@ RULES = [
     (r"/\S*?/millstream-compare-tools\.\w+/(kafka|tested)", "DIR"),
     (r"\bside[01]\b", "SIDE"),
     (r"(127\.0\.0\.1|localhost):\d+", "HOST:PORT"),
+    # Clients are told of any live broker as the controller, and ask any of them.
+    (r"^(controller: HOST:PORT \(id: )[1-3] ", r"\1BROKER "),
     (r'"port":\d+|port=\d+|\b(127\.0\.0\.1 +)\d{5}\b', r"\1PORT"),
     (r"\b[A-Za-z0-9_-]{21}[AQgw]\b", "UUID"),
     (r"\b1[78]\d{11}\b", "NOW"),
