@@ -4,9 +4,10 @@
 //! directories are looked through here, and each partition is opened when the first image names it.
 
 use super::boot::{
-    Directory, Listening, StartError, Traces, at, endpoints, look_at_directories, name_of_twin,
-    parse_future_directory, parse_partition_directory, take_markers, write_identities,
+    Directory, Listening, StartError, Traces, endpoints, look_at_directories, take_markers,
+    write_identities,
 };
+use super::inventory::remember_partitions;
 use crate::api::{Endpoint, Identity};
 use crate::cluster::Joining;
 use crate::config::{Address, BrokerConfig};
@@ -14,13 +15,10 @@ use crate::io::Disk;
 use crate::metadata::{self, CleanShutdown, Image};
 use crate::server::Worker;
 use crate::shard::{
-    CLEANED, Checkpoint, Checkpoints, FoundDirectory, HIGH_WATERMARKS, Known, LOG_STARTS,
-    Placement, RECOVERY_POINTS, Random, Shard, owner_of,
+    CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, Placement,
+    RECOVERY_POINTS, Random, Shard,
 };
-use crate::sorted::SortedMap;
-use crate::store::files;
-use crate::types::{LeaderEpoch, Offset, PartitionId, ShardId, Uuid};
-use std::path::PathBuf;
+use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::sync::Arc;
 
 /// The cluster that a broker joins.
@@ -133,63 +131,4 @@ fn checkpoints(directories: &[Directory]) -> Checkpoints {
         checkpoint(CLEANED),
         checkpoint(HIGH_WATERMARKS),
     )
-}
-
-/// Tells the shards which partitions have a directory.
-fn remember_partitions(
-    disk: &dyn Disk,
-    directories: &[Directory],
-    shards: &mut [Shard],
-) -> Result<(), StartError> {
-    let count = shards.len() as u16;
-    let mut known: SortedMap<PartitionId, PathBuf> = SortedMap::new();
-    let mut copies = Vec::new();
-    for (log_dir, directory) in directories.iter().enumerate() {
-        let path = &directory.path;
-        for entry in disk.list(path).map_err(|error| at(path, &error))? {
-            let path = path.join(&entry.name);
-            if let Some((_, index)) = parse_future_directory(&entry.name) {
-                let topic = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
-                copies.extend(topic.map(|topic| (PartitionId { topic, index }, log_dir, path)));
-                continue;
-            }
-            if entry.name.ends_with("-delete") {
-                files::remove_directory_with_files(disk, &path)
-                    .map_err(|error| at(&path, &error))?;
-                continue;
-            }
-            let Some((topic, index)) = parse_partition_directory(&entry.name) else {
-                continue;
-            };
-            if let Some(topic_id) =
-                files::topic_of(disk, &path).map_err(|error| at(&path, &error))?
-            {
-                let id = PartitionId {
-                    topic: topic_id,
-                    index,
-                };
-                if let Some(kept) = known.get(&id) {
-                    let renamed = name_of_twin(disk, id, kept, &path)?;
-                    disk.rename(&path, &renamed)
-                        .map_err(|error| at(&path, &error))?;
-                    continue;
-                }
-                known.insert(id, path);
-                let found = FoundDirectory {
-                    topic: topic.into(),
-                    log_dir,
-                    remembered: directory.remembered(topic, index),
-                };
-                shards[0].note_found(id, &found);
-                shards[owner_of(id, count).0 as usize].remember(id, found);
-            }
-        }
-    }
-    // Partitions that were moving to another log directory go on.
-    for (id, log_dir, copy) in copies {
-        if known.contains_key(&id) {
-            shards[owner_of(id, count).0 as usize].resume_move(id, log_dir, Some(copy));
-        }
-    }
-    Ok(())
 }

@@ -8,6 +8,7 @@ mod boot;
 mod complaints;
 mod discover;
 mod entrance;
+mod inventory;
 mod load_estimate;
 mod member;
 mod metadata_log;
