@@ -1,5 +1,5 @@
 //! The `millstream` command.
 
 fn main() -> std::process::ExitCode {
-    millstream_cli::main(env!("MILLSTREAM_VERSION"))
+    millstream::cli::main()
 }
