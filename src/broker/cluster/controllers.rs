@@ -1,34 +1,26 @@
 //! The conversation of a broker with the controllers of its cluster, on shard 0.
 //!
-//! One connection follows the metadata log, at any controller until one names the leader. Two more go to the
-//! leader alone: one with heartbeats, one with what only it decides. A controller answers a connection's requests in
-//! order, and a heartbeat must not wait behind a long poll or a hundred new topics.
-//!
 //! Every committed state of the log that differs from the last one is installed on all shards, one at a time:
 //! what comes meanwhile goes together into the next.
 
-use super::absent::Absent;
 use super::decisions::Decisions;
 use super::directories::Directories;
 use super::in_sync::{InSyncSets, Proposal};
 use super::membership::{LogDirs, Membership, Phase, Said};
-use super::observer::{Heard, Observer, WAIT_MS};
 use super::peers::{PeerContext, PeerId, Peers};
-use super::{Joining, Leader, Question};
-use crate::config::{Address, Replication};
+use super::quorum_link::QuorumLink;
+use super::{Joining, Question};
+use crate::config::Replication;
 use crate::io::Pieces;
 use crate::metadata::{Image, versions};
 use crate::shard::{Ask, Change, Mail};
-use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
+use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use crate::wire::{
-    BrokerHeartbeatResponse, BrokerRegistrationResponse, DecodeError, FetchResponse,
-    FetchSnapshotResponse, decode_response,
+    BrokerHeartbeatResponse, BrokerRegistrationResponse, DecodeError, decode_response,
 };
 use std::sync::Arc;
 
 /// The versions in which controllers are asked: Apache Kafka 4.2 and later know them.
-const FETCH: i16 = 18;
-const FETCH_SNAPSHOT: i16 = 1;
 const REGISTRATION: i16 = 4;
 const HEARTBEAT: i16 = 1;
 /// The first version that names cordoned log directories. Controllers know it where their metadata have words for
@@ -43,22 +35,8 @@ const INSTALLED: ReturnTo = Desk::Cluster.of(ShardId(0));
 
 /// A broker's controllers.
 pub struct Controllers {
-    config: Replication,
     shards: u16,
-    /// Where a controller is found, by the configuration.
-    servers: Vec<Address>,
-    /// Which of them is asked next.
-    next_server: usize,
-    leader: Option<Leader>,
-    absent: Absent,
-    log: PeerId,
-    /// When the log may be asked for again, after a refusal.
-    log_again_us: u64,
-    /// The leader, once it is known.
-    active: Option<PeerId>,
-    /// The same node, for registration and heartbeats.
-    beats: Option<PeerId>,
-    observer: Observer,
+    link: QuorumLink,
     membership: Membership,
     in_sync: InSyncSets,
     decisions: Decisions,
@@ -96,24 +74,13 @@ impl Controllers {
             identity,
             previous_epoch,
         } = joining;
-        // The successor of a silent leader must be found before it ends this broker's session.
-        let timeout_ms = config.controller_timeout_ms + WAIT_MS as u64;
-        let log = peers.add_with_timeout(servers[0].clone(), timeout_ms, context);
         Controllers {
             shards,
-            next_server: 0,
-            servers,
-            leader: None,
-            absent: Absent::default(),
-            log,
-            log_again_us: 0,
-            active: None,
-            beats: None,
+            link: QuorumLink::new(config, servers, &identity, peers, context),
             in_sync: InSyncSets::default(),
             decisions: Decisions::default(),
             directories: Directories::default(),
             node: identity.node,
-            observer: Observer::new(identity.node, identity.log_dirs[0]),
             membership: Membership::new(
                 identity,
                 cluster_id,
@@ -127,13 +94,12 @@ impl Controllers {
             installing: None,
             is_stopping: false,
             failure: None,
-            config: config.clone(),
         }
     }
 
     /// Why the broker has to end, if it does.
     pub(super) fn failure(&self) -> Option<&str> {
-        self.failure.as_deref()
+        self.failure.as_deref().or(self.link.failure())
     }
 
     /// How far the broker has come in its cluster.
@@ -179,11 +145,10 @@ impl Controllers {
 
     /// When [`Controllers::drive`] has something to do without news, microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
-        let can_tell = self.active.is_some_and(|it| peers.is_connected(it));
-        let can_beat = self.beats.is_some_and(|it| peers.is_connected(it));
+        let can_tell = self.link.request_peer(peers).is_some();
+        let can_beat = self.link.heartbeat_peer(peers).is_some();
         let beat = self.membership.poll_timeout().filter(|_| can_beat);
-        let can_read = peers.is_connected(self.log) && !peers.is_asked(self.log);
-        let log = Some(self.log_again_us).filter(|_| can_read);
+        let log = self.link.poll_timeout(peers);
         let decisions = self.decisions.poll_timeout();
         let directories = self.directories.poll_timeout().filter(|_| can_tell);
         let all = beat.into_iter().chain(log).chain(decisions);
@@ -205,16 +170,11 @@ impl Controllers {
                     .into(),
             );
         }
-        if peers.is_connected(self.log)
-            && !peers.is_asked(self.log)
-            && now.monotonic_us >= self.log_again_us
-        {
-            self.read_log(peers, context);
-        }
-        if let Some(beats) = self.beats
-            && peers.is_connected(beats)
-        {
-            let applied = self.observer.applied();
+        self.link.drive(peers, context);
+        let unanswered = self.link.take_unanswered();
+        self.forget(unanswered, context);
+        if let Some(beats) = self.link.heartbeat_peer(peers) {
+            let applied = self.link.applied();
             self.membership.applied(now, applied);
             if self.installed.metadata_version() < versions::CORDONED_DIRECTORIES {
                 log_dirs.cordoned = None;
@@ -240,9 +200,7 @@ impl Controllers {
                 None => {}
             }
         }
-        if let Some(active) = self.active
-            && peers.is_connected(active)
-        {
+        if let Some(active) = self.link.request_peer(peers) {
             let own = (self.node, self.membership.epoch());
             self.in_sync.ask(own, active, peers, context);
             self.decisions.ask_controller(own, active, peers, context);
@@ -250,24 +208,6 @@ impl Controllers {
         }
         self.decisions.settle(now, &self.installed, context.out);
         self.install(context);
-    }
-
-    fn read_log(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        let epoch = self.leader.as_ref().map_or(LeaderEpoch(0), |it| it.epoch);
-        let bytes_max = self.config.metadata_fetch_bytes_max;
-        if let Some(request) = self.observer.fetch(epoch, bytes_max) {
-            peers.ask(self.log, FETCH, &request, Question::MetadataLog, context);
-        }
-        let bytes_max = self.config.snapshot_fetch_bytes_max;
-        if let Some(request) = self.observer.fetch_snapshot(epoch, bytes_max) {
-            peers.ask(
-                self.log,
-                FETCH_SNAPSHOT,
-                &request,
-                Question::Snapshot,
-                context,
-            );
-        }
     }
 
     /// Takes an answer; `frame` is the response.
@@ -279,8 +219,8 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         let taken = match question {
-            Question::MetadataLog => self.log_read(frame, peers, context),
-            Question::Snapshot => self.snapshot_read(frame, peers, context),
+            Question::MetadataLog => self.link.log_read(frame, peers, context),
+            Question::Snapshot => self.link.snapshot_read(frame, peers, context),
             Question::Registration => self.registered(frame, context.now),
             Question::Heartbeat(version) => self.beaten(version, frame, context.now),
             Question::InSyncSets(proposals) => {
@@ -297,96 +237,6 @@ impl Controllers {
                 "a controller gives an answer that makes no sense: {error}"
             ));
         }
-    }
-
-    fn log_read(
-        &mut self,
-        frame: &Pieces,
-        peers: &mut Peers,
-        context: &mut PeerContext<'_>,
-    ) -> Result<(), DecodeError> {
-        let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH)?;
-        match self.observer.fetched(&response, frame) {
-            Ok(heard) => self.heard(heard, peers, context),
-            Err(why) => self.failure = Some(why.to_string()),
-        }
-        Ok(())
-    }
-
-    fn snapshot_read(
-        &mut self,
-        frame: &Pieces,
-        peers: &mut Peers,
-        context: &mut PeerContext<'_>,
-    ) -> Result<(), DecodeError> {
-        let (_, response) =
-            decode_response::<FetchSnapshotResponse<'_>>(frame.chunks(), FETCH_SNAPSHOT)?;
-        match self.observer.snapshot_fetched(&response, frame) {
-            Ok(heard) => self.heard(heard, peers, context),
-            Err(why) => self.failure = Some(why.to_string()),
-        }
-        Ok(())
-    }
-
-    fn heard(&mut self, heard: Heard, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        match heard {
-            Heard::GoOn | Heard::News => self.absent.reached(),
-            Heard::LedBy(leader) if self.absent.is_pausing(context.now, &leader) => {
-                self.log_again_us = context.now.monotonic_us + AGAIN_US;
-            }
-            Heard::LedBy(leader) => self.follow(leader, peers, context),
-            Heard::Refused(error) => {
-                tracing::debug!("the metadata log cannot be read now: {}", error.name());
-                self.log_again_us = context.now.monotonic_us + AGAIN_US;
-                if self.leader.take().is_some() {
-                    self.observer.turn_to_another();
-                }
-                self.ask_another(peers, context);
-            }
-        }
-    }
-
-    /// Turns to the leader of the quorum.
-    fn follow(&mut self, leader: Leader, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        if self
-            .leader
-            .as_ref()
-            .is_some_and(|it| it.epoch > leader.epoch)
-        {
-            return;
-        }
-        peers.turn(self.log, &leader.address, context);
-        let address = &leader.address;
-        // A heartbeat that is lost leaves time for another one.
-        let timeout_ms =
-            (self.config.session_timeout_ms / 2).max(self.config.controller_timeout_ms);
-        let beats = *self
-            .beats
-            .get_or_insert_with(|| peers.add_with_timeout(address.clone(), timeout_ms, context));
-        let active = *self
-            .active
-            .get_or_insert_with(|| peers.add(address.clone(), context));
-        for peer in [beats, active] {
-            let unanswered = peers.turn(peer, address, context);
-            self.forget(unanswered, context);
-        }
-        if self.leader.as_ref() != Some(&leader) {
-            let (node, epoch) = (leader.node, leader.epoch);
-            tracing::info!(
-                "controller {node} leads at {}, epoch {epoch}",
-                leader.address
-            );
-        }
-        self.leader = Some(leader);
-    }
-
-    /// Asks the next of the configured controllers who leads.
-    fn ask_another(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        let count = self.servers.len();
-        let mut following = (1..=count).map(|step| (self.next_server + step) % count);
-        let other = following.find(|at| self.servers[*at] != *peers.address(self.log));
-        self.next_server = other.unwrap_or(self.next_server);
-        peers.turn(self.log, &self.servers[self.next_server], context);
     }
 
     fn registered(&mut self, frame: &Pieces, now: Now) -> Result<(), DecodeError> {
@@ -432,15 +282,7 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         self.forget(questions, context);
-        if peer == self.log && !peers.is_connected(peer) {
-            self.observer.turn_to_another();
-            let leader = self.leader.as_ref();
-            if let Some(leader) = leader.filter(|it| it.address == *peers.address(peer)) {
-                self.absent.miss(context.now, leader);
-            }
-            // The leader may only have restarted, but another one may lead by now.
-            self.ask_another(peers, context);
-        }
+        self.link.lost(peer, peers, context);
     }
 
     /// These questions have no answer.
@@ -464,7 +306,7 @@ impl Controllers {
         if !is_wanted || self.is_stopping || self.installing.is_some() {
             return;
         }
-        let image = self.observer.image();
+        let image = self.link.image();
         if image.shares_all_with(&self.installed) {
             return;
         }
@@ -473,7 +315,7 @@ impl Controllers {
         let cleared = self.installed.without_topics_replaced_in(image);
         let (image, offset) = cleared
             .zip(self.installed_offset)
-            .unwrap_or_else(|| (image.clone(), self.observer.applied()));
+            .unwrap_or_else(|| (image.clone(), self.link.applied()));
         let change = Arc::new(Change {
             touched: image.topics_changed_since(&self.installed),
             image: Arc::new(image),

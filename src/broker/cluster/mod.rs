@@ -19,6 +19,7 @@ mod in_sync;
 mod membership;
 mod observer;
 mod peers;
+mod quorum_link;
 mod watch;
 
 pub use controllers::Controllers;

@@ -9,7 +9,7 @@
 use super::admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
 use super::mail::Answer;
 use super::missing::shown;
-use super::quorum::Published;
+use super::published::Published;
 use super::random::Random;
 use super::settings;
 use super::{Outbox, QuorumState, ReturnTo, Shard, Waiting};

@@ -9,7 +9,7 @@ use super::checkpoints::{CutLog, HighWatermark};
 use super::delete_records::DeletePart;
 use super::inspect::{InspectAsk, Inspected};
 use super::moves::MovePart;
-use super::quorum::{LogAnswer, LogAsk, SnapshotPart};
+use super::published::{LogAnswer, LogAsk, SnapshotPart};
 use super::quotas::{Debit, Way};
 use crate::group::{Call, Reply};
 use crate::io::{FileRange, Pieces, Socket};

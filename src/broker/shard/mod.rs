@@ -27,6 +27,7 @@ mod missing;
 mod moves;
 mod offsets;
 mod produce;
+mod published;
 mod quorum;
 mod quotas;
 mod random;
@@ -56,9 +57,8 @@ pub use mail::{
 };
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
-pub use quorum::{
-    BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, SnapshotPart, alteration, alteration_answered,
-};
+pub use published::{LogAnswer, LogAsk, SnapshotPart};
+pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;
 pub use replication::{ReplicaNews, address_of};
