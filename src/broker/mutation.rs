@@ -40,6 +40,14 @@ pub enum Mutation {
     EligibleTakenBlindly,
     /// A leader does not compare the epochs of a follower's log with its own.
     FetchedPastDivergence,
+    /// The shutdown of the controller's own broker counts as clean whatever its log directories say.
+    OwnShutdownAssumedClean,
+    /// A replaced broker keeps running and fetches with its successor's broker epoch.
+    BrokerEpochFromImage,
+    /// A reassignment is cancelled although only an added replica has all committed records.
+    CancelDropsEligibleReplica,
+    /// A change of `min.insync.replicas` leaves a leaderless partition without candidates, and any replica is elected.
+    ElectedWithoutCandidates,
 }
 
 #[cfg(feature = "mutations")]

@@ -13,6 +13,7 @@ use super::{Joining, Question};
 use crate::config::Replication;
 use crate::io::Pieces;
 use crate::metadata::{Image, versions};
+use crate::mutation::{Mutation, planted};
 use crate::shard::{Ask, Change, Mail};
 use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use crate::wire::{
@@ -302,6 +303,19 @@ impl Controllers {
 
     /// Hands the newest committed image to the shards, unless they have it or are taking one over.
     fn install(&mut self, context: &mut PeerContext<'_>) {
+        // Its successor's roles are not this process's to take.
+        if let Some(successor) = self.membership.successor(self.link.image())
+            && !planted(Mutation::BrokerEpochFromImage)
+        {
+            self.failure = Some(format!(
+                "another process has registered as broker {} (broker epoch {}, this one has {}): if it replaces \
+                 this one, do not start this one again; otherwise give each a node.id of its own",
+                self.node,
+                successor.epoch,
+                self.membership.epoch()
+            ));
+            return;
+        }
         let is_wanted = !matches!(self.phase(), Phase::Registering | Phase::CatchingUp);
         if !is_wanted || self.is_stopping || self.installing.is_some() {
             return;

@@ -5,7 +5,7 @@
 //! Registering -> CatchingUp -> Opening -> Joining -> Serving -> Leaving -> Gone
 //! ```
 
-use crate::metadata::{self, Identity};
+use crate::metadata::{self, Broker, Identity, Image};
 use crate::types::{Now, Offset, Uuid};
 use crate::wire::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
@@ -111,6 +111,15 @@ impl Membership {
     /// The epoch of the registration, -1 before it.
     pub fn epoch(&self) -> i64 {
         self.epoch
+    }
+
+    /// The registration of another process that has taken over this broker's id, if the image has one.
+    pub fn successor<'a>(&self, image: &'a Image) -> Option<&'a Broker> {
+        image.broker(self.identity.node).filter(|broker| {
+            self.epoch >= 0
+                && broker.epoch > self.epoch
+                && broker.incarnation != self.identity.incarnation
+        })
     }
 
     /// When [`Membership::next`] has something to say, microseconds.

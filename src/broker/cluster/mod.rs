@@ -314,8 +314,9 @@ impl Cluster {
             };
             controllers.drive(log_dirs, peers, context);
         }
-        let node = shard.config().node_id;
-        let own = shard.image().broker(node);
+        // An image in which another process has this broker's id is never installed, so this is the epoch of this
+        // process's registration.
+        let own = shard.image().broker(shard.config().node_id);
         let epoch = own.map_or(-1, |broker| broker.epoch);
         self.followers.drive(epoch, shard, peers, context);
     }

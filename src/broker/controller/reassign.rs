@@ -9,6 +9,7 @@ use crate::limits;
 use crate::metadata::{
     Decision, Election, Partition, PartitionChange, Refusal, Topic, check_assignment,
 };
+use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::ErrorCode;
 use std::sync::Arc;
@@ -115,8 +116,9 @@ fn call_off(
     change.isr.retain(is_old);
     change.removing.clear();
     change.adding.clear();
-    let had_any = !partition.isr.is_empty();
-    if had_any && change.isr.is_empty() && change.election != Election::Unclean {
+    let is_unclean = change.isr.is_empty()
+        && !(planted(Mutation::CancelDropsEligibleReplica) && partition.isr.is_empty());
+    if is_unclean && change.election != Election::Unclean {
         return Err(Refusal::new(
             ErrorCode::INVALID_REPLICA_ASSIGNMENT,
             format!(

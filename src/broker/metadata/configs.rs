@@ -3,13 +3,15 @@
 //! Checks and their order are those of Apache Kafka 4.2's ConfigurationControlManager. What a setting
 //! means is not known here: [`ConfigRules`] says which are lists and judges what a resource would have.
 
-use super::image::{ELR_VERSION, Image, Resource};
+use super::image::{ELR_VERSION, Image, NO_LEADER, Resource};
+use super::partition_change::ids;
 use super::topics::{Decision, Refusal};
 use super::versions::CORDONED_DIRECTORIES;
 use crate::limits;
-use crate::sorted::SortedMap;
+use crate::mutation::{Mutation, planted};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::NodeId;
-use crate::wire::{ClearElrRecord, ConfigRecord, ErrorCode, MetadataRecord};
+use crate::wire::{ClearElrRecord, ConfigRecord, ErrorCode, MetadataRecord, PartitionChangeRecord};
 
 /// The changes of one resource's settings. A resource is changed as a whole or not at all.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,6 +89,7 @@ pub fn alter_configs(
     if image.keeps_elr() {
         let cleared: Vec<_> = records.iter().filter_map(clear_elr).collect();
         records.extend(cleared);
+        records.extend(restore_candidates(image, &records));
     }
     Decision { records, outcome }
 }
@@ -268,4 +271,36 @@ fn clear_elr(record: &MetadataRecord<'static>) -> Option<MetadataRecord<'static>
         _ => "".into(), // all topics
     };
     Some(MetadataRecord::ClearElr(ClearElrRecord { topic_name }))
+}
+
+/// Restores the candidates that `records` clear from leaderless partitions. Nothing is committed without a leader,
+/// so they still have every committed record, and without them only an unclean election could end the outage.
+fn restore_candidates(
+    image: &Image,
+    records: &[MetadataRecord<'static>],
+) -> Vec<MetadataRecord<'static>> {
+    let cleared: SortedSet<&str> = records
+        .iter()
+        .filter_map(|record| match record {
+            MetadataRecord::ClearElr(record) => Some(&*record.topic_name),
+            _ => None,
+        })
+        .collect();
+    if cleared.is_empty() || planted(Mutation::ElectedWithoutCandidates) {
+        return Vec::new();
+    }
+    let leaderless = image.partitions().filter(|(topic, _, partition)| {
+        partition.leader == NO_LEADER && (cleared.contains(&"") || cleared.contains(&&*topic.name))
+    });
+    leaderless
+        .map(|(topic, index, partition)| {
+            MetadataRecord::PartitionChange(PartitionChangeRecord {
+                partition_id: index.0,
+                topic_id: topic.id,
+                eligible_leader_replicas: Some(ids(&partition.elr)),
+                last_known_elr: Some(ids(&partition.last_known_elr)),
+                ..Default::default()
+            })
+        })
+        .collect()
 }

@@ -2,7 +2,7 @@
 //! first start, every start, every stop, and blocks of producer ids. Record for record what Apache
 //! Kafka 4.2 writes as a combined node, so that the log reads alike to either.
 
-use super::image::{Broker, Controller, Endpoint, Image, NO_LEADER, Partition, Resource};
+use super::image::{Broker, Controller, Endpoint, Image, Partition, Resource};
 use super::log::State;
 use super::partition_change::{BrokerEvent, PartitionChange, change_partitions};
 use super::snapshot::{register_broker, register_controller};
@@ -139,7 +139,7 @@ pub fn start(state: &State, identity: &Identity) -> Vec<Vec<MetadataRecord<'stat
     };
     batches.push(vec![register_broker(&broker, version)]);
     let mut changes = vec![registration_change(&broker, |change| change.fenced = -1)];
-    changes.extend(leaders_after_start(image, identity.node));
+    changes.extend(leaders_after_start(image, identity));
     put_batches(&mut batches, changes);
     batches
 }
@@ -213,10 +213,17 @@ pub fn assign_directories(
         .collect()
 }
 
-/// The leaders after a start of `node`.
-fn leaders_after_start(image: &Image, node: NodeId) -> Vec<MetadataRecord<'static>> {
-    // A clean stop ends with the fence.
-    let was_clean = image.broker(node).is_none_or(|broker| broker.fenced);
+/// The leaders after a start of that broker.
+fn leaders_after_start(image: &Image, identity: &Identity) -> Vec<MetadataRecord<'static>> {
+    let node = identity.node;
+    // A clean shutdown ends with the fence, and vouches only for the log directories that it had.
+    let was_clean = image.broker(node).is_none_or(|broker| {
+        broker.fenced
+            && broker
+                .log_dirs
+                .iter()
+                .all(|id| identity.log_dirs.contains(id))
+    });
     let event = match was_clean {
         true => BrokerEvent::Joins(node),
         false => BrokerEvent::StoppedUncleanly(node),
@@ -225,11 +232,7 @@ fn leaders_after_start(image: &Image, node: NodeId) -> Vec<MetadataRecord<'stati
         .partitions()
         .filter(|(.., partition)| partition.replicas.contains(&node));
     ours.filter_map(|(topic, index, partition)| {
-        let is_ours = partition.leader == NO_LEADER || partition.leader == node;
-        let mut whole = partition.isr.iter().chain(&partition.elr);
-        let is_elsewhere =
-            whole.any(|id| *id != node) || partition.last_known_elr.iter().any(|id| *id != node);
-        if is_ours && !is_elsewhere {
+        if partition.replicas.len() == 1 {
             return Some(elect(image, topic.id, index, partition, node));
         }
         PartitionChange::new(image, topic, index, partition)

@@ -6,9 +6,10 @@
 //! - In-sync and eligible replicas (KIP-966) are disjoint, and both are replicas.
 //! - A partition with an in-sync replica on an active broker has a leader.
 //! - A replica leaves an in-sync set that falls below `min.insync.replicas` as an eligible one, unless
-//!   its broker stopped uncleanly and may have lost records.
+//!   its broker stopped uncleanly and may have lost records that another replica has.
 //!
-//! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder.
+//! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that a partition's only replica is
+//! always a candidate, and that there may be several last known candidates.
 
 use super::image::{Image, NO_LEADER, Partition, Resource, Topic};
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
@@ -172,7 +173,7 @@ impl<'a> PartitionChange<'a> {
             self.elr.clear();
             return;
         }
-        let blind = planted(Mutation::EligibleTakenBlindly);
+        let stays_eligible = self.replicas.len() == 1 || planted(Mutation::EligibleTakenBlindly);
         let mut eligible: Vec<NodeId> = self.elr.clone();
         eligible.extend(&self.before.isr);
         eligible.sort();
@@ -180,7 +181,7 @@ impl<'a> PartitionChange<'a> {
         eligible.retain(|id| {
             !self.isr.contains(id)
                 && self.replicas.contains(id)
-                && (blind || self.event != Some(BrokerEvent::StoppedUncleanly(*id)))
+                && (stays_eligible || self.event != Some(BrokerEvent::StoppedUncleanly(*id)))
         });
         self.elr = eligible;
     }
@@ -232,13 +233,18 @@ impl<'a> PartitionChange<'a> {
     /// else any, if that is allowed.
     fn elect_uncleanly(&self) -> Option<NodeId> {
         let nobody_is_whole = self.isr.is_empty() && self.elr.is_empty();
-        if let [last] = self.before.last_known_elr[..]
-            && self.image.keeps_elr()
+        let last_known = &self.before.last_known_elr;
+        let is_candidate = |id: &NodeId| {
+            last_known.contains(id)
+                || self.replicas.len() == 1
+                || planted(Mutation::ElectedWithoutCandidates) && last_known.is_empty()
+        };
+        let mut candidates = self.replicas.iter().copied().filter(is_candidate);
+        if self.image.keeps_elr()
             && nobody_is_whole
-            && self.replicas.contains(&last)
-            && self.may_lead(last)
+            && let Some(leader) = candidates.find(|id| self.may_lead(*id))
         {
-            return Some(last);
+            return Some(leader);
         }
         let mut replicas = self.replicas.iter().copied();
         match self.election {
@@ -323,6 +329,6 @@ pub fn change_partitions(
 /// The leader field of a change that leaves the leader and its epoch alone.
 pub(super) const LEADER_UNCHANGED: i32 = -2;
 
-fn ids(of: &[NodeId]) -> Vec<i32> {
+pub(super) fn ids(of: &[NodeId]) -> Vec<i32> {
     of.iter().map(|id| id.0).collect()
 }

@@ -4,6 +4,7 @@ mod anything;
 mod brokers;
 mod elections;
 mod in_sync;
+mod mistakes;
 mod moves;
 
 use super::{Cluster, Registration, Rules, Sessions};
