@@ -115,7 +115,8 @@ impl Membership {
 
     /// The registration of another process that has taken over this broker's id, if the image has one.
     pub fn successor<'a>(&self, image: &'a Image) -> Option<&'a Broker> {
-        image.broker(self.identity.node).filter(|broker| {
+        let registered = image.broker(self.identity.node).map(|broker| &**broker);
+        registered.filter(|broker| {
             self.epoch >= 0
                 && broker.epoch > self.epoch
                 && broker.incarnation != self.identity.incarnation
