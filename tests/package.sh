@@ -6,7 +6,8 @@
 set -u
 source "$(dirname "$0")/clients/broker.sh"
 [ "$(id -u)" = 0 ] || { say "only root can install packages"; exit 3; }
-"$HERE/setup.sh" debian || exit
+"$HERE/setup.sh" debian cargo-deb || exit
+PATH=$CACHE/cargo-deb/bin:$PATH
 
 # expect WHAT COMMAND...: the command succeeds.
 expect() {

@@ -2,7 +2,7 @@
 #
 #   KIND         millstream (default) or kafka: Apache Kafka 4.4.0, by which each suite proves itself
 #   MILLSTREAM   the binary (default target/dist/millstream)
-#   CACHE        where the clients' packages are kept (default target/clients; setup.sh fills it)
+#   CACHE        where the clients' packages are kept (default ~/.cache/millstream; setup.sh fills it)
 #
 # A broker is known by its directory: DIR/data holds its log directory, DIR/broker.log what it said.
 # Everything a suite makes lies under $WORK, which is removed at exit (kept, and named, after a failure
@@ -12,7 +12,7 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 ROOT=$(cd "$HERE/../.." && pwd)
 : "${KIND:=millstream}"
 : "${MILLSTREAM:=$ROOT/target/dist/millstream}"
-: "${CACHE:=$ROOT/target/clients}"
+: "${CACHE:=$HOME/.cache/millstream}"
 : "${BROKER_START_SECONDS:=60}"
 BROKER_PIDS=()
 

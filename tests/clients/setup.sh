@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|node|java|java-versions|connect|kafka-versions...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|node|java|java-versions|connect|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -97,9 +97,12 @@ setup_java() {
         copy_jars jars pom.xml
         pinned jars jars.sha256 || fail "the jars are not the pinned ones"
     fi
-    [ -e "$CACHE/classes/made" ] && [ -z "$(find "$HERE/java" -name '*.java' -newer "$CACHE/classes/made")" ] && return
+    # Checkouts share the cache, so sources are compared by content.
+    local sources
+    sources=$(cat "$HERE"/java/*.java | sha256sum)
+    [ "$(cat "$CACHE/classes/made" 2>/dev/null)" = "$sources" ] && return
     javac -Xlint:all -Werror -cp "$CACHE/jars/kafka-clients-4.4.0.jar" -d "$CACHE/classes" "$HERE"/java/*.java || exit 1
-    touch "$CACHE/classes/made"
+    echo "$sources" >"$CACHE/classes/made"
 }
 
 # jars_of_versions DIRECTORY SUMS ARTIFACT: an artifact and what it needs, in a directory of each version that SUMS names.
@@ -140,5 +143,42 @@ setup_node() {
     (cd "$CACHE/node" && npm ci --ignore-scripts --no-audit --no-fund >&2) || { rm -rf "$CACHE/node"; exit 1; }
 }
 
+# Other versions of the linters have other rules. The version of shellcheck is that of Debian 12 and Ubuntu 24.04.
+setup_lint() {
+    need python3 python3
+    virtual_environment venv-lint python3 ../../lint/requirements.txt
+    need shellcheck shellcheck
+    shellcheck --version | grep -qx 'version: 0.9.0' || { say "shellcheck is not the pinned version, 0.9.0"; exit 3; }
+}
+
+# The version that src/package/deb pins. It packs one small package, so optimizing it would take longer than it saves.
+setup_cargo_deb() {
+    local crate
+    crate=$(grep -o 'cargo-deb@[0-9.]*' "$ROOT/src/package/deb")
+    grep -qsF "\"${crate/@/ } " "$CACHE/cargo-deb/.crates.toml" && return
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
+        cargo install --locked --root "$CACHE/cargo-deb" "$crate" || exit 1
+}
+
+# The binary from which tests/cluster/upgrade starts, built from the repository's history.
+setup_previous_release() {
+    local commit release
+    commit=$(<"$ROOT/tests/cluster/previous-release.txt")
+    release=$CACHE/releases/$commit
+    [ -x "$release/millstream" ] && return
+    git -C "$ROOT" cat-file -e "$commit" || { say "this checkout's history lacks commit $commit"; exit 4; }
+    mkdir -p "$release/source"
+    git -C "$ROOT" archive "$commit" | tar -x -C "$release/source" || exit 1
+    (cd "$release/source" && CARGO_INCREMENTAL=0 cargo build --release --locked --target-dir target) || exit 1
+    mv "$release/source/target/release/millstream" "$release/" && rm -rf "$release/source"
+}
+
 mkdir -p "$CACHE"
-for kind in "$@"; do "setup_${kind//-/_}"; done
+for kind in "$@"; do
+    # Concurrent runs share the cache. The long builds have their own locks, so that they delay nothing else.
+    case $kind in
+        cargo-deb | previous-release) lock=$kind ;;
+        *) lock=toolchains ;;
+    esac
+    { flock 9 && "setup_${kind//-/_}" 9>&-; } 9>"$CACHE/$lock.lock" || exit
+done

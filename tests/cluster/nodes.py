@@ -25,7 +25,7 @@ from typing import Self
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 MILLSTREAM = Path(os.environ.get("MILLSTREAM", ROOT / "target/dist/millstream")).resolve()
-CACHE = Path(os.environ.get("CACHE", ROOT / "target/clients")).resolve()
+CACHE = Path(os.environ.get("CACHE", Path.home() / ".cache/millstream")).resolve()
 JAVA_LOG = ROOT / "tests/clients/java/log4j2.xml"
 
 # A JVM on a busy machine.
@@ -94,6 +94,7 @@ class Node:
         self.kind, self.number, self.directory = kind, number, directory
         self.host, self.port = address
         self.before: list[str] = []
+        self.binary = MILLSTREAM
         self.java_options = QUICK
         self.properties = {"node.id": str(number), "log.dirs": str(directory / "data"), **properties}
         self.process: subprocess.Popen[bytes] | None = None
@@ -119,7 +120,7 @@ class Node:
         path = self.directory / "server.properties"
         path.write_text(text)
         if self.kind == "millstream":
-            return [str(MILLSTREAM), "serve", str(path)]
+            return [str(self.binary), "serve", str(path)]
         return java("kafka.Kafka", str(path), options=self.java_options)
 
     def start(self, wait_for_port: bool = True) -> None:

@@ -45,7 +45,9 @@ impl Kafka {
     pub fn fetch(root: &Path, cores: &[CoreId]) -> Result<Kafka> {
         let cache = match std::env::var_os("CACHE") {
             Some(cache) => PathBuf::from(cache),
-            None => root.join("target/clients"),
+            None => std::env::home_dir()
+                .unwrap_or_default()
+                .join(".cache/millstream"),
         };
         let setup = root.join("tests/clients/setup.sh");
         let status = Command::new(&setup)

@@ -15,7 +15,7 @@ const { after, test } = require('node:test')
 const { BROKER, BROKER_DIR, KAFKAJS = 'kafkajs' } = process.env
 // Every topic has a replica on each of them, so that BROKER_DIR holds all records.
 const BROKERS = Array.from({ length: Number(process.env.BROKERS ?? 1) }, (_, n) => n + 1)
-const CACHE = path.resolve(process.env.CACHE || path.join(__dirname, '../../../target/clients'))
+const CACHE = path.resolve(process.env.CACHE || path.join(process.env.HOME, '.cache/millstream'))
 const installed = createRequire(path.join(CACHE, 'node/'))
 const { Kafka, logLevel, CompressionCodecs } = installed(KAFKAJS)
 const [major, minor] = installed(`${KAFKAJS}/package.json`).version.split('.').map(Number)

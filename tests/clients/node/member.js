@@ -6,7 +6,7 @@ const path = require('node:path')
 const readline = require('node:readline')
 
 const { BROKER, KAFKAJS = 'kafkajs' } = process.env
-const CACHE = path.resolve(process.env.CACHE || path.join(__dirname, '../../../target/clients'))
+const CACHE = path.resolve(process.env.CACHE || path.join(process.env.HOME, '.cache/millstream'))
 const { Kafka, logLevel } = createRequire(path.join(CACHE, 'node/'))(KAFKAJS)
 
 const members = new Map()

@@ -38,7 +38,7 @@ from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic, OffsetSp
 
 BROKER = os.environ["BROKER"]
 HERE = Path(__file__).resolve().parent
-CACHE = Path(os.environ.get("CACHE") or HERE.parents[2] / "target/clients")
+CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream")
 # Milliseconds. The broker's settings in groups.sh allow so short ones; the session of the consumer protocol is the broker's.
 SESSION, HEARTBEAT, POLL = 3000, 400, 300_000
 SESSION_OF_CONSUMER_PROTOCOL = 4000

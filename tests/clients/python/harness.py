@@ -38,7 +38,7 @@ class Beside:
     def ask(cls, **command):
         if cls.process is None:
             here = Path(__file__).resolve().parent
-            cache = Path(os.environ.get("CACHE") or here.parents[2] / "target/clients")
+            cache = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream")
             cls.process = subprocess.Popen(
                 [str(cache / "venv/bin/python"), str(here / "beside.py")],
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, universal_newlines=True,

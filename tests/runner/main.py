@@ -1,0 +1,154 @@
+"""Runs Millstream's tests. The last line of the output is the tally.
+
+Toolchains are installed in pinned versions into CACHE (default ~/.cache/millstream). Steps whose toolchain cannot be
+installed are skipped; with CI=true they fail. MILLSTREAM names a binary for the suites, which then build none.
+"""
+
+import argparse
+import contextlib
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from crates import CrateCache
+from scheduler import Level, Outcome, Result, Scheduler, Step
+from steps import KAFKA_SECTIONS, all_steps, plan, select
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or "target").resolve()
+CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream").resolve()
+# Every process of a run inherits this variable, by which leftovers are found.
+RUN_VARIABLE = "MILLSTREAM_TEST_RUN"
+STEP_TIMEOUT_SECONDS = 20 * 60
+LOG_RETENTION_SECONDS = 7 * 24 * 3600
+SLOWEST_SHOWN = 12
+
+
+def argument_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser("tests/run", description=__doc__)
+    option = parser.add_argument
+    option("--ci", dest="level", action="store_const", const=Level.CI, help="add the slow steps; test the dist build")
+    option("--full", dest="level", action="store_const", const=Level.FULL, help="run every step in its long form")
+    option("--only", metavar="NAME,...", help="run these sections or steps, such as clients,cluster/faults")
+    option("--against", choices=["millstream", "kafka"], help="kafka: check the suites themselves on Apache Kafka")
+    option("--list", action="store_true", help="list the steps, each with the first run that includes it")
+    parser.set_defaults(level=Level.DEFAULT, against="millstream")
+    return parser
+
+
+def create_log_directory() -> Path:
+    parent = TARGET / "test-logs"
+    logs = parent / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+    logs.mkdir(parents=True)
+    (logs / "latest").symlink_to(logs.name)
+    (logs / "latest").replace(parent / "latest")
+    for old in parent.iterdir():
+        with contextlib.suppress(OSError):  # another run may be removing it
+            if old.stat().st_mtime < time.time() - LOG_RETENTION_SECONDS:
+                shutil.rmtree(old)
+    return logs
+
+
+def leftovers(scratch: Path) -> Iterator[str]:
+    """Processes and work directories of this run."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended, or belongs to another user
+            if f"{RUN_VARIABLE}={scratch}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                command = (process / "cmdline").read_text(errors="replace").replace("\0", " ")
+                yield f"{process.name} {command[:200]}"
+    yield from map(str, scratch.glob("millstream-*"))
+
+
+def check_leftovers(scratch: Path) -> Result:
+    # A broker that tests share is stopped shortly after the last of them.
+    deadline = time.monotonic() + 5
+    while (found := list(leftovers(scratch))) and time.monotonic() < deadline:
+        time.sleep(0.2)
+    detail = "".join(f"\n    {line}" for line in found)
+    return Result("nothing-left-behind", Outcome.FAILED if found else Outcome.PASSED, detail)
+
+
+def timing(result: Result) -> str:
+    return f"{result.name:30} {result.wall_seconds:5.0f} s wall {result.cpu_seconds:5.0f} s CPU"
+
+
+def execute(steps: list[Step], logs: Path, timeout_seconds: int) -> list[Result]:
+    results = []
+
+    def report(result: Result) -> None:
+        results.append(result)
+        print(f"{result.outcome.value:8} {timing(result)}  {result.detail}".rstrip(), flush=True)
+
+    scheduler = Scheduler(logs, os.environ.get("CI") == "true", timeout_seconds)
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        os.environ.update({"TMPDIR": scratch, RUN_VARIABLE: scratch})
+        try:
+            for result in scheduler.run(steps):
+                report(result)
+        finally:
+            scheduler.stop()
+        report(check_leftovers(Path(scratch)))
+    return results
+
+
+def summarize(results: list[Result], logs: Path, wall_seconds: float) -> int:
+    """Prints the slowest steps and the tally, and returns the exit status."""
+    total = Result("whole run", Outcome.PASSED, "", wall_seconds, sum(result.cpu_seconds for result in results))
+    lines = [timing(result) for result in sorted(results, key=lambda result: -result.wall_seconds)]
+    (logs / "times.txt").write_text("\n".join([*lines, timing(total), ""]))
+    print("\nslowest steps:", *lines[:SLOWEST_SHOWN], timing(total), sep="\n         ")
+    passed, failed, skipped = ([result.name for result in results if result.outcome is kind] for kind in Outcome)
+    if failed:
+        print(f"failed: {','.join(failed)}")
+    print(f"{len(passed)} passed, {len(failed)} failed, {len(skipped)} skipped")
+    return 1 if failed else 0
+
+
+def main() -> int:
+    started = time.monotonic()
+    parser = argument_parser()
+    options = parser.parse_args()
+    against_kafka = options.against == "kafka"
+    level = max(options.level, Level.CI) if against_kafka else options.level
+    steps = all_steps(level, against_kafka)
+    if options.list:
+        for step in sorted(steps, key=lambda step: step.name):
+            print(f"{step.name:32}{['default', '--ci', '--full', 'when needed'][step.level]}")
+        return 0
+    try:
+        selected = select(steps, level, options.only.split(",") if options.only else [])
+    except LookupError as error:
+        parser.error(str(error))
+    if against_kafka and not options.only:
+        selected = {step for step in selected if step.section in KAFKA_SECTIONS}
+    highest = max([level, *(step.level for step in selected if step.level != Level.ON_DEMAND)])
+
+    profile = "debug" if highest == Level.DEFAULT else "dist"
+    binary = os.environ.get("MILLSTREAM")
+    steps = plan(steps, selected, "setup/java" if against_kafka else None if binary else f"build/{profile}")
+    binary = os.path.abspath(binary or TARGET / profile / "millstream")
+    os.environ.update(MILLSTREAM=binary, KIND=options.against, CACHE=str(CACHE), CARGO_TERM_COLOR="never")
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+
+    logs = create_log_directory()
+    print(f"logs: {logs}", flush=True)
+    crates = CrateCache(CACHE, Path("Cargo.lock"))
+    profiles = {TARGET / step.writes for step in steps if step.writes in ("debug", "dist")}
+    for directory in profiles:
+        crates.restore(directory)
+    results = execute(steps, logs, 0 if highest == Level.FULL else STEP_TIMEOUT_SECONDS)
+    try:
+        for directory in profiles:
+            crates.save(directory)
+    except OSError as error:
+        print(f"failed to cache the compiled crates: {error}")
+    return summarize(results, logs, time.monotonic() - started)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,209 @@
+"""Every step of tests/run. Of the steps that are ready, the one listed first starts first."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from scheduler import CAPACITY, Level, Step
+
+DEFAULT, CI, FULL, ON_DEMAND = Level
+
+# Shares of the machine: a suite that mostly waits, one that keeps a core busy (as JVMs do), and one that
+# tolerates only low-priority work beside it.
+LIGHT, HEAVY, WHOLE = CAPACITY // 4, CAPACITY // 2, CAPACITY
+# Nice values: work that suites are waiting for, and work that fills idle time.
+URGENT, IDLE = 10, 19
+
+# A dependency on the broker under test; `plan` replaces it with the step that provides one.
+BROKER = "broker"
+# All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
+CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
+TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
+    python-older python-oldest valgrind""".split()
+# The sections that also run against Apache Kafka.
+KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
+
+
+def suite(name: str, level: Level, share: int, toolchains: str, command: str, *needs: str, **options) -> Step:
+    """A step that drives the broker under test."""
+    setups = (f"setup/{toolchain}" for toolchain in toolchains.split())
+    return Step(name, command, level, (BROKER, *setups, *needs), share, **options)
+
+
+def prerequisites() -> Iterator[Step]:
+    # Building a small test builds the binary with the same features as all other tests.
+    yield Step("build/debug", f"{CARGO_TEST} --no-run --test tune", ON_DEMAND, nice=URGENT, writes="debug")
+    dist = "cargo build --profile dist --locked"
+    yield Step("build/dist", f"{dist} -p millstream -p instructions", ON_DEMAND, nice=URGENT, writes="dist")
+    tests = f"{CARGO_TEST} --no-run --lib --test '*' --bench '*'"
+    yield Step("build/tests", tests, ON_DEMAND, nice=URGENT + 4, writes="debug")
+    yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
+    for name in TOOLCHAINS:
+        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
+    for name in "previous-release", "cargo-deb":
+        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=IDLE, writes="programs")
+
+
+def source_checks(level: Level) -> Iterator[Step]:
+    def rust(name: str, targets: str, variables: str = "", **options) -> Step:
+        return Step(name, f"{variables} {CARGO_TEST} {targets}", needs=("build/tests",), reads="debug", **options)
+
+    yield Step("fmt", "cargo fmt --all --check", nice=URGENT)
+    yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
+    yield Step("lint/shell", "tests/lint/run shell", needs=("setup/lint",), nice=URGENT)
+    yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
+    yield rust("unit", "--lib", share=WHOLE)
+    yield rust("api", "--test api", share=WHOLE)
+    yield rust("benches", "--bench '*'", nice=IDLE)
+    tests = Path(__file__).resolve().parent.parent
+    targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
+    for name in sorted(targets - {"api", "sim"}):
+        yield rust(name, f"--test {name}", share=HEAVY)
+    seeds, fresh, clusters = [(200, 50, 60), (1000, 100, 300), (1000, 1000, 3000)][level]
+    yield rust("sim", "--test sim -- --nocapture", f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters}",
+               nice=IDLE)
+    clippy = "cargo clippy --locked --workspace --exclude perf --all-targets --features mutations -- -D warnings"
+    yield Step("clippy", clippy, nice=IDLE, writes="debug")
+    yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
+    yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
+               nice=IDLE, reads="dist")
+
+
+def clients() -> Iterator[Step]:
+    def client(name: str, level: Level, toolchain: str, *commands: str) -> Step:
+        command = f"tests/clients/with-broker.sh -- bash -c '{' && '.join(commands)}'"
+        return suite(f"clients/{name}", level, HEAVY if "java" in toolchain else LIGHT, toolchain, command)
+
+    def python(environment: str, library: str) -> str:
+        return f'"$CACHE/{environment}/bin/python" tests/clients/python/test_{library}.py'
+
+    def kafkajs(package: str) -> str:
+        return f"KAFKAJS={package} node --test tests/clients/node/kafkajs.test.js"
+
+    java, oldest_go = "tests/clients/java.sh", "-modfile=oldest.mod -tags=oldest"
+    yield client("kcat", DEFAULT, "kcat", "tests/clients/kcat.sh")
+    yield client("command-line", DEFAULT, "kcat", "tests/clients/cli.sh")
+    yield client("kafka-go", DEFAULT, "go", go_test("./kafkago"))
+    yield client("franz-go", DEFAULT, "go", go_test("./franz"))
+    yield client("sarama", DEFAULT, "go", go_test("./sarama"))
+    yield client("confluent-kafka", DEFAULT, "python", python("venv", "confluent"))
+    yield client("kafka-python", DEFAULT, "python", python("venv", "kafka_python"))
+    yield client("aiokafka", DEFAULT, "python", python("venv", "aiokafka"))
+    yield client("kafkajs", DEFAULT, "node", kafkajs("kafkajs"))
+    yield client("oldest-kafkajs", CI, "node", kafkajs("kafkajs-1.8"), kafkajs("kafkajs-1.4"))
+    yield client("oldest-sarama", CI, "go-oldest", go_test(f"{oldest_go} ./sarama"))
+    yield client("oldest-kafka-go", CI, "go-oldest", go_test(f"{oldest_go} ./kafkago03"))
+    for library in "confluent", "kafka_python", "aiokafka":
+        oldest = "venv-oldest-aiokafka" if library == "aiokafka" else "venv-oldest"
+        yield client(f"older-{library}", CI, "python-older", python("venv-older", library))
+        yield client(f"oldest-{library}", CI, "python-oldest", python(oldest, library))
+    yield client("kafka-tools", DEFAULT, "java", "tests/clients/tools.sh")
+    yield client("settings", DEFAULT, "java", "tests/clients/settings.sh")
+    yield client("java", DEFAULT, "java", java)
+    yield client("java-4.2", CI, "java-versions", f"{java} 4.2.0")
+    yield client("oldest-java", CI, "java-versions", f"{java} 2.1.0", f"{java} 0.11.0.0")
+
+
+def go_test(arguments: str) -> str:
+    return f"cd tests/clients/go && go test -count=1 -timeout 10m {arguments}"
+
+
+def groups() -> Iterator[Step]:
+    for level, toolchains, names in [
+        (DEFAULT, "java python", "java"),
+        (DEFAULT, "go java python", "mixed"),
+        (DEFAULT, "python", "confluent-kafka kafka-python aiokafka"),
+        (DEFAULT, "go python", "kafka-go kafka-go-generations franz-go sarama"),
+        (DEFAULT, "node", "kafkajs"),
+        (FULL, "java-versions python", "java-4.2 older-java oldest-java"),
+        (FULL, "python-older", "older-confluent-kafka older-kafka-python older-aiokafka"),
+        (FULL, "python-oldest", "oldest-confluent-kafka oldest-kafka-python oldest-aiokafka"),
+        (FULL, "node", "older-kafkajs oldest-kafkajs"),
+    ]:
+        # Members have short session timeouts, so at most three of these run at once.
+        share = HEAVY if "java" in toolchains else CAPACITY // 3
+        for name in names.split():
+            yield suite(f"groups/{name}", level, share, toolchains, f"tests/clients/groups.sh {name}")
+
+
+def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
+    def size(short: object, full: object) -> object:
+        return full if level == FULL else short
+
+    yield suite("both-ways", DEFAULT, HEAVY, "go kcat python kafka-versions",
+                f"tests/clients/both-ways.sh 3.9.1 {size('', '4.2.0')}")
+    yield suite("applications", CI, HEAVY, "connect kcat python",
+                f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
+    yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
+    yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
+    yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", "build/dist")
+    yield suite("load", DEFAULT, HEAVY, "go",
+                f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")
+    yield Step("load/checker", go_test("./cmd/load"), needs=("setup/go",), share=LIGHT)
+    yield suite("monitoring", DEFAULT, HEAVY, "prometheus", "tests/monitoring.sh")
+    yield suite("proofs/zero-copy", DEFAULT, HEAVY, "", "tests/proofs/zero_copy")
+    yield suite("proofs/append-uring", DEFAULT, HEAVY, "", f"tests/proofs/append_uring {size(32, 512)}")
+    yield suite("proofs/full-disk", DEFAULT, HEAVY, "", "tests/proofs/full_disk")
+
+    yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
+                f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
+    yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
+    yield suite("walk", CI, WHOLE, "java kcat prometheus", "tests/walk")
+    all_clients = "go node java-versions go-oldest python-older python-oldest"
+    yield suite("cluster/mixed", DEFAULT, WHOLE, f"kcat python java {size('', all_clients)}",
+                f"tests/cluster/mixed {size('--controllers 1 kcat confluent-kafka', '')}")
+    yield suite("cluster/migration", CI, WHOLE, "java python",
+                f"tests/cluster/migration {size('--controllers 1 --seconds 1', '--controllers 3')}")
+    yield suite("compare-tools", CI, WHOLE, "go kcat java", "tests/clients/compare-tools.sh")
+    yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
+    yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
+    yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
+    yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")
+    yield suite("kafka-go-suite", FULL, WHOLE, "go java", "tests/clients/kafka-go-suite.sh")
+
+
+def measurements(level: Level) -> Iterator[Step]:
+    test = "cargo test --locked -p perf"
+    yield Step("build/perf-tests", f"{test} --no-run", ON_DEMAND, nice=IDLE, writes="debug")
+    yield Step("perf/clippy", "cargo clippy --locked -p perf --all-targets -- -D warnings", CI,
+               nice=IDLE, writes="debug")
+    yield Step("perf/unit", test, CI, ("build/perf-tests",), WHOLE, reads="debug")
+    figures = "tests/cluster/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
+    yield suite("perf/cluster", CI, WHOLE, "python", figures, "build/perf")
+    yield suite("perf/smoke", CI, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
+    yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {[20, 20, 300][level]}", exclusive=True)
+    yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
+    yield suite("joining", FULL, WHOLE, "java", "tests/clients/joining.sh", exclusive=True)
+    yield Step("pgo", "perf/pgo && MILLSTREAM=$(echo target/pgo/*/dist/millstream) perf/smoke", FULL, exclusive=True)
+
+
+def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
+    """The steps of all levels, with the seeds, rounds and sizes of `level`."""
+    suites = [*groups(), *clients(), *systems(level, against_kafka)]
+    return [*prerequisites(), *source_checks(level), *suites, *measurements(level)]
+
+
+def select(steps: list[Step], level: Level, names: list[str]) -> set[Step]:
+    """The steps of `level`, or those among them that `names` match as a step or a section.
+
+    A name that matches none of them selects from the next level at which it matches."""
+    if not names:
+        return {step for step in steps if step.level <= level}
+    selected = set()
+    for name in names:
+        matches = [step for step in steps if name in (step.name, step.section)]
+        if not matches:
+            raise LookupError(f"there is no section or step '{name}'; see --list")
+        highest = max(level, min(step.level for step in matches))
+        selected.update(step for step in matches if step.level <= highest)
+    return selected
+
+
+def plan(steps: list[Step], selected: set[Step], broker: str | None) -> list[Step]:
+    """The selected steps and their prerequisites. `broker` is the step that provides the broker, if any has to."""
+
+    def needs(step: Step) -> tuple[str, ...]:
+        return tuple(filter(None, (broker if name == BROKER else name for name in step.needs)))
+
+    names = {name for step in selected for name in (step.name, *needs(step))}
+    return [replace(step, needs=needs(step)) for step in steps if step.name in names]

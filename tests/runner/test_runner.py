@@ -1,0 +1,84 @@
+"""The runner neither hides a failure nor drops a step."""
+
+import contextlib
+import io
+import tempfile
+import unittest
+from pathlib import Path
+
+from crates import CrateCache
+from main import summarize
+from scheduler import CAPACITY, Level, Outcome, Result, Scheduler, Step, startable
+from steps import all_steps, plan, select
+
+PASSED, FAILED, SKIPPED = Outcome
+
+
+class RunnerTest(unittest.TestCase):
+    def setUp(self):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def outcomes(self, *steps, required=False, timeout=0):
+        results = Scheduler(self.directory, required, timeout).run(list(steps))
+        outcomes = {result.name: result.outcome for result in results}
+        return [outcomes[step.name] for step in steps]
+
+    def test_exit_status_decides_the_outcome(self):
+        steps = [Step(str(status), f"exit {status}") for status in (0, 1, 3, 4)] + [Step("killed", "kill -9 $$")]
+        self.assertEqual(self.outcomes(*steps), [PASSED, FAILED, SKIPPED, SKIPPED, FAILED])
+        self.assertEqual(self.outcomes(*steps, required=True), [PASSED, FAILED, FAILED, SKIPPED, FAILED])
+
+    def test_step_inherits_the_outcome_of_its_dependency(self):
+        for status, outcome in (0, PASSED), (1, FAILED), (3, SKIPPED):
+            steps = Step("test", "true", needs=("build",)), Step("build", f"exit {status}")
+            self.assertEqual(self.outcomes(*steps), [outcome, outcome])
+
+    def test_hanging_step_fails(self):
+        self.assertEqual(self.outcomes(Step("hangs", "sleep 60", share=1), timeout=0.1), [FAILED])
+
+    def test_one_failure_fails_the_run(self):
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            self.assertEqual(summarize([Result("a", PASSED), Result("b", FAILED)], self.directory, 1), 1)
+        self.assertEqual(output.getvalue().splitlines()[-1], "1 passed, 1 failed, 0 skipped")
+
+    def test_shares_are_granted_in_order(self):
+        half, whole, build = Step("half", "", share=CAPACITY // 2), Step("whole", "", share=CAPACITY), Step("build", "")
+        self.assertEqual(startable([half, half, half], []), [half, half])
+        self.assertEqual(startable([whole, half, build], [half]), [build])
+
+    def test_conflicting_steps_do_not_overlap(self):
+        writer, reader, alone = Step("w", "", writes="x"), Step("r", "", reads="x"), Step("a", "", exclusive=True)
+        self.assertEqual(startable([writer, alone, reader], [reader]), [reader])
+        self.assertEqual(startable([writer, alone, reader], [writer]), [])
+        self.assertEqual(startable([alone, reader], []), [alone])
+
+    def test_selection_by_section_and_step(self):
+        def names(name):
+            return {step.name for step in select(all_steps(Level.DEFAULT), Level.DEFAULT, [name])}
+
+        self.assertIn("cluster/faults", names("cluster"))
+        self.assertNotIn("cluster/upgrade", names("cluster"))
+        self.assertEqual(names("cluster/upgrade"), {"cluster/upgrade"})
+        self.assertRaises(LookupError, names, "clusters")
+
+    def test_plans_are_complete_and_the_default_needs_no_dist_build(self):
+        for level in Level.DEFAULT, Level.CI, Level.FULL:
+            steps = all_steps(level)
+            planned = plan(steps, select(steps, level, []), "build/debug")
+            names = {step.name for step in planned}
+            self.assertEqual(len(names), len(planned))
+            self.assertLessEqual({name for step in planned for name in step.needs}, names)
+            self.assertEqual(any(step.writes == "dist" for step in planned), level != Level.DEFAULT)
+
+    def test_only_third_party_crates_are_cached(self):
+        lock_file = self.directory / "Cargo.lock"
+        lock_file.write_text('[[package]]\nname = "own"\n[[package]]\nname = "crc-fast"\nsource = "registry"\n')
+        first, second = self.directory / "first/debug", self.directory / "second/debug"
+        cached = {".fingerprint/crc-fast-1a/lib.json", "deps/libcrc_fast-1a.rlib"}
+        for name in *cached, ".fingerprint/own-2b/lib.json", "deps/libown-2b.rlib":
+            (first / name).parent.mkdir(parents=True, exist_ok=True)
+            (first / name).touch()
+        crates = CrateCache(self.directory / "cache", lock_file)
+        crates.save(first)
+        crates.restore(second)
+        self.assertEqual({str(path.relative_to(second)) for path in second.rglob("*") if path.is_file()}, cached)
