@@ -385,10 +385,7 @@ impl Disk for SimDisk {
         state.tick()?;
         let (from_directory, from_name) = state.place(from)?;
         let (to_directory, to_name) = state.place(to)?;
-        assert_eq!(
-            from_directory, to_directory,
-            "the broker renames within a directory: {from:?} to {to:?}"
-        );
+
         let inode = state.find(from)?;
         if let Ok(there) = state.find(to)
             && there != inode
@@ -403,7 +400,15 @@ impl Disk for SimDisk {
                 _ => {}
             }
         }
-        if from_name != to_name {
+        if from_directory != to_directory {
+            // Each half lasts with the sync of its own directory.
+            state
+                .directory(to_directory)?
+                .change(vec![(to_name, Some(inode))]);
+            state
+                .directory(from_directory)?
+                .change(vec![(from_name, None)]);
+        } else if from_name != to_name {
             state
                 .directory(to_directory)?
                 .change(vec![(from_name, None), (to_name, Some(inode))]);
