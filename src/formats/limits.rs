@@ -149,6 +149,10 @@ pub const POOL_PIECES_KEPT: usize = 256;
 /// not say.
 pub const REQUEST_BUDGET_BYTES: usize = 256 * 1024 * 1024;
 
+/// Bytes per shard beyond that budget for the requests of other brokers: enough for a full fetch of
+/// [`REQUEST_ELEMENTS_MAX`] partitions.
+pub const REQUEST_HEADROOM_BYTES: usize = 8 * 1024 * 1024;
+
 /// Batches per partition whose places are remembered, so that a consumer at the tail never reads an
 /// index: some seconds of a busy partition.
 pub const RECENT_BATCHES: usize = 512;

@@ -105,6 +105,16 @@ impl BrokerConfig {
         self.cluster == applicable(cluster, false) && self.own == applicable(own, true)
     }
 
+    /// `listener.name.NAME.max.connections` and its value, if it is set. Controller listeners are numbered after the
+    /// others.
+    pub(crate) fn listener_connections_max(&self, listener: usize) -> Option<(String, u32)> {
+        let mut all = self.listeners.iter().chain(&self.controller_listeners);
+        let name = all.nth(listener)?.name.to_ascii_lowercase();
+        let property = format!("{LISTENER_PREFIX}{name}.max.connections");
+        let most = self.value(&property)?.trim().parse().ok()?;
+        Some((property, most))
+    }
+
     /// A throttle in bytes a second, if one is set. A file has none.
     fn throttle(&self, name: &str) -> Option<u64> {
         let set = self.own.get(name).or_else(|| self.cluster.get(name));
@@ -188,6 +198,18 @@ fn applicable(settings: &SortedMap<String, String>, own: bool) -> SortedMap<Stri
         .collect()
 }
 
+/// The property that `listener.name.NAME.PROPERTY` sets for one listener.
+pub(super) fn listener_property(name: &str) -> Option<&'static Property> {
+    let (_, base) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
+    // SASL settings have the name of their mechanism in between.
+    let of_mechanism = || {
+        let (_, base) = base.split_once('.')?;
+        broker_property(base)
+            .filter(|_| base.starts_with("sasl.") || base == "connections.max.reauth.ms")
+    };
+    broker_property(base).or_else(of_mechanism)
+}
+
 fn is_per_broker(name: &str) -> bool {
     if let Some(rest) = name.strip_prefix(LISTENER_PREFIX) {
         let base = rest.split_once('.').map_or("", |(_, base)| base);
@@ -209,7 +231,7 @@ fn check_value(name: &str, value: &str) -> Result<(), String> {
             Ok(_) => Ok(()),
         };
     }
-    let Some(property) = broker_property(name) else {
+    let Some(property) = broker_property(name).or_else(|| listener_property(name)) else {
         return Ok(());
     };
     take(property, value).map(|_| ())

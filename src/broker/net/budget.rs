@@ -5,8 +5,11 @@
 //! starved by small ones. A frame larger than the whole budget takes all of it, that is, it is
 //! admitted alone.
 //!
+//! A produce with acks=all holds its bytes until followers have fetched, so their requests must not wait for it. They
+//! go to the front of the line and may use the headroom, which other requests leave free.
+//!
 //! Invariants:
-//! - `free <= capacity`; what is not free is the sum of the [`Reservation`]s, each given back exactly
+//! - `free <= capacity + headroom`; what is not free is the sum of the [`Reservation`]s, each given back exactly
 //!   once.
 //! - A connection waits at most once.
 
@@ -15,7 +18,11 @@ use std::collections::VecDeque;
 /// The bytes that one shard may hold in requests.
 pub struct Budget {
     capacity: usize,
+    headroom: usize,
+    /// Includes the headroom.
     free: usize,
+    /// Connections, each with the value of `free` that admits it: at most `headroom` for priority requests, more for
+    /// all others.
     waiting: VecDeque<(u64, usize)>,
 }
 
@@ -32,10 +39,16 @@ impl Reservation {
 impl Budget {
     /// A budget of `capacity` bytes, `queued.max.request.bytes`.
     pub fn new(capacity: usize) -> Budget {
+        Budget::with_headroom(capacity, 0)
+    }
+
+    /// A budget with `headroom` more bytes for [`Budget::reserve_priority`].
+    pub(crate) fn with_headroom(capacity: usize, headroom: usize) -> Budget {
         assert!(capacity > 0);
         Budget {
             capacity,
-            free: capacity,
+            headroom,
+            free: capacity + headroom,
             waiting: VecDeque::new(),
         }
     }
@@ -54,7 +67,12 @@ impl Budget {
 
     /// Bytes that are free.
     pub fn free(&self) -> usize {
-        self.free
+        self.free.saturating_sub(self.headroom)
+    }
+
+    /// Bytes of the largest request that may skip the line.
+    pub(super) fn headroom(&self) -> usize {
+        self.headroom
     }
 
     /// Connections in line.
@@ -66,9 +84,10 @@ impl Budget {
     pub(super) fn reserve(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
         let bytes = bytes.min(self.capacity);
         let first = self.waiting.front().map(|(first, _)| *first);
-        if bytes > self.free || first.is_some_and(|first| first != who) {
+        let needed = bytes + self.headroom;
+        if needed > self.free || first.is_some_and(|first| first != who) {
             if !self.waiting.iter().any(|(waits, _)| *waits == who) {
-                self.waiting.push_back((who, bytes));
+                self.waiting.push_back((who, needed));
             }
             return None;
         }
@@ -79,10 +98,28 @@ impl Budget {
         Some(Reservation(bytes))
     }
 
+    /// Takes `bytes`, at most the headroom, ahead of ordinary requests, or queues `who` in front of them.
+    pub(super) fn reserve_priority(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
+        assert!(bytes <= self.headroom);
+        self.cancel(who);
+        if bytes > self.free {
+            let at = self
+                .waiting
+                .partition_point(|(_, needed)| *needed <= self.headroom);
+            self.waiting.insert(at, (who, bytes));
+            return None;
+        }
+        self.free -= bytes;
+        Some(Reservation(bytes))
+    }
+
     /// Gives bytes back.
     pub fn release(&mut self, reservation: Reservation) {
         self.free += reservation.0;
-        assert!(self.free <= self.capacity, "more given back than taken");
+        assert!(
+            self.free <= self.capacity + self.headroom,
+            "more given back than taken"
+        );
     }
 
     /// Takes connection `who` out of the line.
@@ -139,5 +176,22 @@ mod tests {
         budget.release(taken);
         budget.release(held);
         assert_eq!((budget.free(), budget.waiting()), (100, 0));
+    }
+
+    #[test]
+    fn priority_requests_wait_only_for_each_other() {
+        let mut budget = Budget::with_headroom(100, 20);
+        let produce = budget.reserve(1, 100).unwrap();
+        assert_eq!(budget.reserve(2, 1), None, "the headroom is not for it");
+        let first = budget.reserve_priority(3, 15).unwrap();
+        assert_eq!(budget.reserve_priority(4, 15), None);
+        assert_eq!(budget.next_admitted(), None);
+        budget.release(first);
+        assert_eq!(budget.next_admitted(), Some(4));
+        let second = budget.reserve_priority(4, 15).unwrap();
+        budget.release(second);
+        assert_eq!(budget.next_admitted(), None);
+        budget.release(produce);
+        assert_eq!((budget.next_admitted(), budget.free()), (Some(2), 100));
     }
 }

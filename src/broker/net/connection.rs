@@ -31,9 +31,20 @@ use crate::limits::{
 };
 use crate::metrics::{Meter, Requests};
 use crate::types::Now;
+use crate::wire::ApiKey;
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::net::SocketAddr;
+
+/// The APIs that brokers call on each other and on their controller with requests that can be large.
+const CLUSTER_APIS: [ApiKey; 6] = [
+    ApiKey::FETCH,
+    ApiKey::LIST_OFFSETS,
+    ApiKey::OFFSET_FOR_LEADER_EPOCH,
+    ApiKey::ALTER_PARTITION,
+    ApiKey::ASSIGN_REPLICAS_TO_DIRS,
+    ApiKey::ENVELOPE,
+];
 
 /// What a connection works with during one call: lent by its event loop.
 pub struct ConnectionContext<'a, T: Task> {
@@ -453,7 +464,7 @@ impl Connection {
                 {
                     return Stop::MustWait;
                 }
-                Ok(Some(length)) => match context.budget.reserve(self.id, length) {
+                Ok(Some(length)) => match self.reserve(length, context.budget) {
                     Some(reservation) => {
                         self.link.usual_bytes = LENGTH_BYTES + length;
                         self.link.frames.admit(length);
@@ -475,6 +486,32 @@ impl Connection {
             }
         }
         Stop::MustWait
+    }
+
+    /// Reserves the bytes of the next frame, or queues the connection for them.
+    #[inline]
+    fn reserve(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
+        budget
+            .reserve(self.id, length)
+            .or_else(|| self.skip_line(length, budget))
+    }
+
+    /// Admits a request although the budget is exhausted: the produces that hold it may be waiting for this one.
+    #[cold]
+    fn skip_line(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
+        let api = self.link.frames.next_api(length)?;
+        if api == ApiKey::PRODUCE || length > budget.headroom() {
+            return None;
+        }
+        // Its bytes are in memory already, and a connection has one such request at a time.
+        if self.link.frames.is_next_complete(length) {
+            budget.cancel(self.id);
+            return Some(Reservation::NOTHING);
+        }
+        if !CLUSTER_APIS.contains(&api) {
+            return None;
+        }
+        budget.reserve_priority(self.id, length)
     }
 
     /// Whether another request may be begun, as far as those before it are concerned.

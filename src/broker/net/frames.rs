@@ -95,6 +95,17 @@ impl Frames {
         is_produce(length, |at| self.received.byte_at(LENGTH_BYTES + at))
     }
 
+    /// The API of the next frame, whose length [`next_length`](Frames::next_length) returned.
+    pub(super) fn next_api(&self, length: usize) -> Option<ApiKey> {
+        let byte_at = |at| self.received.byte_at(LENGTH_BYTES + at);
+        (length >= KEY_BYTES).then(|| ApiKey(i16::from_be_bytes([byte_at(0), byte_at(1)])))
+    }
+
+    /// Whether all `length` bytes of the next frame have arrived.
+    pub(super) fn is_next_complete(&self, length: usize) -> bool {
+        self.received.len() >= LENGTH_BYTES + length
+    }
+
     /// Admits the frame whose length [`next_length`](Frames::next_length) told.
     pub(super) fn admit(&mut self, length: usize) {
         assert!(self.admitted.is_none(), "one frame is admitted at a time");

@@ -27,17 +27,44 @@ pub(super) struct Entrance {
 /// Admits connections by `max.connections` and its relatives: counts those that are open.
 struct ConnectionLimits {
     per_shard: Vec<u32>,
-    per_address: SortedMap<IpAddr, u32>,
+    per_listener: Vec<u32>,
+    /// By listener and address.
+    per_address: SortedMap<(usize, IpAddr), u32>,
+}
+
+/// Who uses a listener. Clients cannot use up the connections of the other two.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Client,
+    /// The inter-broker listener, if clients have another one (KIP-402).
+    InterBroker,
+    Controller,
+}
+
+impl Role {
+    fn of(listener: usize, config: &BrokerConfig) -> Role {
+        match config.listeners.get(listener) {
+            None => Role::Controller,
+            Some(listener)
+                if config.listeners.len() > 1 && listener.name == config.inter_broker_listener =>
+            {
+                Role::InterBroker
+            }
+            Some(_) => Role::Client,
+        }
+    }
 }
 
 impl Entrance {
     pub(super) fn new(listeners: Vec<Socket>, shards: u16) -> Entrance {
+        let per_listener = vec![0; listeners.len()];
         Entrance {
             listeners: listeners.into_iter().map(Some).collect(),
             accept_again_us: None,
             paused: Vec::new(),
             limits: ConnectionLimits {
                 per_shard: vec![0; shards.into()],
+                per_listener,
                 per_address: SortedMap::new(),
             },
             is_open: false,
@@ -114,7 +141,7 @@ impl Entrance {
         }
         match result {
             Ok((socket, peer)) => {
-                match self.limits.enter(peer.ip(), config) {
+                match self.limits.enter(index, peer.ip(), config) {
                     Ok(to) => {
                         let mail = Mail::Connection {
                             socket,
@@ -143,19 +170,33 @@ impl Entrance {
     }
 
     /// A connection of that shard has ended.
-    pub(super) fn left(&mut self, shard: ShardId, address: IpAddr) {
-        self.limits.left(shard, address);
+    pub(super) fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
+        self.limits.left(shard, listener, address);
     }
 }
 
 impl ConnectionLimits {
     /// Lets a connection in and names the shard with the fewest.
-    fn enter(&mut self, address: IpAddr, config: &BrokerConfig) -> Result<ShardId, String> {
-        let all: u64 = self.per_shard.iter().map(|count| u64::from(*count)).sum();
-        if all >= u64::from(config.connections_max) {
+    fn enter(
+        &mut self,
+        listener: usize,
+        address: IpAddr,
+        config: &BrokerConfig,
+    ) -> Result<ShardId, String> {
+        let role = Role::of(listener, config);
+        let of_broker: u32 = self.per_listener.iter().take(config.listeners.len()).sum();
+        if role == Role::Client && of_broker >= config.connections_max {
             return Err(format!("max.connections={} are in", config.connections_max));
         }
-        let from_here = self.per_address.get(&address).copied().unwrap_or(0);
+        if let Some((property, most)) = config.listener_connections_max(listener)
+            && self.per_listener[listener] >= most
+        {
+            return Err(format!("{property}={most} is reached"));
+        }
+        let from_here: u32 = (0..self.per_listener.len())
+            .filter(|other| Role::of(*other, config) == role)
+            .filter_map(|other| self.per_address.get(&(other, address)))
+            .sum();
         let most = config
             .connections_per_ip_overrides
             .get(&address)
@@ -166,7 +207,8 @@ impl ConnectionLimits {
                 "max.connections.per.ip={most} are in from {address}"
             ));
         }
-        *self.per_address.entry(address).or_default() += 1;
+        self.per_listener[listener] += 1;
+        *self.per_address.entry((listener, address)).or_default() += 1;
         let shards = self.per_shard.iter_mut().enumerate();
         let (shard, count) = shards
             .min_by_key(|(_, count)| **count)
@@ -175,15 +217,59 @@ impl ConnectionLimits {
         Ok(ShardId(shard as u16))
     }
 
-    fn left(&mut self, shard: ShardId, address: IpAddr) {
+    fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
+        self.per_listener[listener] -= 1;
         self.per_shard[shard.0 as usize] -= 1;
         let from_here = self
             .per_address
-            .get_mut(&address)
+            .get_mut(&(listener, address))
             .expect("it was counted in");
         *from_here -= 1;
         if *from_here == 0 {
-            self.per_address.remove(&address);
+            self.per_address.remove(&(listener, address));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BROKERS: usize = 0;
+    const CLIENTS: usize = 1;
+    const CONTROLLER: usize = 2;
+
+    #[test]
+    fn clients_cannot_use_up_the_connections_of_the_cluster() {
+        for limit in [
+            "max.connections",
+            "max.connections.per.ip",
+            "listener.name.clients.max.connections",
+        ] {
+            let config = BrokerConfig::of(&[
+                ("listeners", "PLAINTEXT://:1,CLIENTS://:2,CONTROLLER://:3"),
+                (
+                    "listener.security.protocol.map",
+                    "PLAINTEXT:PLAINTEXT,CLIENTS:PLAINTEXT",
+                ),
+                ("controller.listener.names", "CONTROLLER"),
+                (limit, "1"),
+            ])
+            .unwrap();
+            let mut limits = ConnectionLimits {
+                per_shard: vec![0],
+                per_listener: vec![0; 3],
+                per_address: SortedMap::new(),
+            };
+            let address = IpAddr::from([127, 0, 0, 1]);
+            let shard = limits.enter(CLIENTS, address, &config).unwrap();
+            let refusal = limits.enter(CLIENTS, address, &config).unwrap_err();
+            assert!(refusal.starts_with(&format!("{limit}=1")), "{refusal}");
+            limits.enter(BROKERS, address, &config).expect(limit);
+            limits.enter(CONTROLLER, address, &config).expect(limit);
+            limits.left(shard, BROKERS, address);
+            limits.left(shard, CLIENTS, address);
+            limits.enter(CLIENTS, address, &config).expect(limit);
         }
     }
 }

@@ -180,7 +180,7 @@ impl Worker {
             leave_until_us: None,
             connections: Places::default(),
             pool: Pool::new(limits::POOL_PIECES_KEPT),
-            budget: Budget::new(budget_bytes),
+            budget: Budget::with_headroom(budget_bytes, limits::REQUEST_HEADROOM_BYTES),
             metrics: Requests::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
@@ -543,7 +543,8 @@ impl Worker {
             } => {
                 self.welcome(now, socket, peer, listener, out);
             }
-            Mail::Left { address } => self.entrance.left(from, address),
+            Mail::Left { address } => self.entrance.left(from, 0, address),
+            Mail::LeftListener { listener, address } => self.entrance.left(from, listener, address),
             Mail::Stop(StopStep::Drain) => {
                 self.shard.begin_leaving(out);
                 self.drain(now, out);
@@ -1071,8 +1072,11 @@ impl Worker {
             self.send_asks(now, ticket, &mut asks, out);
         }
         let peer = live.connection.peer();
-        out.mail
-            .push_back((ShardId(0), Mail::Left { address: peer.ip() }));
+        let left = Mail::LeftListener {
+            listener: live.session.listener,
+            address: peer.ip(),
+        };
+        out.mail.push_back((ShardId(0), left));
         if let Some(why) = live.connection.disconnect() {
             let client = live.session.client_id.as_deref().unwrap_or("");
             if why.is_ordinary() {

@@ -75,6 +75,13 @@ pub enum Mail {
         listener: usize,
     },
     /// A connection has ended, sent to shard 0.
+    LeftListener {
+        /// The index of the listener that accepted it.
+        listener: usize,
+        /// Where it came from.
+        address: IpAddr,
+    },
+    /// Short for [`Mail::LeftListener`] with the first listener.
     Left {
         /// Where it came from.
         address: IpAddr,

@@ -540,6 +540,7 @@ impl Shard {
             Mail::Answer { .. }
             | Mail::Moved { .. }
             | Mail::Connection { .. }
+            | Mail::LeftListener { .. }
             | Mail::Left { .. } => unreachable!("connections are the worker's"),
         }
     }
