@@ -1,7 +1,7 @@
 //! What DescribeConfigs answers, and the same table as a text for people.
 
 use super::broker::BrokerConfig;
-use super::dynamic::{THROTTLES, unlisted_dynamic};
+use super::dynamic::{THROTTLES, listener_property, unlisted_dynamic};
 use super::leftovers::take;
 use super::property::{Kind, Property, Scope, Support, Update};
 use super::topic::value_from_broker;
@@ -92,7 +92,9 @@ pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
         .collect();
     for (name, value) in &broker.set {
         if broker_property(name).is_none() {
-            entries.push(unlisted(name, value, Source::StaticBroker, true));
+            let entry = listener_entry(name, broker);
+            entries
+                .push(entry.unwrap_or_else(|| unlisted(name, value, Source::StaticBroker, true)));
         }
     }
     for name in unlisted_dynamic(broker) {
@@ -105,7 +107,8 @@ pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
         let places: Vec<_> = own.into_iter().chain(cluster).collect();
         entries.push(match THROTTLES.contains(&name.as_str()) {
             true => throttle(name, &places),
-            false => unlisted(name, "", places[0].0, true),
+            false => listener_entry(name, broker)
+                .unwrap_or_else(|| unlisted(name, "", places[0].0, true)),
         });
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -116,12 +119,15 @@ pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
 pub fn describe_cluster(broker: &BrokerConfig) -> Vec<Entry> {
     let entries = broker.cluster.iter().map(|(name, value)| {
         let source = Source::DynamicDefaultBroker;
-        match broker_property(name) {
+        match broker_property(name).or_else(|| listener_property(name)) {
             None if THROTTLES.contains(&name.as_str()) => throttle(name, &[(source, value)]),
             None => unlisted(name, value, source, true),
             Some(property) => {
                 let synonym = synonym(property, name, value, source);
-                entry(property, Some(value.clone()), vec![synonym], false)
+                Entry {
+                    name: name.clone(),
+                    ..entry(property, Some(value.clone()), vec![synonym], false)
+                }
             }
         }
     });
@@ -280,6 +286,22 @@ fn broker_entry(property: &'static Property, broker: &BrokerConfig) -> Entry {
     let name = property.name;
     let synonyms = synonyms(property, same_in_other_units(&name), name, broker);
     entry(property, value, synonyms, read_only)
+}
+
+/// A setting of one listener, which has the type and the sensitivity of the property after its prefix.
+fn listener_entry(name: &str, broker: &BrokerConfig) -> Option<Entry> {
+    let property = listener_property(name)?;
+    let value = broker.value(name).map(str::to_owned);
+    let synonyms = synonyms(property, &[name, property.name], name, broker);
+    Some(Entry {
+        name: name.to_owned(),
+        ..entry(
+            property,
+            value,
+            synonyms,
+            property.update == Update::ReadOnly,
+        )
+    })
 }
 
 /// The broker properties that say what this one says, the strongest first.

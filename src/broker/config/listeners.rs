@@ -2,9 +2,12 @@
 
 use super::load::{ConfigError, Machine, Note, Settings};
 use super::property::list_elements;
+use super::quorum::{has_role, own_address};
 use crate::sorted::SortedMap;
 use std::fmt;
 use std::net::IpAddr;
+
+const MAP: &str = "listener.security.protocol.map";
 
 /// Where a broker listens, or tells clients to connect to.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,7 +39,7 @@ pub(super) struct Listeners {
     pub advertised: Vec<Listener>,
     /// The listeners by which other brokers reach this node as their controller.
     pub controller: Vec<Listener>,
-    /// What those are told, in the same order.
+    /// What those are told, in the same order, followed by the secured ones, which are not opened.
     pub advertised_controller: Vec<Listener>,
     /// The listener between brokers.
     pub inter_broker: String,
@@ -61,26 +64,47 @@ pub(super) fn resolve(
     };
     distinct_ports(settings, &all)?;
     let (controller, opened): (Vec<_>, Vec<_>) = all.into_iter().partition(is_controller);
-    if opened.is_empty() {
+    let is_controller_only = has_role(settings, "controller") && !has_role(settings, "broker");
+    if is_controller_only && let Some(listener) = opened.first() {
+        let reason = format!(
+            "{listener} is not in controller.listener.names, and a controller serves no clients: remove it, or \
+             set process.roles=broker,controller"
+        );
+        return Err(settings.refuse("listeners", reason));
+    }
+    if !is_controller_only && opened.is_empty() {
         return Err(settings.refuse("listeners", "names no listener for clients"));
     }
-    protocols(settings, &opened)?;
+    let protocols = protocols(settings, &opened)?;
+    let secured =
+        secured_controller_listeners(settings, &controller_names, &controller, &protocols, notes)?;
+    let mut advertised_controller =
+        advertised_controller(settings, machine, &controller_names, &controller)?;
+    advertised_controller.sort_by_key(|listener| secured.contains(&listener.name));
+    let mut plaintext = controller.clone();
+    plaintext.retain(|listener| !secured.contains(&listener.name));
+    if is_controller_only {
+        return Ok(Listeners {
+            opened,
+            advertised: Vec::new(),
+            controller: plaintext,
+            advertised_controller,
+            inter_broker: String::new(),
+        });
+    }
 
-    let advertised = match settings.get("advertised.listeners") {
+    let mut advertised = match settings.get("advertised.listeners") {
         Some(_) => advertised(settings, &opened, &controller)?,
-        None => opened
-            .iter()
-            .map(|listener| Listener {
-                host: match listener.host.as_str() {
-                    "" => (machine.host_name)(),
-                    host => host.to_owned(),
-                },
-                ..listener.clone()
-            })
-            .collect(),
+        None => opened.clone(),
     };
+    for listener in advertised
+        .iter_mut()
+        .filter(|listener| listener.host.is_empty())
+    {
+        listener.host = (machine.host_name)();
+    }
     for listener in &advertised {
-        if matches!(listener.host.as_str(), "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0") {
+        if is_wildcard(&listener.host) {
             let set = settings.explicit("advertised.listeners").is_some();
             let name = if set {
                 "advertised.listeners"
@@ -102,19 +126,6 @@ pub(super) fn resolve(
             notes.push(Note::Warn(settings.refuse(name, told).to_string()));
         }
     }
-    let named = match settings.explicit("advertised.listeners") {
-        Some(_) => parse(settings, "advertised.listeners")?,
-        None => Vec::new(),
-    };
-    let advertised_controller = controller.iter().map(|listener| {
-        let told = named.iter().find(|it| it.name == listener.name);
-        let mut told = told.unwrap_or(listener).clone();
-        if told.host.is_empty() {
-            told.host = (machine.host_name)();
-        }
-        told
-    });
-    let advertised_controller = advertised_controller.collect();
 
     let inter_broker = match settings.explicit("inter.broker.listener.name") {
         Some(name) => {
@@ -145,10 +156,96 @@ pub(super) fn resolve(
     Ok(Listeners {
         opened,
         advertised,
-        controller,
+        controller: plaintext,
         advertised_controller,
         inter_broker,
     })
+}
+
+/// The controller listeners that need TLS or SASL. A node with both roles can serve alone, so it leaves them closed;
+/// any other node is refused.
+fn secured_controller_listeners(
+    settings: &Settings,
+    names: &[String],
+    own: &[Listener],
+    protocols: &SortedMap<String, String>,
+    notes: &mut Vec<Note>,
+) -> Result<Vec<String>, ConfigError> {
+    let is_controller = has_role(settings, "controller");
+    let used: Vec<&String> = if is_controller {
+        own.iter().map(|listener| &listener.name).collect()
+    } else {
+        // A broker connects by the first name only.
+        names.iter().take(1).collect()
+    };
+    let mut secured = Vec::new();
+    for name in used {
+        let Some(protocol) = protocols
+            .get(name)
+            .filter(|protocol| *protocol != "PLAINTEXT")
+        else {
+            continue;
+        };
+        let cause = format!(
+            "controller listener {name} needs {protocol}, which this release does not support"
+        );
+        let remedy = format!(
+            "to run it without encryption and authentication, set {name}:PLAINTEXT in {MAP} on every node"
+        );
+        if !is_controller || !has_role(settings, "broker") {
+            return Err(settings.refuse(MAP, format!("{cause}; {remedy}")));
+        }
+        let warning =
+            format!("{cause}: it stays closed, and no broker can join through it; {remedy}");
+        notes.push(Note::Warn(settings.refuse(MAP, warning).to_string()));
+        secured.push(name.clone());
+    }
+    Ok(secured)
+}
+
+/// Where brokers are sent for each controller listener. As in Kafka, a wildcard address gives way to this node's address
+/// in the quorum settings, else to the machine's name.
+fn advertised_controller(
+    settings: &Settings,
+    machine: &Machine,
+    names: &[String],
+    controller: &[Listener],
+) -> Result<Vec<Listener>, ConfigError> {
+    let named = match settings.explicit("advertised.listeners") {
+        Some(_) => parse(settings, "advertised.listeners")?,
+        None => Vec::new(),
+    };
+    let in_quorum = own_address(settings)?.filter(|address| !is_wildcard(&address.host));
+    let advertise = |listener: &Listener| {
+        let explicit = named.iter().find(|other| other.name == listener.name);
+        let mut advertised = explicit.unwrap_or(listener).clone();
+        if !is_wildcard(&advertised.host) {
+            return advertised;
+        }
+        let is_first = names.first() == Some(&listener.name);
+        // An empty host stands for the machine's name, which reaches further than a loopback address.
+        let is_narrower = |host| advertised.host.is_empty() && is_loopback(host);
+        match in_quorum
+            .as_ref()
+            .filter(|address| is_first && !is_narrower(&address.host))
+        {
+            Some(address) if explicit.is_some() => advertised.host = address.host.clone(),
+            Some(address) => {
+                (advertised.host, advertised.port) = (address.host.clone(), address.port)
+            }
+            None => advertised.host = (machine.host_name)(),
+        }
+        advertised
+    };
+    Ok(controller.iter().map(advertise).collect())
+}
+
+/// Whether the host stands for every address of the machine.
+fn is_wildcard(host: &str) -> bool {
+    host.is_empty()
+        || host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_unspecified())
 }
 
 /// Whether the broker listens where it is advertised, because no setting says where else.
@@ -221,9 +318,6 @@ fn advertised(
 ) -> Result<Vec<Listener>, ConfigError> {
     let named = parse(settings, "advertised.listeners")?;
     for listener in &named {
-        if listener.host.is_empty() {
-            return Err(settings.refuse("advertised.listeners", format!("{listener} has no host")));
-        }
         let same = |other: &Listener| other.name == listener.name;
         if !opened.iter().any(same) && !controller.iter().any(same) {
             let reason = format!("{} is not among the listeners", listener.name);
@@ -297,9 +391,11 @@ fn distinct_ports(settings: &Settings, listeners: &[Listener]) -> Result<(), Con
     Ok(())
 }
 
-/// Every opened listener must be mapped to PLAINTEXT.
-fn protocols(settings: &Settings, opened: &[Listener]) -> Result<(), ConfigError> {
-    const MAP: &str = "listener.security.protocol.map";
+/// The protocol of each listener name. Every opened listener must be mapped to PLAINTEXT.
+fn protocols(
+    settings: &Settings,
+    opened: &[Listener],
+) -> Result<SortedMap<String, String>, ConfigError> {
     let mut map = SortedMap::new();
     for text in list_elements(settings.get(MAP).unwrap_or("")) {
         let Some((name, protocol)) = text.split_once(':') else {
@@ -331,5 +427,5 @@ fn protocols(settings: &Settings, opened: &[Listener]) -> Result<(), ConfigError
             }
         }
     }
-    Ok(())
+    Ok(map)
 }

@@ -2,6 +2,7 @@
 //! named with its place: file and line, or `--override`.
 
 use super::broker::BrokerConfig;
+use super::dynamic::listener_property;
 use super::java_properties::{self, BadEscape};
 use super::properties::{FAMILIES, REMOVED, SECURITY};
 use super::property::{Kind, Property, Scope, Support};
@@ -164,6 +165,12 @@ impl Settings {
             if name.starts_with(providers::PREFIX) {
                 continue;
             }
+            let of_listener = listener_property(name);
+            if of_listener
+                .is_some_and(|base| base.name == "max.connections" && base.normalise(value).is_ok())
+            {
+                continue;
+            }
             let Some(property) = broker_property(name) else {
                 notes.push(Note::Warn(format!("{}{}", shown(place), unknown(name))));
                 continue;
@@ -183,6 +190,7 @@ impl Settings {
                     // A security setting without effect is a warning: the operator counts on its protection.
                     notes.push(match reason {
                         SECURITY => Note::Warn(note),
+                        _ if name.ends_with(".policy.class.name") => Note::Warn(note),
                         _ => Note::Info(note),
                     });
                 }

@@ -1,6 +1,6 @@
 //! A node's part in its cluster: `process.roles`, and which controllers decide about it.
 
-use super::broker::Address;
+use super::broker::{Address, BrokerConfig};
 use super::listeners::Listener;
 use super::load::{ConfigError, Settings};
 use super::property::list_elements;
@@ -13,7 +13,7 @@ const SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The controllers that decide about a broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Controllers {
-    /// The broker itself and nobody else.
+    /// This node itself and nobody else.
     Own,
     /// Other nodes. At least one of them is found at these addresses.
     Others(Vec<Address>),
@@ -29,20 +29,39 @@ impl Controllers {
         node: NodeId,
         own: &[Listener],
     ) -> Result<Controllers, ConfigError> {
-        let roles = list_elements(settings.get(ROLES).unwrap_or(""));
-        match (roles.contains(&"broker"), roles.contains(&"controller")) {
-            (true, true) => {
+        match (
+            has_role(settings, "broker"),
+            has_role(settings, "controller"),
+        ) {
+            (_, true) => {
                 alone(settings, node, own)?;
                 Ok(Controllers::Own)
             }
             (true, false) => others(settings, node, own),
             _ => Err(settings.refuse(
                 ROLES,
-                "this release is no controller alone: set process.roles=broker,controller, or broker to \
-                 join the controllers of a cluster",
+                "names no role: set broker, controller or broker,controller",
             )),
         }
     }
+}
+
+impl BrokerConfig {
+    /// Whether `process.roles` includes `broker`. Otherwise the node is only a controller, and `listeners` is empty.
+    pub fn is_broker(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+}
+
+/// Whether `process.roles` includes `role`.
+pub(super) fn has_role(settings: &Settings, role: &str) -> bool {
+    list_elements(settings.get(ROLES).unwrap_or("")).contains(&role)
+}
+
+/// The address of a controller according to its own quorum settings, which may name no other node.
+pub(super) fn own_address(settings: &Settings) -> Result<Option<Address>, ConfigError> {
+    let voters = voters(settings)?.into_iter().map(|(_, address)| address);
+    Ok(voters.chain(servers(settings)?).next())
 }
 
 /// A broker without a controller of its own finds the others at `controller.quorum.bootstrap.servers`, or
@@ -80,7 +99,7 @@ fn others(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<Control
 
 /// Refuses settings that name another controller to a broker that is its own.
 fn alone(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<(), ConfigError> {
-    const ALONE: &str = "a node that is broker and controller is its own and only controller in this release: \
+    const ALONE: &str = "a cluster has only one controller in this release: \
                          set process.roles=broker to join others";
     for (id, address) in voters(settings)? {
         if id != node {

@@ -1,5 +1,7 @@
 //! The promises of the configuration as a whole.
 
+mod listeners;
+
 use super::*;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::NodeId;
@@ -537,7 +539,6 @@ fn listeners_that_cannot_be_served_are_refused_by_name() {
             "listeners=PLAINTEXT://0.0.0.0:9092",
             "set advertised.listeners",
         ),
-        ("advertised.listeners=PLAINTEXT://:9092", "has no host"),
         (
             "listeners=PLAINTEXT://:1\nadvertised.listeners=OTHER://h:1",
             "OTHER is not among the listeners",

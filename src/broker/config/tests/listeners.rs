@@ -1,0 +1,128 @@
+//! Controller listeners, advertised addresses and the settings of single listeners.
+
+use super::*;
+
+const COMBINED: &str = "listeners=PLAINTEXT://:9092,C://:9093\ncontroller.listener.names=C\n";
+const CONTROLLER: &str =
+    "process.roles=controller\nlisteners=C://:9093\ncontroller.listener.names=C\n";
+
+#[test]
+fn controller_only_node_has_no_client_listeners() {
+    let controller = config(&format!(
+        "{CONTROLLER}advertised.listeners=C://localhost:9093\ninter.broker.listener.name=INNER\n\
+         controller.quorum.bootstrap.servers=localhost:9093"
+    ));
+    assert!(!controller.is_broker() && config(COMBINED).is_broker());
+    assert_eq!(controller.controllers, Controllers::Own);
+    assert_eq!(controller.controller_listeners[0].port, 9093);
+}
+
+#[test]
+fn advertised_listener_without_host_gets_the_host_name() {
+    let config = config(&format!(
+        "{COMBINED}advertised.listeners=PLAINTEXT://:1,C://:2"
+    ));
+    assert_eq!(
+        config.advertised_listeners[0].to_string(),
+        "PLAINTEXT://mill.example:1"
+    );
+    assert_eq!(
+        config.advertised_controller_listeners[0].to_string(),
+        "C://mill.example:2"
+    );
+}
+
+#[test]
+fn controller_never_advertises_a_wildcard_address() {
+    for (host, setting, expected) in [
+        ("0.0.0.0", "controller.quorum.voters=1@one:7", "one:7"),
+        ("", "controller.quorum.voters=1@one:7", "one:7"),
+        ("[::]", "controller.quorum.bootstrap.servers=one:3", "one:3"),
+        (
+            "0.0.0.0",
+            "controller.quorum.voters=1@0.0.0.0:3",
+            "mill.example:3",
+        ),
+        (
+            "0.0.0.0",
+            "advertised.listeners=C://0.0.0.0:4",
+            "mill.example:4",
+        ),
+        (
+            "",
+            "controller.quorum.voters=1@localhost:3",
+            "mill.example:3",
+        ),
+        ("two", "controller.quorum.voters=1@one:7", "two:3"),
+    ] {
+        let config = config(&format!("{CONTROLLER}listeners=C://{host}:3\n{setting}"));
+        let advertised = config.advertised_controller_listeners[0].to_string();
+        assert_eq!(advertised, format!("C://{expected}"), "{host} {setting}");
+    }
+}
+
+#[test]
+fn secured_controller_listener_is_never_served_in_plaintext() {
+    let broker =
+        "process.roles=broker\ncontroller.listener.names=C\ncontroller.quorum.voters=2@a:1\n";
+    for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
+        let map = format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:{protocol}");
+        let single = format!("{COMBINED}{map}");
+        assert_eq!(config(&single).controller_listeners, []);
+        for message in [
+            warnings(&single).concat(),
+            refused(&format!("{CONTROLLER}{map}")),
+            refused(&format!("{broker}{map}")),
+        ] {
+            assert!(
+                message.contains(protocol) && message.contains("C:PLAINTEXT"),
+                "{message}"
+            );
+        }
+    }
+}
+
+#[test]
+fn listener_settings_are_described_like_their_base_property() {
+    let cases = [
+        ("listener.name.a.max.connections", Kind::Int, Some("500")),
+        (
+            "listener.name.a.ssl.truststore.type",
+            Kind::String,
+            Some("500"),
+        ),
+        ("listener.name.a.ssl.key.password", Kind::Password, None),
+        (
+            "listener.name.a.plain.sasl.jaas.config",
+            Kind::Password,
+            None,
+        ),
+    ];
+    for (name, kind, value) in cases {
+        let dynamic = config("").with_dynamic(&SortedMap::new(), &overrides(&[(name, "500")]));
+        for broker in [dynamic, config(&format!("{name}=500"))] {
+            let entries = describe_broker(&broker);
+            let entry = entries.iter().find(|entry| entry.name == name).unwrap();
+            assert_eq!(
+                (entry.kind, entry.value.as_deref()),
+                (kind as i8, value),
+                "{name}"
+            );
+            assert_eq!(entry.synonyms[0].value.as_deref(), value, "{name}");
+        }
+    }
+}
+
+#[test]
+fn ignored_policy_classes_cause_a_warning() {
+    for name in [
+        "create.topic.policy.class.name",
+        "alter.config.policy.class.name",
+    ] {
+        assert!(
+            warnings(&format!("{name}=a.Policy"))
+                .concat()
+                .contains(name)
+        );
+    }
+}
