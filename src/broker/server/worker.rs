@@ -61,6 +61,8 @@ pub enum Event {
     Stop,
     /// The console wants the shard's figures.
     Report(Sender<Report>),
+    /// The console wants the current metadata.
+    Image(Sender<Arc<Image>>),
     /// The console wants to know how far groups have come, from that place on.
     Standings(Option<Bookmark>, Sender<StandingPage>),
     /// The console wants to know when records were written.
@@ -352,6 +354,9 @@ impl Worker {
             Event::Report(to) => {
                 // The console may have stopped waiting.
                 let _ = to.send(self.report(now));
+            }
+            Event::Image(to) => {
+                let _ = to.send(self.shard.image().clone());
             }
             Event::Standings(from, to) => {
                 let _ = to.send(self.shard.group_standings(now, from));
