@@ -43,6 +43,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         &[PURE, "io", "store", "net", "shard", "config", "metrics"],
     ),
     ("console", &["metadata", "metrics", "config", "group"]),
+    ("recover", &[PURE, "io", "store", "shard", "config"]),
     ("server", &[ALL]),
     ("lib", &[ALL]),
 ];

@@ -55,6 +55,7 @@ pub mod api;
 pub mod cluster;
 pub mod console;
 pub mod net;
+pub mod recover;
 pub mod server;
 pub mod shard;
 pub mod store;

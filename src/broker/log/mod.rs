@@ -63,6 +63,7 @@ pub use names::{
 pub use producers::ProducerState;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
 pub use retention::{AgeClock, RetentionRules};
+pub(crate) use scan::Walk;
 pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};

@@ -1,0 +1,165 @@
+//! Adds the topics and partitions that exist as directories but in no copy of the metadata.
+
+use super::planner::apply;
+use super::{RecoverError, Source};
+use crate::config::BrokerConfig;
+use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+
+/// Bounds the partitions that a directory's name can make the recovery create.
+const PARTITIONS_MAX: i32 = 200_000;
+
+/// The brokers that hold each partition of a topic.
+type Holders = SortedMap<i32, SortedSet<NodeId>>;
+
+/// Completes the image. Returns what had to be assumed.
+pub(super) fn add_missing(
+    config: &BrokerConfig,
+    image: &mut Image,
+    sources: &[&Source],
+) -> Result<Vec<String>, RecoverError> {
+    let mut unknown = Vec::new();
+    let mut rebuilt = Vec::new();
+    for ((name, id), holders) in find_missing(image, sources) {
+        match image.topic(name).map(|topic| topic.id) {
+            Some(known) if known == id => {}
+            Some(known) if rebuilt.contains(&name) => {
+                return Err(RecoverError::Refused(format!(
+                    "topic {name} has directories with the ids {known} and {id}, and no metadata says which was \
+                     deleted: move the deleted topic's directories away (see their partition.metadata)"
+                )));
+            }
+            Some(known) => {
+                unknown.push(format!(
+                    "topic {name} has id {known} in the metadata: its directories with id {id} are not recovered"
+                ));
+                continue;
+            }
+            None => {
+                add_topic(config, image, name, id)?;
+                rebuilt.push(name);
+            }
+        }
+        add_partitions(config, image, name, id, &holders)?;
+    }
+    if !rebuilt.is_empty() {
+        unknown.push(format!(
+            "the settings of {}: retention is turned off, and only internal topics are compacted",
+            rebuilt.join(", ")
+        ));
+        unknown.push("whether those topics had more partitions or replicas than were found".into());
+    }
+    Ok(unknown)
+}
+
+fn find_missing<'a>(
+    image: &Image,
+    sources: &[&'a Source],
+) -> SortedMap<(&'a str, TopicId), Holders> {
+    let mut missing: SortedMap<_, Holders> = SortedMap::new();
+    // An older copy knows the topic and the newest does not.
+    let is_deleted = |id: TopicId| {
+        let mut copies = sources.iter().filter_map(|source| source.metadata.as_ref());
+        image.topic_by_id(id).is_none() && copies.any(|copy| copy.image.topic_by_id(id).is_some())
+    };
+    // A running broker has opened only logs that were in its metadata.
+    for source in sources.iter().filter(|source| !source.is_running()) {
+        for replica in &source.replicas {
+            let id = replica.id;
+            if image.partition(id.topic, id.index).is_none() && !is_deleted(id.topic) {
+                let holders = missing
+                    .entry((replica.topic.as_str(), id.topic))
+                    .or_default();
+                holders.entry(id.index.0).or_default().insert(source.node);
+            }
+        }
+    }
+    missing
+}
+
+/// The settings override the broker's defaults, which could delete records that the topic used to keep.
+fn add_topic(
+    config: &BrokerConfig,
+    image: &mut Image,
+    name: &str,
+    topic_id: TopicId,
+) -> Result<(), RecoverError> {
+    let segment_bytes = config.offsets_topic_segment_bytes.to_string();
+    let settings: &[(&str, &str)] = match name {
+        OFFSETS_TOPIC_NAME => &[
+            ("cleanup.policy", "compact"),
+            ("compression.type", "producer"),
+            ("segment.bytes", &segment_bytes),
+        ],
+        "__transaction_state" => &[("cleanup.policy", "compact")],
+        _ => &[
+            ("cleanup.policy", "delete"),
+            ("retention.ms", "-1"),
+            ("retention.bytes", "-1"),
+        ],
+    };
+    apply(
+        image,
+        MetadataRecord::Topic(TopicRecord {
+            name: name.into(),
+            topic_id,
+        }),
+    )?;
+    settings.iter().try_for_each(|(key, value)| {
+        let record = ConfigRecord {
+            resource_type: Resource::TOPIC,
+            resource_name: name.into(),
+            name: (*key).into(),
+            value: Some((*value).into()),
+        };
+        apply(image, MetadataRecord::Config(record))
+    })
+}
+
+/// Partitions have no gaps: one without a directory is placed like the topic's last one.
+fn add_partitions(
+    config: &BrokerConfig,
+    image: &mut Image,
+    name: &str,
+    topic_id: TopicId,
+    holders: &Holders,
+) -> Result<(), RecoverError> {
+    let Some((&last, last_holders)) = holders.last_key_value() else {
+        return Ok(());
+    };
+    if last >= PARTITIONS_MAX {
+        return Err(RecoverError::Refused(format!(
+            "{name}-{last} implies more than {PARTITIONS_MAX} partitions: move that directory away"
+        )));
+    }
+    let is_new = |index: &i32| image.partition(topic_id, PartitionIndex(*index)).is_none();
+    let has_gaps = (0..last)
+        .filter(is_new)
+        .any(|index| !holders.contains_key(&index));
+    // Groups are hashed by the partition count. Where some partitions are lost, the last ones may be too.
+    let count = if name == OFFSETS_TOPIC_NAME && has_gaps {
+        config.offsets_topic_partitions.max(last + 1)
+    } else {
+        last + 1
+    };
+    let indexes: Vec<i32> = (0..count).filter(is_new).collect();
+    for index in indexes {
+        let nodes = holders.get(&index).unwrap_or(last_holders);
+        let mut replicas: Vec<i32> = nodes.iter().map(|node| node.0).collect();
+        // Spreads the preferred leaders.
+        replicas.rotate_left(index as usize % nodes.len());
+        let record = PartitionRecord {
+            partition_id: index,
+            topic_id,
+            replicas,
+            leader: NO_LEADER.0,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            ..Default::default()
+        };
+        apply(image, MetadataRecord::Partition(record))?;
+    }
+    Ok(())
+}
