@@ -92,6 +92,18 @@ impl Coordinator {
 
     /// OffsetFetch. Of a group that does not exist, nothing is committed.
     pub(in crate::group) fn fetch(&self, fetch: FetchOffsets) -> OffsetsFetched {
+        let latest = self.get(&fetch.group).map(|group| &group.offsets);
+        self.fetch_from(latest, fetch)
+    }
+
+    /// OffsetFetch without the changes above the high watermark.
+    pub(crate) fn fetch_replicated(&self, fetch: FetchOffsets) -> OffsetsFetched {
+        let latest = self.get(&fetch.group).map(|group| &group.offsets);
+        let replicated = self.unreplicated.roll_back(&fetch.group, latest);
+        self.fetch_from(replicated.as_ref().or(latest), fetch)
+    }
+
+    fn fetch_from(&self, offsets: Option<&Offsets>, fetch: FetchOffsets) -> OffsetsFetched {
         let group = self.get(&fetch.group);
         if let Some(Kind::Consumer(consumer)) = group.map(|group| &group.kind)
             && let Err(error) = consumer.check_fetch(&fetch)
@@ -101,14 +113,26 @@ impl Coordinator {
                 topics: Vec::new(),
             };
         }
-        let offsets = group.map(|group| &group.offsets);
-        let topics = match fetch.topics {
+        let mut topics: Vec<FetchedTopic> = match fetch.topics {
             Some(topics) => topics
                 .into_iter()
                 .map(|topic| fetch_named(offsets, topic))
                 .collect(),
             None => offsets.map(fetch_all).unwrap_or_default(),
         };
+        for topic in topics.iter_mut().filter(|_| fetch.require_stable) {
+            for partition in &mut topic.partitions {
+                if self
+                    .pending
+                    .contains(&fetch.group, &topic.name, partition.index)
+                {
+                    *partition = FetchedOffset {
+                        error: ErrorCode::UNSTABLE_OFFSET_COMMIT,
+                        ..fetched(partition.index, None)
+                    };
+                }
+            }
+        }
         OffsetsFetched {
             error: ErrorCode::NONE,
             topics,

@@ -10,6 +10,8 @@ use super::maintenance::Maintenance;
 use super::offsets::Offsets;
 use super::records::{self, Entry};
 use super::timers::{GroupNumber, Numbers, Timer, Timers};
+use super::transactions::PendingOffsets;
+use super::unreplicated::{Undo, Unreplicated};
 use crate::limits::{GROUP_TIMERS_PER_TURN, GROUP_TURN_PAUSE_US};
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
@@ -81,6 +83,8 @@ pub struct Coordinator {
     pub(in crate::group) numbers: Numbers,
     pub(in crate::group) maintenance: Maintenance,
     pub(in crate::group) hashes: TopicHashes,
+    pub(in crate::group) pending: PendingOffsets,
+    pub(crate) unreplicated: Unreplicated,
     /// Others have their turns until then, µs on the monotonic clock.
     rest_until_us: u64,
 }
@@ -96,6 +100,8 @@ impl Coordinator {
             numbers: Numbers::default(),
             maintenance: Maintenance::default(),
             hashes: TopicHashes::default(),
+            pending: PendingOffsets::default(),
+            unreplicated: Unreplicated::default(),
             rest_until_us: 0,
         }
     }
@@ -119,6 +125,7 @@ impl Coordinator {
         if let Entry::Consumer { group, entry } = &entry {
             self.check_entry(group, entry)?;
         }
+        self.pending.supersede(&entry);
         self.take_in(entry);
         Ok(())
     }
@@ -191,7 +198,7 @@ impl Coordinator {
         }
     }
 
-    fn take_in(&mut self, entry: Entry) {
+    pub(in crate::group) fn take_in(&mut self, entry: Entry) {
         match entry {
             Entry::Offset {
                 group,
@@ -598,12 +605,33 @@ impl Coordinator {
         let written = draft.settle().iter();
         for record in written.filter(|record| !records::tells_group(record)) {
             let entry = records::decode(&record.key, record.value.as_deref());
-            self.take_in(entry.expect("what was written can be read"));
+            let entry = entry.expect("what was written can be read");
+            if let Entry::Offset {
+                group,
+                topic,
+                partition,
+                ..
+            } = &entry
+            {
+                let previous = self
+                    .get(group)
+                    .and_then(|group| group.offsets.get(topic, *partition))
+                    .cloned();
+                self.unreplicated.push(Undo {
+                    group: group.clone(),
+                    topic: topic.clone(),
+                    partition: *partition,
+                    previous,
+                });
+            }
+            self.pending.supersede(&entry);
+            self.take_in(entry);
         }
     }
 
     fn finish(&mut self, mut draft: Draft) -> Step {
         self.settle(&mut draft);
+        self.unreplicated.finish_step();
         draft.finish()
     }
 }

@@ -143,7 +143,8 @@ impl Coordinator {
         };
         let mut left = EXPIRY_GROUPS_PER_TURN;
         for (number, group) in self.groups.range((after, Bound::Unbounded)) {
-            if left == 0 || !expire_group(group, now.wall, &self.config, draft) {
+            let is_stable = !self.pending.contains_group(&group.id);
+            if left == 0 || is_stable && !expire_group(group, now.wall, &self.config, draft) {
                 self.maintenance.next_expiry_us = Some(now.monotonic_us + GROUP_TURN_PAUSE_US);
                 return;
             }

@@ -87,6 +87,8 @@ mod partitions;
 mod records;
 mod standing;
 mod timers;
+mod transactions;
+mod unreplicated;
 
 pub use assign::Assignor;
 pub use call::*;

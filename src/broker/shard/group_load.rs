@@ -7,12 +7,11 @@ use super::fetch::{LookUp, To};
 use super::mail::ReadResult;
 use super::{Outbox, Shard, Waiting};
 use crate::batch::{self, Header};
-use crate::group::{Fault, Record};
+use crate::group::{Coordinator, Fault};
 use crate::limits::GROUP_LOAD_BYTES;
 use crate::log::Isolation;
-use crate::sorted::SortedMap;
 use crate::store::{Task, TaskOutcome, Want};
-use crate::types::{Now, Offset, PartitionId, ProducerId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::{ControlRecord, ErrorCode, control_type};
 
 /// How far a partition's groups are loaded.
@@ -21,15 +20,10 @@ pub(super) struct Load {
     /// Tells it from earlier loads of the same partition, which may have been given up with a stretch under way.
     number: u64,
     next: Offset,
-    /// Offsets that were committed within transactions whose end has not been met.
-    open: SortedMap<ProducerId, Vec<Record>>,
     records: u64,
     /// Records that were passed over.
     strange: u64,
 }
-
-/// Takes in a record's key and value, at its time.
-type Replay<'a> = dyn FnMut(&[u8], Option<&[u8]>, Timestamp) -> Result<(), Fault> + 'a;
 
 impl Shard {
     /// Begins to load a partition's groups; they go on with the round's end.
@@ -132,9 +126,7 @@ impl Shard {
         let before = load.next;
         for (header, records) in &batches {
             load.next = header.next_offset();
-            let taken = load.take(header, records, &mut |key, value, timestamp| {
-                groups.coordinator.replay(key, value, timestamp)
-            });
+            let taken = load.take(header, records, &mut groups.coordinator);
             if let Err(why) = taken {
                 let offset = header.base_offset.0;
                 tracing::error!(directory = %directory.display(), offset, "groups: a batch is passed over: {why}");
@@ -161,6 +153,12 @@ impl Shard {
             .loading
             .take()
             .expect("it was loading");
+        for group in self.groups_mut(slot).coordinator.unstable_groups() {
+            tracing::warn!(
+                "group {group} has offsets in an open transaction, which this broker cannot complete: its consumers \
+                 wait until Apache Kafka coordinates the group, or until `millstream groups reset` sets the offsets"
+            );
+        }
         let directory = self.slot(slot).store.directory().display();
         if load.strange > 0 {
             tracing::warn!(
@@ -182,17 +180,12 @@ impl Load {
         &mut self,
         header: &Header,
         bytes: &[u8],
-        replay: &mut Replay<'_>,
+        coordinator: &mut Coordinator,
     ) -> Result<(), batch::Fault> {
         if header.is_control() {
             let marker = batch::records(bytes).next().transpose()?;
             let kind = marker.and_then(|it| ControlRecord::decode_key(it.key?).ok());
-            let open = self.open.remove(&header.producer_id).unwrap_or_default();
-            if kind == Some(control_type::COMMIT) {
-                for Record { key, value } in open {
-                    self.count(replay(&key, value.as_deref(), header.max_timestamp));
-                }
-            }
+            coordinator.replay_marker(header.producer_id, kind == Some(control_type::COMMIT));
             return Ok(());
         }
         for record in batch::records(bytes) {
@@ -202,20 +195,12 @@ impl Load {
                 continue;
             };
             if header.is_transactional() {
-                let open = self.open.entry(header.producer_id).or_default();
-                open.push(Record {
-                    key: key.to_vec(),
-                    value: record.value.map(<[u8]>::to_vec),
-                });
+                self.count(coordinator.replay_transactional(header.producer_id, key, record.value));
                 continue;
-            }
-            // What comes later stands, whenever a transaction ends.
-            for open in self.open.values_mut() {
-                open.retain(|earlier| earlier.key != key);
             }
             let delta = record.timestamp_delta;
             let timestamp = Timestamp(header.base_timestamp.0.wrapping_add(delta));
-            self.count(replay(key, record.value, timestamp));
+            self.count(coordinator.replay(key, record.value, timestamp));
         }
         Ok(())
     }

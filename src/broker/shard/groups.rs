@@ -97,6 +97,15 @@ impl Shard {
                 return out.answer(from, Answer::Group(Box::new(call.refuse(error))));
             }
         };
+        let is_replicated = self.slot(slot).leadership.waits_for_others();
+        let call = match call {
+            // It reads at the high watermark, so it need not wait for followers.
+            Call::Fetch(fetch) if is_replicated && !fetch.require_stable => {
+                let fetched = self.groups_mut(slot).coordinator.fetch_replicated(fetch);
+                return tell([(from, Reply::OffsetsFetched(fetched))], out);
+            }
+            call => call,
+        };
         self.with_coordinator(now, slot, out, |coordinator, context| {
             coordinator.handle(context, from, call)
         });
@@ -181,7 +190,9 @@ impl Shard {
             match self.append_group_batch(now, slot, &bytes) {
                 Some(_) if planted(Mutation::CommittedBeforeWritten) => tell(replies, out),
                 Some(last) => {
-                    self.groups_mut(slot).uncommitted = Some(last);
+                    let groups = self.groups_mut(slot);
+                    groups.uncommitted = Some(last);
+                    groups.coordinator.unreplicated.on_append(last);
                     self.reply_when_committed(now, slot, replies, out);
                 }
                 None => {
@@ -248,6 +259,10 @@ impl Shard {
         let Some(groups) = &mut partition.groups else {
             return;
         };
+        groups
+            .coordinator
+            .unreplicated
+            .on_high_watermark(high_watermark);
         groups.uncommitted.take_if(|last| *last < high_watermark);
         while let Some(first) = groups.pending.front()
             && first.last < high_watermark

@@ -26,7 +26,8 @@ impl Consumer {
                 client_host: profile.client_host.clone(),
                 topics: profile.topics.iter().cloned().collect(),
                 regex: profile.regex.clone().unwrap_or_else(|| "".into()),
-                assigned: described(&member.current.assigned, image),
+                // A member owns a partition until it has confirmed the revocation.
+                assigned: described(&member.current.assigned.or(&member.current.revoking), image),
                 target: target.map_or_else(Vec::new, |target| described(target, image)),
                 is_classic: profile.classic.is_some(),
             }

@@ -314,7 +314,7 @@ impl Coordinator {
     ) {
         let joined = self
             .try_join_consumer(context, &join, number, draft)
-            .unwrap_or_else(|refusal| Joined::refused(refusal.code, &join.member));
+            .unwrap_or_else(|refusal| Joined::refused(refusal.code, ""));
         draft.reply(caller, Reply::Joined(joined));
     }
 

@@ -312,3 +312,44 @@ fn a_group_without_a_name_may_keep_offsets() {
     assert_eq!(refused.error, ErrorCode::INVALID_GROUP_ID);
     assert_eq!(bench.delete_group(""), ErrorCode::NONE);
 }
+
+#[test]
+fn offsets_of_open_transactions_survive_the_load() {
+    use crate::types::ProducerId;
+    let fetch = |bench: &mut Bench, require_stable| {
+        let request = FetchOffsets {
+            require_stable,
+            ..fetching(Some(&[("t", &[0])]))
+        };
+        let fetched = bench.coordinator.fetch(request);
+        let partition = &fetched.topics[0].partitions[0];
+        (partition.offset.0, partition.error)
+    };
+    // Producers 1 to 4 have written their own number as the offset, in this order.
+    let mut bench = Bench::new();
+    bench.call(commit("", -1, &[("t", 0, 0)]));
+    for number in 1..=4 {
+        let step = Bench::new().begin(commit("", -1, &[("t", 0, number)]));
+        let Record { key, value } = &step.records[0];
+        bench
+            .coordinator
+            .replay_transactional(ProducerId(number), key, value.as_deref())
+            .unwrap();
+    }
+    bench.act(|coordinator, context| coordinator.loaded(context));
+    assert_eq!(fetch(&mut bench, false), (0, ErrorCode::NONE));
+    for (producer, is_commit) in [(2, true), (1, true), (3, false)] {
+        bench
+            .coordinator
+            .replay_marker(ProducerId(producer), is_commit);
+        assert_eq!(fetch(&mut bench, false), (2, ErrorCode::NONE));
+        assert_eq!(
+            fetch(&mut bench, true),
+            (-1, ErrorCode::UNSTABLE_OFFSET_COMMIT)
+        );
+    }
+    bench.call(commit("", -1, &[("t", 0, 9)]));
+    assert_eq!(fetch(&mut bench, true), (9, ErrorCode::NONE));
+    bench.coordinator.replay_marker(ProducerId(4), true);
+    assert_eq!(fetch(&mut bench, true), (9, ErrorCode::NONE));
+}

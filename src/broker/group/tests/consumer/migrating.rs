@@ -469,3 +469,15 @@ fn an_empty_consumer_group_becomes_a_classic_one_when_a_classic_member_joins() {
     bench.reload();
     assert_eq!(bench.state("g"), "Stable");
 }
+
+#[test]
+fn refused_classic_join_to_a_consumer_group_has_no_member_id() {
+    let mut bench = with(Migration::Disabled);
+    bench.beats(joins("new", &["t"]));
+    let ticket = bench.send(classic_join("old", &[]).into());
+    let joined = bench.joined(ticket);
+    assert_eq!(
+        (joined.error, &*joined.member),
+        (ErrorCode::INCONSISTENT_GROUP_PROTOCOL, "")
+    );
+}

@@ -216,4 +216,12 @@ fn describing_tells_what_members_want_and_have_and_are_to_have() {
     assert_eq!(a.target, [topic(&[0])]);
     let b = &described.members[1];
     assert_eq!((b.assigned.len(), &b.target[..]), (0, &[topic(&[1])][..]));
+    // Partition 1 is being revoked, and is still a's.
+    bench.beats(beat("a", 1));
+    let mut members = bench.consumer("g").members().values();
+    assert!(members.any(|member| !member.current.revoking.is_empty()));
+    assert_eq!(
+        bench.describe_consumer("g").members[0].assigned,
+        [topic(&[0, 1])]
+    );
 }
