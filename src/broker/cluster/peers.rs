@@ -4,6 +4,9 @@
 //! all lost together. Its connection is begun anew after a pause that grows with every failure, until one
 //! stands.
 
+mod addresses;
+
+use self::addresses::Addresses;
 use super::Question;
 use crate::config::Address;
 use crate::io::{Operation, Outcome, Pieces, Token, literal_address};
@@ -78,6 +81,7 @@ pub(super) struct Peers {
 
 struct Peer {
     address: Address,
+    resolved: Addresses,
     stage: Stage,
     asked: VecDeque<Question>,
     correlation: i32,
@@ -156,6 +160,7 @@ impl Peers {
         let id = PeerId(self.added);
         let peer = Peer {
             address,
+            resolved: Addresses::default(),
             stage: Stage::Pausing { until_us: 0 },
             asked: VecDeque::new(),
             correlation: 0,
@@ -290,9 +295,8 @@ impl Peers {
                 let Some(id) = waiting.map(|(id, _)| *id) else {
                     return;
                 };
-                match result.map(|addresses| addresses.first().copied()) {
-                    Ok(Some(address)) => self.connect(id, address, context),
-                    Ok(None) => self.lost(id, "its name has no address", context.now),
+                match result {
+                    Ok(addresses) => self.connect_to_any(id, addresses, context),
                     Err(error) => self.lost(id, &error.to_string(), context.now),
                 }
             }
@@ -360,7 +364,7 @@ impl Peers {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         let (host, port) = (&peer.address.host, peer.address.port);
         match literal_address(host, port) {
-            Some(address) => self.connect(id, address, context),
+            Some(address) => self.connect_to_any(id, vec![address], context),
             None => {
                 let task = Task::Resolve {
                     host: host.clone(),
@@ -372,6 +376,20 @@ impl Peers {
                     .operations
                     .push((Token::Caller(token), Operation::Task(task)));
             }
+        }
+    }
+
+    fn connect_to_any(
+        &mut self,
+        id: PeerId,
+        addresses: Vec<SocketAddr>,
+        context: &mut PeerContext<'_>,
+    ) {
+        let peer = self.peers.get_mut(&id).expect("a peer is there");
+        peer.resolved.start(addresses);
+        match peer.resolved.try_next() {
+            Some(address) => self.connect(id, address, context),
+            None => self.lost(id, "its name has no address", context.now),
         }
     }
 
@@ -417,11 +435,11 @@ impl Peers {
             self.callers.remove(&token);
         }
         for (from, heard) in std::mem::take(&mut self.heard) {
-            self.hear(id, from, heard, context.now);
+            self.hear(id, from, heard, context);
         }
     }
 
-    fn hear(&mut self, id: PeerId, from: u64, heard: Heard, now: Now) {
+    fn hear(&mut self, id: PeerId, from: u64, heard: Heard, context: &mut PeerContext<'_>) {
         let peer = self.peers.get_mut(&id);
         // A caller that was hung up speaks for nobody.
         let peer = peer
@@ -431,6 +449,10 @@ impl Peers {
                 peer.pause_us = PAUSE_US_MIN;
                 peer.complained_of.retain(|it| *it != peer.address);
                 peer.refuses = false;
+                peer.resolved.on_connect();
+                if peer.is_watched {
+                    peer.resolved.confirm();
+                }
                 peer.stage = Stage::Calling {
                     caller: from,
                     stands: true,
@@ -443,6 +465,7 @@ impl Peers {
                     frame, reservation, ..
                 },
             ) => {
+                peer.resolved.confirm();
                 let question = peer.asked.pop_front().expect("answers follow questions");
                 self.news.push_back(News::Answer {
                     peer: id,
@@ -452,9 +475,17 @@ impl Peers {
                 });
             }
             (Some(peer), Heard::Ended(why)) => {
-                peer.refuses = matches!(&why, Hangup::Unreachable(error)
-                    if error.kind() == ErrorKind::ConnectionRefused);
-                self.lost(id, &why.to_string(), now);
+                // Only the address that worked last tells whether the process has ended.
+                if peer.resolved.is_at_first() {
+                    peer.refuses = matches!(&why, Hangup::Unreachable(error)
+                        if error.kind() == ErrorKind::ConnectionRefused);
+                }
+                if matches!(peer.stage, Stage::Calling { stands: false, .. })
+                    && let Some(address) = peer.resolved.try_next()
+                {
+                    return self.connect(id, address, context);
+                }
+                self.lost(id, &why.to_string(), context.now);
             }
             (None, Heard::Answer { reservation, .. }) => self.budget.release(reservation),
             (None, Heard::Connected | Heard::Ended(_)) => {}

@@ -107,6 +107,12 @@ pub trait Task: Send + std::fmt::Debug + 'static {
         false
     }
 
+    /// Whether it looks up a host name. Lookups have threads of their own, so that a silent name server and a slow
+    /// disk do not hold each other up.
+    fn is_name_lookup(&self) -> bool {
+        false
+    }
+
     /// Performs the task; may block as long as it needs.
     fn run(self, disk: &dyn Disk) -> Self::Outcome;
 }

@@ -23,6 +23,7 @@ pub struct TaskThreads<T: Task> {
 pub(super) struct Queues<T: Task> {
     awaited: Sender<Job<T>>,
     other: Sender<Job<T>>,
+    lookups: Sender<Job<T>>,
 }
 
 impl<T: Task> Queues<T> {
@@ -31,6 +32,7 @@ impl<T: Task> Queues<T> {
     pub(super) fn send(&self, job: Job<T>) {
         let queue = match &job {
             Job::Run { task, .. } if task.is_awaited() => &self.awaited,
+            Job::Run { task, .. } if task.is_name_lookup() => &self.lookups,
             _ => &self.other,
         };
         let _ = queue.send(job);
@@ -42,6 +44,7 @@ impl<T: Task> Clone for Queues<T> {
         Queues {
             awaited: self.awaited.clone(),
             other: self.other.clone(),
+            lookups: self.lookups.clone(),
         }
     }
 }
@@ -65,11 +68,20 @@ impl<T: Task> TaskThreads<T> {
     pub fn start(count: usize, disk: Arc<dyn Disk>) -> Result<TaskThreads<T>> {
         let (awaited, awaited_queue) = unbounded();
         let (other, other_queue) = unbounded();
+        let (lookups, lookup_queue) = unbounded();
         let mut all = TaskThreads {
-            queues: Queues { awaited, other },
+            queues: Queues {
+                awaited,
+                other,
+                lookups,
+            },
             threads: Vec::new(),
         };
-        for (kind, queue) in [("task", awaited_queue), ("bulk", other_queue)] {
+        for (kind, queue) in [
+            ("task", awaited_queue),
+            ("bulk", other_queue),
+            ("lookup", lookup_queue),
+        ] {
             for number in 0..count.max(1) {
                 let queue = queue.clone();
                 let disk = disk.clone();
@@ -94,6 +106,7 @@ impl<T: Task> Drop for TaskThreads<T> {
             // are gone already.
             let _ = self.queues.awaited.send(Job::Stop);
             let _ = self.queues.other.send(Job::Stop);
+            let _ = self.queues.lookups.send(Job::Stop);
         }
         for thread in self.threads.drain(..) {
             let _ = thread.join();
