@@ -96,3 +96,12 @@ fn the_controller_hears_which_directories_of_others_are_cordoned() {
     member.stop();
     controller.stop();
 }
+
+#[test]
+fn no_directory_is_cordoned_below_metadata_level_30() {
+    let directory = Directory::new();
+    format(&directory.data(), 29);
+    let broker = Broker::start(&directory, &["cordoned.log.dirs=*"]);
+    let described = run_at(&broker, &["cluster", "log-dirs"], b"").ok();
+    assert!(!described.contains("cordoned"), "{described}");
+}

@@ -2,7 +2,7 @@
 //! name, and which replicas cannot be reached.
 
 use super::Context;
-use crate::metadata::{Broker, Endpoint, Image, NO_LEADER, Partition};
+use crate::metadata::{Broker, Endpoint, NO_LEADER, Partition};
 use crate::types::NodeId;
 
 /// A broker that clients can be sent to.
@@ -33,6 +33,22 @@ impl Context<'_> {
             .and_then(|broker| self.reach(broker))
     }
 
+    /// Whether the broker is registered without a listener of the name by which the client came.
+    pub(super) fn lacks_listener(&self, id: NodeId) -> bool {
+        self.image
+            .broker(id)
+            .is_some_and(|broker| self.reach(broker).is_none())
+    }
+
+    /// A partition's leader, unless the client cannot connect to it.
+    pub(super) fn visible_leader(&self, partition: &Partition) -> NodeId {
+        if self.lacks_listener(partition.leader) {
+            NO_LEADER
+        } else {
+            partition.leader
+        }
+    }
+
     fn reach<'a>(&self, broker: &'a Broker) -> Option<Reachable<'a>> {
         let listener = self.config.listeners.get(self.session.listener);
         let name = &listener.or(self.config.listeners.first())?.name;
@@ -41,17 +57,19 @@ impl Context<'_> {
     }
 }
 
-/// The replicas that cannot be read, as clients are told: those of brokers that are gone or fenced, those in a
-/// failed directory, and the only one where it has no leader, because its disk or its broker has no room for it.
-pub(super) fn offline_replicas(image: &Image, partition: &Partition) -> Vec<i32> {
+/// The replicas that cannot be read, as clients are told: those of brokers that are gone, fenced or without
+/// the client's listener, those in a failed directory, and the only one where it has no leader,
+/// because its disk or its broker has no room for it.
+pub(super) fn offline_replicas(context: &Context<'_>, partition: &Partition) -> Vec<i32> {
     let is_lost = partition.leader == NO_LEADER && partition.replicas.len() == 1;
     let is_offline = |(at, id): &(usize, &NodeId)| {
         let directory = partition.directories.get(*at).copied().unwrap_or_default();
         let has_failed = |it: &Broker| !it.has_online(directory) && !partition.isr.contains(id);
         is_lost
-            || image
+            || context
+                .image
                 .broker(**id)
-                .is_none_or(|it| it.fenced || has_failed(it))
+                .is_none_or(|it| it.fenced || has_failed(it) || context.reach(it).is_none())
     };
     let replicas = partition.replicas.iter().enumerate();
     replicas.filter(is_offline).map(|(_, id)| id.0).collect()

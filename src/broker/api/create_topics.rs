@@ -1,7 +1,7 @@
 //! CreateTopics: handed to the shard that owns the metadata log, answered when every shard knows the
 //! new topics.
 
-use super::{Context, Head, Pending, Progress};
+use super::{Context, Head, Pending, Progress, internal_topics};
 use crate::config;
 use crate::io::Pieces;
 use crate::metadata::{CreatedTopic, NewTopic, Refusal};
@@ -15,6 +15,8 @@ use crate::wire::{
 /// A request that waits for its topics.
 pub struct CreateTopics {
     head: Head,
+    /// Topics that the controller is not asked for.
+    refused: Vec<(String, Result<CreatedTopic, Refusal>)>,
 }
 
 pub(super) fn begin(
@@ -46,8 +48,15 @@ pub(super) fn begin(
             })
             .collect(),
     });
+    let (mut allowed, mut refused) = (Vec::new(), Vec::new());
+    for topic in topics {
+        match internal_topics::check_creation(context, &topic.name) {
+            Ok(()) => allowed.push(topic),
+            Err(refusal) => refused.push((topic.name, Err(refusal))),
+        }
+    }
     let ask = AdminAsk::CreateTopics {
-        topics: topics.collect(),
+        topics: allowed,
         validate_only: request.validate_only,
     };
     context
@@ -56,6 +65,7 @@ pub(super) fn begin(
         .push((Context::CONTROLLER, Ask::Admin(ask)));
     Ok(Progress::Wait(Pending::CreateTopics(CreateTopics {
         head: *head,
+        refused,
     })))
 }
 
@@ -67,6 +77,7 @@ impl CreateTopics {
         };
         let topics = created
             .iter()
+            .chain(&self.refused)
             .map(|(name, result)| topic_result(context, name, result));
         let response = CreateTopicsResponse {
             topics: topics.collect(),

@@ -3,6 +3,7 @@
 
 use super::{Context, Head, Pending, Progress};
 use crate::io::{Pieces, Space};
+use crate::metadata::versions::CORDONED_DIRECTORIES;
 use crate::shard::{Ask, InspectAsk, Inspected, LogSize};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::ShardId;
@@ -96,7 +97,8 @@ impl DescribeLogDirs {
                     topics: topics.into_iter().map(topic).collect(),
                     total_bytes: i64::try_from(space.total).unwrap_or(i64::MAX),
                     usable_bytes: i64::try_from(space.usable).unwrap_or(i64::MAX),
-                    is_cordoned: context.config.cordoned_log_dirs.contains(&index),
+                    is_cordoned: context.image.metadata_version() >= CORDONED_DIRECTORIES
+                        && context.config.cordoned_log_dirs.contains(&index),
                     ..Default::default()
                 }
             });

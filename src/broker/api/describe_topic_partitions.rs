@@ -9,7 +9,7 @@ use super::internal_topics::is_internal;
 use super::metadata::{TOPIC_OPERATIONS, ids};
 use super::{Context, Head, Progress};
 use crate::io::Pieces;
-use crate::metadata::{self, Image, Topic};
+use crate::metadata::{self, Topic};
 use crate::sorted::SortedSet;
 use crate::types::PartitionIndex;
 use crate::wire::{
@@ -55,7 +55,7 @@ pub(super) fn begin(
             page.next = Some((name, 0));
         } else {
             match context.image.topic(name) {
-                Some(topic) => page.add(context.image, topic, first),
+                Some(topic) => page.add(context, topic, first),
                 None => page.topics.push(not_found(name)),
             }
         }
@@ -107,7 +107,7 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    fn add(&mut self, image: &Image, topic: &'a Topic, first: i32) {
+    fn add(&mut self, context: &Context<'_>, topic: &'a Topic, first: i32) {
         let mut from_there = topic.partitions.range(PartitionIndex(first)..);
         let partitions: Vec<_> = from_there
             .by_ref()
@@ -115,13 +115,13 @@ impl<'a> Page<'a> {
             .map(|(index, partition)| DescribeTopicPartitionsPartition {
                 error_code: ErrorCode::NONE,
                 partition_index: index.0,
-                leader_id: partition.leader.0,
+                leader_id: context.visible_leader(partition).0,
                 leader_epoch: partition.leader_epoch.0,
                 replica_nodes: ids(&partition.replicas),
                 isr_nodes: ids(&partition.isr),
                 eligible_leader_replicas: Some(ids(&partition.elr)),
                 last_known_elr: Some(ids(&partition.last_known_elr)),
-                offline_replicas: offline_replicas(image, partition),
+                offline_replicas: offline_replicas(context, partition),
             })
             .collect();
         self.left -= partitions.len();

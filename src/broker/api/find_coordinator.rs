@@ -1,13 +1,13 @@
 //! FindCoordinator. The first request for a group's coordinator creates `__consumer_offsets`. Kafka tells
 //! the client to retry meanwhile; here the answer waits for the topic, so that the first one is already good.
 //!
-//! Transactions and share groups are not served: they have no coordinator. Clients do not retry after the
-//! error that says so. Otherwise an application would wait for minutes and never learn why.
+//! Transactions and share groups are not served. Unless another broker coordinates a transactional id, clients get
+//! an error after which they do not retry. Otherwise an application would wait for minutes and never learn why.
 
 use super::brokers::Reachable;
 use super::{Context, Head, Pending, Progress, internal_topics};
 use crate::io::Pieces;
-use crate::metadata::{OFFSETS_TOPIC_NAME, Refusal};
+use crate::metadata::{OFFSETS_TOPIC_NAME, Refusal, coordinating_partition};
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::wire::{
     DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResult,
@@ -60,10 +60,7 @@ pub(super) fn begin(
             let waiting = FindCoordinator { head: *head, keys };
             return Ok(Progress::Wait(Pending::FindCoordinator(waiting)));
         }
-        // librdkafka, which asks by these versions, goes on asking after any other code than this.
-        (TRANSACTION, ..=2) => Refusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_WHY),
-        // Java's clients show the text behind a code that they do not expect.
-        (TRANSACTION, _) => Refusal::new(ErrorCode::UNSUPPORTED_VERSION, NO_TRANSACTIONS_WHY),
+        (TRANSACTION, _) => return Ok(find_transaction_coordinators(context, head, &keys)),
         (SHARE, 6..) => {
             let why = "This release of Millstream does not serve share groups.";
             Refusal::new(ErrorCode::UNSUPPORTED_VERSION, why)
@@ -74,6 +71,32 @@ pub(super) fn begin(
         }
     };
     Ok(respond(head, &keys, |_| Err(&refusal)))
+}
+
+/// Names the leaders of `__transaction_state`, which Apache Kafka's brokers create in a mixed cluster.
+fn find_transaction_coordinators(context: &Context<'_>, head: &Head, keys: &[String]) -> Progress {
+    let code = match head.version {
+        // librdkafka, which asks by these versions, goes on asking after any other code than this.
+        ..=2 => NO_TRANSACTIONS,
+        // Java's clients show the text behind a code that they do not expect.
+        _ => ErrorCode::UNSUPPORTED_VERSION,
+    };
+    let unsupported = Refusal::new(code, NO_TRANSACTIONS_WHY);
+    let code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+    let unavailable = Refusal::new(code, code.message());
+    let topic = context
+        .image
+        .topic(internal_topics::TRANSACTIONS_TOPIC_NAME);
+    let topic = topic.filter(|topic| !topic.partitions.is_empty());
+    respond(head, keys, |id| {
+        let partitions = &topic.ok_or(&unsupported)?.partitions;
+        let index = coordinating_partition(id, partitions.len() as i32);
+        let leader = partitions.get(&index).ok_or(&unavailable)?.leader;
+        if leader == context.identity.node {
+            return Err(&unsupported);
+        }
+        context.reachable_broker(leader).ok_or(&unavailable)
+    })
 }
 
 fn has_groups(context: &Context<'_>) -> bool {

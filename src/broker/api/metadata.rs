@@ -9,11 +9,11 @@ use super::brokers::offline_replicas;
 use super::metadata_cache::Key;
 use super::{Context, Head, Pending, Progress, internal_topics};
 use crate::io::Pieces;
-use crate::metadata::{self, Image, NO_LEADER, Topic};
+use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{NodeId, Uuid};
+use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::{
     DecodeError, ErrorCode, MetadataBroker, MetadataPartitionResponse, MetadataRequest,
     MetadataResponse, MetadataTopicResponse,
@@ -164,17 +164,17 @@ fn answer(
         None => context
             .image
             .topics()
-            .map(|topic| topic_response(context.image, topic, topic_operations))
+            .map(|topic| topic_response(context, head.version, topic, topic_operations))
             .collect(),
         Some(topics) => topics
             .iter()
             .map(|(id, name)| match name {
                 Some(name) => match context.image.topic(name) {
-                    Some(topic) => topic_response(context.image, topic, topic_operations),
+                    Some(topic) => topic_response(context, head.version, topic, topic_operations),
                     None => not_found(*id, Some(name), name_error(name, failed)),
                 },
                 None => match context.image.topic_by_id(*id) {
-                    Some(topic) => topic_response(context.image, topic, topic_operations),
+                    Some(topic) => topic_response(context, head.version, topic, topic_operations),
                     None if head.version >= 12 => not_found(*id, None, ErrorCode::UNKNOWN_TOPIC_ID),
                     // Ids are for version 12 on: before, an answer cannot do without a name.
                     None => not_found(*id, Some(""), ErrorCode::INVALID_REQUEST),
@@ -215,25 +215,15 @@ fn answer(
 }
 
 fn topic_response<'a>(
-    image: &Image,
+    context: &Context<'_>,
+    version: i16,
     topic: &'a Topic,
     operations: i32,
 ) -> MetadataTopicResponse<'a> {
     let partitions = topic
         .partitions
         .iter()
-        .map(|(index, partition)| MetadataPartitionResponse {
-            error_code: match partition.leader {
-                NO_LEADER => ErrorCode::LEADER_NOT_AVAILABLE,
-                _ => ErrorCode::NONE,
-            },
-            partition_index: index.0,
-            leader_id: partition.leader.0,
-            leader_epoch: partition.leader_epoch.0,
-            replica_nodes: ids(&partition.replicas),
-            isr_nodes: ids(&partition.isr),
-            offline_replicas: offline_replicas(image, partition),
-        });
+        .map(|(index, partition)| partition_response(context, version, *index, partition));
     MetadataTopicResponse {
         error_code: ErrorCode::NONE,
         name: Some(topic.name.as_ref().into()),
@@ -241,6 +231,40 @@ fn topic_response<'a>(
         is_internal: internal_topics::is_internal(&topic.name),
         partitions: partitions.collect(),
         topic_authorized_operations: operations,
+    }
+}
+
+fn partition_response(
+    context: &Context<'_>,
+    version: i16,
+    index: PartitionIndex,
+    partition: &Partition,
+) -> MetadataPartitionResponse {
+    let (mut replica_nodes, mut isr_nodes) = (ids(&partition.replicas), ids(&partition.isr));
+    // Clients of version 0 expect every replica in the list of brokers.
+    if version == 0 {
+        let is_reachable = |id: &i32| context.reachable_broker(NodeId(*id)).is_some();
+        replica_nodes.retain(is_reachable);
+        isr_nodes.retain(is_reachable);
+    }
+    let leader = context.visible_leader(partition);
+    let error_code = if leader != partition.leader && version >= 6 {
+        ErrorCode::LISTENER_NOT_FOUND
+    } else if leader == NO_LEADER {
+        ErrorCode::LEADER_NOT_AVAILABLE
+    } else if replica_nodes.len() < partition.replicas.len() {
+        ErrorCode::REPLICA_NOT_AVAILABLE
+    } else {
+        ErrorCode::NONE
+    };
+    MetadataPartitionResponse {
+        error_code,
+        partition_index: index.0,
+        leader_id: leader.0,
+        leader_epoch: partition.leader_epoch.0,
+        replica_nodes,
+        isr_nodes,
+        offline_replicas: offline_replicas(context, partition),
     }
 }
 

@@ -47,6 +47,7 @@ pub use properties::PROPERTIES;
 pub use property::{Check, Importance, Kind, Property, Refusal, Scope, Support, Update};
 pub use providers::Outside;
 pub use quorum::Controllers;
+pub(crate) use quorum::IGNORE_UNSUPPORTED;
 pub use replication::Replication;
 pub use throttled::ThrottledPartitions;
 pub use topic::{CleanupPolicy, Compression, TimestampType, TopicConfig, validate_topic};

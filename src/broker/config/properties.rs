@@ -66,7 +66,7 @@ const MAIN: &[Property] = &[
     int("broker.id").default("-1").high()
         .doc("An older name of node.id."),
     list("process.roles").default("broker,controller").one_of(&["broker", "controller"]).high()
-        .doc("What this process is: broker and controller in one, or a broker of a cluster that has controllers."),
+        .doc("What this process is: a broker, the only controller of its cluster, or both."),
     string("broker.rack")
         .doc("The rack or zone of this broker, reported to clients."),
     list("controller.quorum.voters").default("").high()
@@ -130,6 +130,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: how records that are not in the page cache reach the socket: read into memory off the shard, then sent; or by splice(2) through a pipe."),
     string("millstream.produce.validation").default("batch").one_of(&["batch", "records"])
         .doc("Millstream: check of compressed batches: header, size and CRC, or (records) inflated and record by record as Kafka does."),
+    list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "transactions"])
+        .doc("Millstream: features that this release lacks and that the node ignores, at the cost of records or access control, instead of refusing a cluster that uses them."),
     string("millstream.metrics.listener").default("127.0.0.1:9644")
         .doc("Millstream: where /metrics and /stats are answered over HTTP, as host:port; empty turns them off. Where the port is in use the broker serves without."),
     int("num.network.threads").default("3").at_least(1).high().cluster_wide().not_needed(SHARDS)

@@ -6,6 +6,9 @@ use super::load::{ConfigError, Settings};
 use super::property::list_elements;
 use crate::types::NodeId;
 
+/// The property that lets a node serve in a cluster although it lacks features that the cluster uses.
+pub(crate) const IGNORE_UNSUPPORTED: &str = "millstream.ignore.unsupported";
+
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
@@ -50,6 +53,27 @@ impl BrokerConfig {
     /// Whether `process.roles` includes `broker`. Otherwise the node is only a controller, and `listeners` is empty.
     pub fn is_broker(&self) -> bool {
         !self.listeners.is_empty()
+    }
+
+    /// Whether `millstream.ignore.unsupported` names the feature.
+    pub(crate) fn ignores_unsupported(&self, feature: &str) -> bool {
+        list_elements(self.value(IGNORE_UNSUPPORTED).unwrap_or("")).contains(&feature)
+    }
+
+    /// Whether the file or `--override` sets the property.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set.contains_key(name)
+    }
+
+    /// A controller's bootstrap server, unless its settings show that this is the node itself.
+    pub(crate) fn unrecognized_bootstrap_server(&self) -> Option<Address> {
+        let server = Address::parse(list_elements(self.value(SERVERS)?).first()?)?;
+        let own = ["listeners", "advertised.listeners", VOTERS].into_iter();
+        let is_own = own
+            .flat_map(|name| list_elements(self.value(name).unwrap_or("")))
+            .filter_map(|entry| Address::parse(entry.rsplit(['/', '@']).next()?))
+            .any(|own| own.host.eq_ignore_ascii_case(&server.host));
+        (self.controllers == Controllers::Own && !is_own).then_some(server)
     }
 }
 

@@ -938,6 +938,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "listeners",
             "log.append.mode",
             "log.dir",
+            "millstream.ignore.unsupported",
             "millstream.metrics.listener",
             "millstream.produce.validation",
             "millstream.retention.clock",
