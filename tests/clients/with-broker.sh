@@ -4,7 +4,8 @@
 set -u
 source "$(dirname "$0")/broker.sh"
 work_dir broker
-properties=()
+# Suites write records with old timestamps, which the first retention check would delete in the middle of a test.
+properties=(log.initial.task.delay.ms=3600000)
 while [ $# -gt 0 ] && [ "$1" != -- ]; do properties+=("$1"); shift; done
 shift
 export BROKER_DIR=$WORK/broker
