@@ -5,9 +5,7 @@ would take another checkout's build for up to date.
 """
 
 import fcntl
-import hashlib
 import shutil
-import subprocess
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,40 +14,38 @@ from pathlib import Path
 
 class CrateCache:
     def __init__(self, cache: Path, lock_file: Path):
-        text = lock_file.read_text()
-        compiler = subprocess.getoutput("rustc --version")
         self.root = cache / "crates"
-        self.directory = self.root / hashlib.sha256((compiler + text).encode()).hexdigest()[:16]
-        self.packages = {package["name"] for package in tomllib.loads(text)["package"] if "source" in package}
+        packages = tomllib.loads(lock_file.read_text())["package"]
+        self.third_party = {package["name"] for package in packages if "source" in package}
 
     def restore(self, profile: Path) -> None:
         """Fills a profile's directory, such as target/debug, unless it exists."""
         with self.locked():
             if not profile.exists():
-                self.copy(self.directory / profile.name, profile)
+                self.copy(self.root / profile.name, profile)
 
     def save(self, profile: Path) -> None:
-        """Adds the crates that the cache lacks, and evicts those of other lock files and compilers."""
+        """Replaces all cached crates if one is missing: a crate links only with the builds it was compiled against."""
+        cached = self.root / profile.name
         with self.locked():
-            for directory in self.root.iterdir():
-                if directory != self.directory:
-                    shutil.rmtree(directory)
-            self.copy(profile, self.directory / profile.name)
+            if self.units(profile) - self.units(cached):
+                shutil.rmtree(cached, ignore_errors=True)
+                self.copy(profile, cached)
+
+    def units(self, profile: Path) -> set[str]:
+        """Cargo's names of the finished builds: the package, and a hash of version, features and compiler."""
+        names = {path.parent.name for path in profile.glob(".fingerprint/*/*.json")}
+        return {name for name in names if name.rpartition("-")[0] in self.third_party}
 
     def copy(self, source: Path, destination: Path) -> None:
-        for fingerprint in source.glob(".fingerprint/*"):
-            package, _, unit_hash = fingerprint.name.rpartition("-")
-            is_built = any(fingerprint.glob("*.json"))
-            if package not in self.packages or not is_built or (destination / fingerprint.relative_to(source)).exists():
-                continue
-            # The fingerprint goes last: without it cargo ignores the files of an interrupted copy.
-            for path in *source.glob(f"deps/*-{unit_hash}.*"), *source.glob(f"build/*-{unit_hash}"), fingerprint:
-                copy = destination / path.relative_to(source)
-                copy.parent.mkdir(parents=True, exist_ok=True)
-                if path.is_dir():
-                    shutil.copytree(path, copy, dirs_exist_ok=True)
-                else:
-                    shutil.copy2(path, copy)
+        hashes = {unit.rpartition("-")[2] for unit in self.units(source)}
+        # Fingerprints go last: without them cargo ignores the files of an interrupted copy.
+        for folder in "deps", "build", ".fingerprint":
+            for path in source.glob(f"{folder}/*"):
+                if path.stem.rpartition("-")[2] in hashes:
+                    (destination / folder).mkdir(parents=True, exist_ok=True)
+                    copy = shutil.copytree if path.is_dir() else shutil.copy2
+                    copy(path, destination / folder / path.name)
 
     @contextmanager
     def locked(self) -> Iterator[None]:

@@ -97,8 +97,8 @@ def clients() -> Iterator[Step]:
         oldest = "venv-oldest-aiokafka" if library == "aiokafka" else "venv-oldest"
         yield client(f"older-{library}", CI, "python-older", python("venv-older", library))
         yield client(f"oldest-{library}", CI, "python-oldest", python(oldest, library))
-    yield client("kafka-tools", DEFAULT, "java", "tests/clients/tools.sh")
-    yield client("settings", DEFAULT, "java", "tests/clients/settings.sh")
+    yield client("kafka-tools", CI, "java", "tests/clients/tools.sh")
+    yield client("settings", CI, "java", "tests/clients/settings.sh")
     yield client("java", DEFAULT, "java", java)
     yield client("java-4.2", CI, "java-versions", f"{java} 4.2.0")
     yield client("oldest-java", CI, "java-versions", f"{java} 2.1.0", f"{java} 0.11.0.0")
