@@ -38,6 +38,8 @@ pub enum Mutation {
     OldLeaderAcknowledges,
     /// An eligible leader replica is elected although it has lost the end of its log.
     EligibleTakenBlindly,
+    /// A broker follows a controller of another cluster, or one with older metadata.
+    AnyControllerObeyed,
     /// A leader does not compare the epochs of a follower's log with its own.
     FetchedPastDivergence,
     /// The shutdown of the controller's own broker counts as clean whatever its log directories say.

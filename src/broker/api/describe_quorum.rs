@@ -78,7 +78,22 @@ impl DescribeQuorum {
             last_fetch_timestamp: now.wall.0,
             last_caught_up_timestamp: now.wall.0,
         });
-        let observers = quorum.observers.iter().map(|observer| {
+        let readers = quorum.readers.iter().map(|reader| QuorumReplica {
+            replica_id: reader.id.0,
+            replica_directory_id: match version {
+                2.. => reader.directory,
+                _ => Default::default(),
+            },
+            log_end_offset: reader.log_end.0,
+            last_fetch_timestamp: reader.fetched.0,
+            last_caught_up_timestamp: reader.caught_up.map_or(-1, |time| time.0),
+        });
+        // A broker that has not fetched from this process is known by its session.
+        let others = quorum.observers.iter().filter(|observer| {
+            observer.id != quorum.leader
+                && quorum.readers.iter().all(|reader| reader.id != observer.id)
+        });
+        let others = others.map(|observer| {
             let silent_us = now.monotonic_us.saturating_sub(observer.heard_us);
             let heard = now.wall.0 - (silent_us / 1000) as i64;
             QuorumReplica {
@@ -97,7 +112,7 @@ impl DescribeQuorum {
             leader_epoch: quorum.epoch.0,
             high_watermark: quorum.log_end.0,
             current_voters: voters.collect(),
-            observers: observers.collect(),
+            observers: readers.chain(others).collect(),
             ..Default::default()
         };
         let nodes = quorum.voters.iter().filter(|_| version >= 2);

@@ -11,15 +11,16 @@ use crate::io::Pieces;
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
 use crate::shard::{
-    AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, SnapshotPart,
+    AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
+    SnapshotPart,
 };
 use crate::sorted::SortedMap;
-use crate::types::{Few, LeaderEpoch, Offset, TopicId};
+use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
-    DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode, FetchLeader,
-    FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse, FetchSnapshotId,
-    FetchSnapshotLeader, FetchSnapshotPartitionResponse, FetchSnapshotRequest,
+    DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode, FetchEpochEndOffset,
+    FetchLeader, FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotPartitionResponse, FetchSnapshotRequest,
     FetchSnapshotResponse, FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records,
     RequestHeader,
 };
@@ -42,12 +43,17 @@ pub(super) const APIS_OF_CONTROLLERS: &[(ApiKey, i16, i16)] = &[
 pub(super) fn served() -> impl Iterator<Item = (ApiKey, (i16, i16))> {
     let handed_on = APIS.iter();
     let handed_on = handed_on
-        .filter(|api| api.key == ApiKey::API_VERSIONS || is_controllers(api.key))
+        .filter(|api| api.key == ApiKey::API_VERSIONS || is_shared(api.key))
         .map(|api| (api.key, api.advertised));
     let own = APIS_OF_CONTROLLERS.iter();
     let own = own.map(|(key, first, last)| (*key, (*first, *last)));
     let all: SortedMap<ApiKey, (i16, i16)> = own.chain(handed_on).collect();
     all.into_iter()
+}
+
+/// Whether the controller's listener serves that API with the broker's handler.
+fn is_shared(key: ApiKey) -> bool {
+    key == ApiKey::DESCRIBE_CONFIGS || is_controllers(key)
 }
 
 /// The kind of endpoints that controllers have (KIP-919).
@@ -91,7 +97,7 @@ pub(super) fn begin(
         ApiKey::ALLOCATE_PRODUCER_IDS => BrokerAsk::AllocateProducerIds(head.decode(&frame)?),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => BrokerAsk::AssignReplicas(head.decode(&frame)?),
         ApiKey::API_VERSIONS => return api_versions::begin(context, head, frame),
-        key if is_controllers(key) => {
+        key if is_shared(key) => {
             let api = APIS.iter().find(|api| api.key == key);
             return match api {
                 Some(api) => Ok(api.enter(context, *head, frame)),
@@ -144,6 +150,12 @@ impl FromBroker {
 
 fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progress, DecodeError> {
     let request: FetchRequest<'_> = head.decode(frame)?;
+    if is_foreign(context, request.cluster_id.as_deref()) {
+        return Ok(head.reply(&FetchResponse {
+            error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+            ..Default::default()
+        }));
+    }
     let topic = request.topics.first();
     let asked = topic.and_then(|topic| topic.partitions.first());
     let Some(asked) =
@@ -156,12 +168,22 @@ fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progr
     };
     let epoch = context.identity.controller_epoch;
     let known = LeaderEpoch(asked.current_leader_epoch);
-    if known != epoch {
+    // The field's default stands for a high watermark that is not given.
+    let names_committed =
+        request.cluster_id.is_some() && (1..i64::MAX).contains(&asked.high_watermark);
+    let reader = LogReader {
+        id: NodeId(request.replica_state.replica_id),
+        directory: asked.replica_directory_id,
+        committed: names_committed.then_some(Offset(asked.high_watermark)),
+    };
+    // Records of a later epoch show that this log is outdated, which its owner has to learn.
+    let is_ahead = names_committed && asked.last_fetched_epoch > epoch.0;
+    if known != epoch && !is_ahead {
         let error = match known < epoch {
             true => ErrorCode::FENCED_LEADER_EPOCH,
             false => ErrorCode::UNKNOWN_LEADER_EPOCH,
         };
-        return Ok(lead_elsewhere(context, head, error));
+        return Ok(routine(lead_elsewhere(context, head, error)));
     }
     let wait_us = u64::from(request.max_wait_ms.max(0).unsigned_abs()) * 1000;
     let ask = LogAsk {
@@ -170,12 +192,26 @@ fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progr
             epoch: LeaderEpoch(asked.last_fetched_epoch),
         },
         until_us: context.now.monotonic_us + wait_us,
+        reader: (reader.id.0 >= 0).then_some(reader),
     };
     context
         .asks
         .asks
         .push((Context::CONTROLLER, Ask::MetadataLog(ask)));
     Ok(wait(FromBroker::Log(*head)))
+}
+
+/// Whether a request names another cluster. As in Kafka, it need not name any.
+fn is_foreign(context: &Context<'_>, cluster_id: Option<&str>) -> bool {
+    cluster_id.is_some_and(|id| *id != *context.identity.cluster_id)
+}
+
+/// Keeps an error out of the log that is a normal step of the protocol: by it a broker learns the leader's epoch.
+fn routine(mut progress: Progress) -> Progress {
+    if let Progress::Reply(reply) = &mut progress {
+        reply.refusal = None;
+    }
+    progress
 }
 
 /// Tells the sender who leads the quorum: this node.
@@ -224,6 +260,16 @@ fn log_answered(context: &Context<'_>, head: &Head, answer: &LogAnswer) -> Progr
             records: Records::Bytes(bytes[..].into()),
             ..Default::default()
         },
+        LogAnswer::Diverging(shared) => FetchPartitionResponse {
+            high_watermark: -1,
+            current_leader: leader(context),
+            log_start_offset: 0,
+            diverging_epoch: FetchEpochEndOffset {
+                epoch: shared.epoch.0,
+                end_offset: shared.end.0,
+            },
+            ..Default::default()
+        },
         LogAnswer::Snapshot(id) => FetchPartitionResponse {
             high_watermark: id.end.0,
             current_leader: leader(context),
@@ -251,6 +297,12 @@ fn fetch_snapshot(
     frame: &Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: FetchSnapshotRequest<'_> = head.decode(frame)?;
+    if is_foreign(context, request.cluster_id.as_deref()) {
+        return Ok(head.reply(&FetchSnapshotResponse {
+            error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+            ..Default::default()
+        }));
+    }
     let asked = request.topics.first().and_then(|it| it.partitions.first());
     let Some(asked) = asked else {
         return Ok(head.reply(&FetchSnapshotResponse {

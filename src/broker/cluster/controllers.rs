@@ -37,7 +37,7 @@ const INSTALLED: ReturnTo = Desk::Cluster.of(ShardId(0));
 /// A broker's controllers.
 pub struct Controllers {
     shards: u16,
-    link: QuorumLink,
+    pub(super) link: QuorumLink,
     membership: Membership,
     in_sync: InSyncSets,
     decisions: Decisions,
@@ -74,10 +74,19 @@ impl Controllers {
             cluster_id,
             identity,
             previous_epoch,
+            stored,
         } = joining;
         Controllers {
             shards,
-            link: QuorumLink::new(config, servers, &identity, peers, context),
+            link: QuorumLink::new(
+                config,
+                servers,
+                &identity,
+                &cluster_id,
+                stored,
+                peers,
+                context,
+            ),
             in_sync: InSyncSets::default(),
             decisions: Decisions::default(),
             directories: Directories::default(),
@@ -165,11 +174,11 @@ impl Controllers {
     ) {
         let now = context.now;
         if self.membership.is_overdue(now) && self.failure.is_none() {
-            self.failure = Some(
+            let cause = self.link.rejection().unwrap_or(
                 "no controller has taken this broker: see above which of them cannot be reached, and \
-                 controller.quorum.bootstrap.servers"
-                    .into(),
+                 controller.quorum.bootstrap.servers",
             );
+            self.failure = Some(cause.into());
         }
         self.link.drive(peers, context);
         let unanswered = self.link.take_unanswered();

@@ -12,20 +12,24 @@
 
 mod absent;
 mod controllers;
+mod copy_writer;
 mod decisions;
 mod directories;
 mod followers;
 mod in_sync;
+mod lineage;
 mod membership;
 mod observer;
 mod peers;
 mod quorum_link;
+mod stored_metadata;
 mod watch;
 
 pub use controllers::Controllers;
 pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use peers::PeerContext;
+pub use stored_metadata::StoredMetadata;
 
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
@@ -98,6 +102,8 @@ pub struct Joining {
     pub identity: Identity,
     /// The epoch of the run before, if that one ended in order, else -1.
     pub previous_epoch: i64,
+    /// The broker's copy of the metadata log.
+    pub stored: StoredMetadata,
 }
 
 /// One shard's part in the cluster.
@@ -185,7 +191,12 @@ impl Cluster {
         shard: &mut Shard,
         context: &mut PeerContext<'_>,
     ) {
-        self.peers.handle(token, outcome, context);
+        match &mut self.controllers {
+            Some(controllers) if token == quorum_link::COPY_TOKEN => {
+                controllers.link.copy_written(context.now, outcome)
+            }
+            _ => self.peers.handle(token, outcome, context),
+        }
         self.go_on(shard, context);
     }
 

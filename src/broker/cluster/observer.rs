@@ -1,14 +1,18 @@
 //! Follows the metadata log of other nodes' quorum.
 //!
-//! The newest snapshot comes first, then the log behind it, both into memory: a broker needs a controller
-//! to start, and has the log from there. Only what is committed counts: batches behind the quorum's high
-//! watermark are kept apart until it has passed them, and are dropped when another leader has others.
+//! Only what is committed counts: batches behind the quorum's high watermark are kept apart until it has passed them,
+//! and are dropped when another leader has others. The committed state never goes backwards: on each connection the
+//! controller first has to show that it continues this history ([`super::lineage`]).
 
 use super::Leader;
+use super::lineage::{self, LastBatch};
+use super::stored_metadata::{StoredMetadata, is_complete};
 use crate::batch;
 use crate::io::Pieces;
-use crate::limits::METADATA_BYTES_MAX;
-use crate::metadata::{Image, LogFault, LogPosition, METADATA_TOPIC_NAME, State};
+use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
+use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
+use crate::mutation::{Mutation, planted};
+use crate::shard::HISTORY_REJECTED;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
 use crate::wire::{
     ErrorCode, FetchEpochEndOffset, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse,
@@ -23,7 +27,8 @@ pub const WAIT_MS: i32 = 500;
 /// The metadata log as a broker without a controller of its own reads it.
 pub struct Observer {
     node: NodeId,
-    /// The directory that Kafka would keep the log in.
+    cluster_id: String,
+    /// Identifies this replica of the log to the controllers.
     directory: Uuid,
     /// What the committed part of the log leads to.
     state: State,
@@ -33,6 +38,27 @@ pub struct Observer {
     end: LogPosition,
     /// The snapshot that is being read.
     loading: Option<Loading>,
+    /// Unknown directly after a snapshot.
+    last_batch: Option<LastBatch>,
+    check: Check,
+    unsaved: Option<Unsaved>,
+}
+
+/// Whether the controller on this connection continues the committed history.
+#[derive(Clone, Copy, PartialEq)]
+enum Check {
+    Pending,
+    Passed,
+    /// The next fetch tells the controller so.
+    Failed,
+}
+
+/// Committed metadata that the broker's copy lacks.
+pub struct Unsaved {
+    /// The state before the batches; never inside a metadata transaction.
+    pub base: State,
+    /// They lead to the observer's state.
+    pub batches: Vec<u8>,
 }
 
 struct Loading {
@@ -45,8 +71,14 @@ struct Loading {
 pub enum Heard {
     /// The next request can follow.
     GoOn,
-    /// More of the log is committed: the state has changed.
-    News,
+    /// The controller leads this cluster and has all that is committed here. The state may have advanced.
+    Verified,
+    /// The controller belongs to another cluster.
+    ForeignCluster,
+    /// The controller lacks committed metadata, as this shows. The next fetch tells it so.
+    LostHistory(String),
+    /// It has been told.
+    Reported,
     /// Another node leads the quorum.
     LedBy(Leader),
     /// The node that was asked cannot say now.
@@ -58,8 +90,6 @@ pub enum Heard {
 pub enum Unfollowable {
     /// What is committed makes no sense to this release.
     Log(LogFault),
-    /// The quorum has lost what it had committed.
-    Diverged(LogPosition),
     /// The snapshot is larger than any that this broker takes.
     SnapshotTooLarge(i64),
 }
@@ -68,11 +98,6 @@ impl fmt::Display for Unfollowable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unfollowable::Log(fault) => fault.fmt(f),
-            Unfollowable::Diverged(at) => write!(
-                f,
-                "the controllers no longer have the metadata that they had committed up to offset {}",
-                at.end
-            ),
             Unfollowable::SnapshotTooLarge(bytes) => {
                 write!(
                     f,
@@ -84,50 +109,77 @@ impl fmt::Display for Unfollowable {
 }
 
 impl Observer {
-    /// Begins before the log's first record.
-    pub fn new(node: NodeId, directory: Uuid) -> Observer {
-        let state = State::new();
+    /// Continues from the broker's copy of the log.
+    pub fn new(
+        node: NodeId,
+        cluster_id: String,
+        directory: Uuid,
+        stored: StoredMetadata,
+    ) -> Observer {
         Observer {
             node,
+            cluster_id,
             directory,
-            end: state.position,
-            state,
+            end: stored.state.position,
+            state: stored.state,
             tail: Vec::new(),
             loading: None,
+            last_batch: stored.last_batch,
+            check: Check::Pending,
+            unsaved: None,
         }
     }
 
     /// The cluster, as far as it is committed.
-    pub fn image(&self) -> &Image {
-        &self.state.image
+    pub fn state(&self) -> &State {
+        &self.state
     }
 
-    /// The offset of the last committed record.
-    pub fn applied(&self) -> Offset {
-        Offset(self.state.position.end.0 - 1)
+    /// The id of this broker's cluster.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// What was committed since the last call. Waits for the end of a metadata transaction.
+    pub fn take_unsaved(&mut self) -> Option<Unsaved> {
+        self.unsaved.take_if(|_| is_complete(&self.state))
     }
 
     /// Asks for what follows. `None` while a snapshot is being read.
-    pub fn fetch(&self, leader: LeaderEpoch, bytes_max: i32) -> Option<FetchRequest<'static>> {
+    pub fn fetch(
+        &self,
+        leader: LeaderEpoch,
+        bytes_max: i32,
+        wait_ms: i32,
+    ) -> Option<FetchRequest<'_>> {
         if self.loading.is_some() {
             return None;
         }
+        let from = self.batch_to_compare().map_or(self.end, |last| last.before);
         let partition = FetchPartition {
             partition: 0,
             current_leader_epoch: leader.0,
-            fetch_offset: self.end.end.0,
-            last_fetched_epoch: self.end.epoch.0,
+            fetch_offset: from.end.0,
+            last_fetched_epoch: from.epoch.0,
             partition_max_bytes: bytes_max,
             replica_directory_id: self.directory,
-            high_watermark: self.state.position.end.0,
+            high_watermark: match self.check {
+                Check::Failed => HISTORY_REJECTED.0,
+                Check::Pending | Check::Passed => self.state.position.end.0,
+            },
             ..Default::default()
         };
         Some(FetchRequest {
+            cluster_id: self.claimed_cluster().map(Into::into),
             replica_state: FetchReplicaState {
                 replica_id: self.node.0,
                 replica_epoch: -1,
             },
-            max_wait_ms: WAIT_MS,
+            max_wait_ms: if self.check == Check::Passed {
+                wait_ms
+            } else {
+                0
+            },
             max_bytes: bytes_max,
             session_epoch: -1,
             topics: Few::from_buf([FetchTopic {
@@ -144,7 +196,7 @@ impl Observer {
         &self,
         leader: LeaderEpoch,
         bytes_max: i32,
-    ) -> Option<FetchSnapshotRequest<'static>> {
+    ) -> Option<FetchSnapshotRequest<'_>> {
         let loading = self.loading.as_ref()?;
         let partition = FetchSnapshotPartition {
             partition: 0,
@@ -157,13 +209,13 @@ impl Observer {
             replica_directory_id: self.directory,
         };
         Some(FetchSnapshotRequest {
+            cluster_id: self.claimed_cluster().map(Into::into),
             replica_id: self.node.0,
             max_bytes: bytes_max,
             topics: vec![FetchSnapshotTopic {
                 name: METADATA_TOPIC_NAME.into(),
                 partitions: vec![partition],
             }],
-            ..Default::default()
         })
     }
 
@@ -176,6 +228,12 @@ impl Observer {
         response: &FetchResponse<'_>,
         frame: &Pieces,
     ) -> Result<Heard, Unfollowable> {
+        if self.check == Check::Failed {
+            return Ok(Heard::Reported);
+        }
+        if response.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+            return Ok(Heard::ForeignCluster);
+        }
         let partition = response
             .responses
             .first()
@@ -198,23 +256,51 @@ impl Observer {
         if partition.diverging_epoch != FetchEpochEndOffset::default() {
             // Batches that were not committed: the log goes on behind those that are.
             if self.end == self.state.position {
-                return Err(Unfollowable::Diverged(self.end));
+                let FetchEpochEndOffset { epoch, end_offset } = partition.diverging_epoch;
+                return Ok(self.reject(format!(
+                    "its log diverges after offset {end_offset}, epoch {epoch}"
+                )));
             }
             self.tail.clear();
             self.end = self.state.position;
             return Ok(Heard::GoOn);
         }
         if partition.snapshot_id.end_offset >= 0 {
+            let id = position(&partition.snapshot_id);
+            if id.end > Offset::MAX {
+                return Ok(Heard::Refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
+            if !lineage::can_follow(self.state.position, id) {
+                let LogPosition { end, epoch } = id;
+                return Ok(self.reject(format!("its snapshot ends at offset {end}, epoch {epoch}")));
+            }
             self.loading = Some(Loading {
-                id: position(&partition.snapshot_id),
+                id,
                 bytes: Vec::new(),
             });
             return Ok(Heard::GoOn);
         }
+        let mut records = Vec::new();
         if let Records::Range { start, length } = partition.records {
-            self.take(start, length, frame);
+            append(&mut records, frame, start, length);
         }
-        self.commit(Offset(partition.high_watermark))
+        let mut known_bytes = 0;
+        if let Some(last) = self.batch_to_compare() {
+            let first = batch::scan(&records).next().map(|(_, header)| header);
+            let is_intact = first.is_some_and(|header| header.crc_holds(&records[..header.size()]));
+            if !records.is_empty() && !is_intact {
+                return Ok(Heard::Refused(ErrorCode::CORRUPT_MESSAGE));
+            }
+            if first != Some(last.header) {
+                let offset = last.before.end;
+                return Ok(self.reject(format!("its log lacks the batch at offset {offset}")));
+            }
+            known_bytes = last.header.size();
+        }
+        self.check = Check::Passed;
+        self.take(&records[known_bytes..]);
+        self.commit(Offset(partition.high_watermark))?;
+        Ok(Heard::Verified)
     }
 
     /// Takes the answer to [`Observer::fetch_snapshot`].
@@ -226,6 +312,9 @@ impl Observer {
         response: &FetchSnapshotResponse<'_>,
         frame: &Pieces,
     ) -> Result<Heard, Unfollowable> {
+        if response.error_code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+            return Ok(Heard::ForeignCluster);
+        }
         let partition = response
             .topics
             .first()
@@ -260,23 +349,57 @@ impl Observer {
             return Ok(Heard::GoOn);
         }
         let loaded = self.loading.take().expect("just seen");
-        self.state = State::from_snapshot(&loaded.bytes, loaded.id).map_err(Unfollowable::Log)?;
-        self.tail.clear();
-        self.end = self.state.position;
-        Ok(Heard::News)
+        let snapshot = State::from_snapshot(&loaded.bytes, loaded.id).map_err(Unfollowable::Log)?;
+        if let Some(evidence) = lineage::find_regression(&self.state, &snapshot) {
+            return Ok(self.reject(evidence));
+        }
+        self.check = Check::Passed;
+        if snapshot.position != self.state.position {
+            self.restart_from(snapshot);
+        }
+        Ok(Heard::GoOn)
     }
 
-    /// Another node is asked from here on: nothing but what is committed is sure to be its.
+    /// Another process may be asked from here on: it has to show that it has what is committed, and may lack the rest.
     pub fn turn_to_another(&mut self) {
+        self.check = Check::Pending;
         self.loading = None;
         self.tail.clear();
         self.end = self.state.position;
     }
 
+    fn claimed_cluster(&self) -> Option<&str> {
+        (!planted(Mutation::AnyControllerObeyed)).then_some(&self.cluster_id)
+    }
+
+    fn batch_to_compare(&self) -> Option<LastBatch> {
+        self.last_batch.filter(|_| self.check == Check::Pending)
+    }
+
+    fn reject(&mut self, evidence: String) -> Heard {
+        if planted(Mutation::AnyControllerObeyed) {
+            self.restart_from(State::new());
+            return Heard::GoOn;
+        }
+        self.check = Check::Failed;
+        Heard::LostHistory(evidence)
+    }
+
+    fn restart_from(&mut self, snapshot: State) {
+        self.unsaved = Some(Unsaved {
+            base: snapshot.clone(),
+            batches: Vec::new(),
+        });
+        self.last_batch = None;
+        self.tail.clear();
+        self.end = snapshot.position;
+        self.state = snapshot;
+    }
+
     /// Takes whole batches that follow on the tail; the rest is fetched again.
-    fn take(&mut self, start: usize, length: usize, frame: &Pieces) {
+    fn take(&mut self, records: &[u8]) {
         let before = self.tail.len();
-        append(&mut self.tail, frame, start, length);
+        self.tail.extend_from_slice(records);
         let mut sound = before;
         let mut scan = batch::scan(&self.tail[before..]);
         while let Some((_, header)) = scan.next() {
@@ -294,27 +417,35 @@ impl Observer {
     }
 
     /// Applies the batches below the high watermark.
-    fn commit(&mut self, high_watermark: Offset) -> Result<Heard, Unfollowable> {
-        let mut scan = batch::scan(&self.tail);
+    fn commit(&mut self, high_watermark: Offset) -> Result<(), Unfollowable> {
         let mut committed = 0;
-        while let Some((_, header)) = scan.next() {
+        for (start, header) in batch::scan(&self.tail) {
             if header.next_offset() > high_watermark {
                 break;
             }
-            committed = scan.position();
-        }
-        if committed == 0 {
-            return Ok(Heard::GoOn);
-        }
-        let sound = self.state.replay_log(&self.tail[..committed]);
-        if sound.map_err(Unfollowable::Log)? < committed {
-            // Damaged on its way: it is fetched again.
-            self.tail.clear();
-            self.end = self.state.position;
-            return Ok(Heard::News);
+            // While the disk stalls, a snapshot stands in for the batches that pile up.
+            self.unsaved.take_if(|unsaved| {
+                unsaved.batches.len() > PUBLISHED_METADATA_BYTES && is_complete(&self.state)
+            });
+            let unsaved = self.unsaved.get_or_insert_with(|| Unsaved {
+                base: self.state.clone(),
+                batches: Vec::new(),
+            });
+            let before = self.state.position;
+            let bytes = &self.tail[start..start + header.size()];
+            let replayed = self.state.replay_log(bytes);
+            if replayed.map_err(Unfollowable::Log)? < bytes.len() {
+                // Damaged on its way: it is fetched again.
+                self.tail.clear();
+                self.end = before;
+                return Ok(());
+            }
+            unsaved.batches.extend_from_slice(bytes);
+            self.last_batch = Some(LastBatch { before, header });
+            committed += bytes.len();
         }
         self.tail.drain(..committed);
-        Ok(Heard::News)
+        Ok(())
     }
 }
 

@@ -3,21 +3,64 @@
 //! One connection follows the metadata log, at any controller until one names the leader. Two more go to the
 //! leader alone: one with heartbeats, one with what only it decides. A controller answers a connection's requests in
 //! order, and a heartbeat must not wait behind a long poll or a hundred new topics.
+//!
+//! Only the fetches prove who answers at an address. So the other two connections carry nothing until a fetch that was
+//! sent after they connected has verified the controller.
 
 use super::absent::Absent;
 use super::controllers::AGAIN_US;
+use super::copy_writer::CopyWriter;
 use super::observer::{Heard, Observer, WAIT_MS};
 use super::peers::{PeerContext, PeerId, Peers};
-use super::{Leader, Question};
+use super::{Leader, Question, StoredMetadata};
 use crate::config::{Address, Replication};
-use crate::io::Pieces;
-use crate::metadata::{Identity, Image};
-use crate::types::{LeaderEpoch, Offset};
+use crate::io::{Operation, Outcome, Pieces, Token};
+use crate::metadata::{self, Identity, Image, LogPosition};
+use crate::store::{Task, TaskOutcome};
+use crate::types::{LeaderEpoch, Now, Offset};
 use crate::wire::{DecodeError, FetchResponse, FetchSnapshotResponse, decode_response};
 
 /// Request versions; Apache Kafka 4.2 and later support them.
 const FETCH: i16 = 18;
 const FETCH_SNAPSHOT: i16 = 1;
+
+/// The caller token of writes to the copy of the metadata log. Peers count theirs from 1.
+pub(super) const COPY_TOKEN: u64 = 0;
+
+/// How long a fetch may be held back while another connection is about to need verification, in ms.
+const CONNECTING_WAIT_MS: i32 = 50;
+/// The pause after a controller was rejected, in microseconds.
+const REJECTED_PAUSE_US: u64 = 1_000_000;
+/// How often a rejection is logged, in microseconds.
+const REJECTED_LOG_US: u64 = 30_000_000;
+
+/// A connection to the leader for requests other than fetches.
+#[derive(Clone, Copy)]
+struct Channel {
+    peer: PeerId,
+    trust: Trust,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Trust {
+    Unverified,
+    /// It was connected when the fetch in flight was sent to the same address.
+    Verifying,
+    Verified,
+}
+
+impl Channel {
+    fn new(peer: PeerId) -> Channel {
+        Channel {
+            peer,
+            trust: Trust::Unverified,
+        }
+    }
+
+    fn usable(self, peers: &Peers) -> Option<PeerId> {
+        (self.trust == Trust::Verified && peers.is_connected(self.peer)).then_some(self.peer)
+    }
+}
 
 /// The link to a remote controller quorum.
 pub(super) struct QuorumLink {
@@ -32,10 +75,13 @@ pub(super) struct QuorumLink {
     /// When the log may be asked for again, after a refusal.
     log_again_us: u64,
     /// The leader, once it is known.
-    active: Option<PeerId>,
+    active: Option<Channel>,
     /// The same node, for registration and heartbeats.
-    beats: Option<PeerId>,
+    beats: Option<Channel>,
     observer: Observer,
+    copy: CopyWriter,
+    /// The last rejection that was logged and when, until a controller is verified.
+    rejection: Option<(String, u64)>,
     /// Requests that were in flight to a former leader.
     unanswered: Vec<Question>,
     failure: Option<String>,
@@ -46,6 +92,8 @@ impl QuorumLink {
         config: &Replication,
         servers: Vec<Address>,
         identity: &Identity,
+        cluster_id: &str,
+        stored: StoredMetadata,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> QuorumLink {
@@ -62,20 +110,27 @@ impl QuorumLink {
             log_again_us: 0,
             active: None,
             beats: None,
-            observer: Observer::new(identity.node, identity.log_dirs[0]),
+            copy: CopyWriter::new(&stored),
+            observer: Observer::new(
+                identity.node,
+                cluster_id.to_owned(),
+                identity.log_dirs[0],
+                stored,
+            ),
+            rejection: None,
             unanswered: Vec::new(),
             failure: None,
         }
     }
 
-    /// The newest committed image.
+    /// The newest committed image that the broker may act on.
     pub(super) fn image(&self) -> &Image {
-        self.observer.image()
+        &self.copy.released().image
     }
 
     /// The offset of the last record in that image.
     pub(super) fn applied(&self) -> Offset {
-        self.observer.applied()
+        Offset(self.copy.released().position.end.0 - 1)
     }
 
     /// Why the metadata log cannot be followed, which stops the broker.
@@ -85,12 +140,12 @@ impl QuorumLink {
 
     /// The connection for registration and heartbeats, if it is usable.
     pub(super) fn heartbeat_peer(&self, peers: &Peers) -> Option<PeerId> {
-        self.beats.filter(|peer| peers.is_connected(*peer))
+        self.beats?.usable(peers)
     }
 
     /// The connection for all other requests to the active controller, if it is usable.
     pub(super) fn request_peer(&self, peers: &Peers) -> Option<PeerId> {
-        self.active.filter(|peer| peers.is_connected(*peer))
+        self.active?.usable(peers)
     }
 
     /// Requests that will get no response because the leader changed.
@@ -98,24 +153,62 @@ impl QuorumLink {
         std::mem::take(&mut self.unanswered)
     }
 
-    /// When the next fetch is due, in microseconds.
+    /// Why the last controller was rejected, unless one has been verified since.
+    pub(super) fn rejection(&self) -> Option<&str> {
+        self.rejection.as_ref().map(|(message, _)| message.as_str())
+    }
+
+    /// When [`QuorumLink::drive`] is next due, in microseconds.
     pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
+        let due = self
+            .fetch_due_us(peers)
+            .into_iter()
+            .chain(self.copy.poll_timeout());
+        due.min().filter(|_| self.failure.is_none())
+    }
+
+    fn fetch_due_us(&self, peers: &Peers) -> Option<u64> {
         let can_read = peers.is_connected(self.log) && !peers.is_asked(self.log);
         can_read.then_some(self.log_again_us)
     }
 
-    /// Sends the next fetch if it is due.
+    /// Sends the next fetch and updates the copy of the log, if those are due.
     pub(super) fn drive(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        let due_us = self.poll_timeout(peers);
+        // After a failure the observer's state may hold a part of a batch.
+        if self.failure.is_some() {
+            return;
+        }
+        let due_us = self.fetch_due_us(peers);
         if due_us.is_some_and(|due_us| due_us <= context.now.monotonic_us) {
             self.read_log(peers, context);
         }
+        if let Some(write) = self.copy.poll_write(context.now, &mut self.observer) {
+            let operation = Operation::Task(Task::WriteMetadataCopy(Box::new(write)));
+            context
+                .out
+                .operations
+                .push((Token::Caller(COPY_TOKEN), operation));
+        }
+    }
+
+    /// Handles the completion under [`COPY_TOKEN`].
+    pub(super) fn copy_written(&mut self, now: Now, outcome: Outcome<TaskOutcome>) {
+        let Outcome::Done(TaskOutcome::Finished(result)) = outcome else {
+            unreachable!("a write to the copy was submitted")
+        };
+        self.copy.handle_written(now, result);
+    }
+
+    fn channels(&mut self) -> impl Iterator<Item = &mut Channel> {
+        self.beats.iter_mut().chain(&mut self.active)
     }
 
     /// Handles a lost connection.
     pub(super) fn lost(&mut self, peer: PeerId, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        for channel in self.channels().filter(|channel| channel.peer == peer) {
+            channel.trust = Trust::Unverified;
+        }
         if peer == self.log && !peers.is_connected(peer) {
-            self.observer.turn_to_another();
             let leader = self.leader.as_ref();
             if let Some(leader) = leader.filter(|it| it.address == *peers.address(peer)) {
                 self.absent.miss(context.now, leader);
@@ -128,7 +221,21 @@ impl QuorumLink {
     fn read_log(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
         let epoch = self.leader.as_ref().map_or(LeaderEpoch(0), |it| it.epoch);
         let bytes_max = self.config.metadata_fetch_bytes_max;
-        if let Some(request) = self.observer.fetch(epoch, bytes_max) {
+        let address = peers.address(self.log);
+        let mut wait_ms = WAIT_MS;
+        for channel in self
+            .channels()
+            .filter(|channel| channel.trust != Trust::Verified)
+        {
+            if peers.is_connected(channel.peer) && peers.address(channel.peer) == address {
+                channel.trust = Trust::Verifying;
+                wait_ms = 0;
+            } else {
+                channel.trust = Trust::Unverified;
+                wait_ms = wait_ms.min(CONNECTING_WAIT_MS);
+            }
+        }
+        if let Some(request) = self.observer.fetch(epoch, bytes_max, wait_ms) {
             peers.ask(self.log, FETCH, &request, Question::MetadataLog, context);
         }
         let bytes_max = self.config.snapshot_fetch_bytes_max;
@@ -174,20 +281,78 @@ impl QuorumLink {
 
     fn heard(&mut self, heard: Heard, peers: &mut Peers, context: &mut PeerContext<'_>) {
         match heard {
-            Heard::GoOn | Heard::News => self.absent.reached(),
+            Heard::GoOn => self.absent.reached(),
+            Heard::Verified => self.accept(peers, context),
+            Heard::ForeignCluster => {
+                let cause = format!(
+                    "it belongs to another cluster than {}. Correct the controllers' addresses, or start the \
+                     controller on its own disk; if that is lost, run `millstream cluster recover`",
+                    self.observer.cluster_id()
+                );
+                self.reject(&cause, peers, context.now);
+                self.retry(REJECTED_PAUSE_US, peers, context);
+            }
+            Heard::LostHistory(evidence) => {
+                let LogPosition { end, epoch } = self.observer.state().position;
+                let cause = format!(
+                    "its metadata went backwards: this broker has them up to offset {end}, epoch {epoch}, but \
+                     {evidence}. Start the controller on its current disk, or run `millstream cluster recover`; to \
+                     give up the newer metadata instead, stop this broker and remove its {}",
+                    metadata::DIRECTORY
+                );
+                self.reject(&cause, peers, context.now);
+            }
+            Heard::Reported => self.retry(REJECTED_PAUSE_US, peers, context),
             Heard::LedBy(leader) if self.absent.is_pausing(context.now, &leader) => {
                 self.log_again_us = context.now.monotonic_us + AGAIN_US;
             }
             Heard::LedBy(leader) => self.follow(leader, peers, context),
             Heard::Refused(error) => {
                 tracing::debug!("the metadata log cannot be read now: {}", error.name());
-                self.log_again_us = context.now.monotonic_us + AGAIN_US;
-                if self.leader.take().is_some() {
-                    self.observer.turn_to_another();
-                }
-                self.ask_another(peers, context);
+                self.retry(AGAIN_US, peers, context);
             }
         }
+    }
+
+    /// The controller that serves the log is the rightful one.
+    fn accept(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        self.absent.reached();
+        for channel in self
+            .channels()
+            .filter(|channel| channel.trust == Trust::Verifying)
+        {
+            channel.trust = Trust::Verified;
+        }
+        let address = peers.address(self.log).clone();
+        if self.rejection.take().is_some() {
+            tracing::info!("accepting the controller at {address}: it has this broker's metadata");
+        }
+        // The leader may have been reached by a configured address before it could name its own.
+        self.turn_channels(&address, peers, context);
+    }
+
+    /// Sends nothing but fetches to the controller that serves the log.
+    fn reject(&mut self, cause: &str, peers: &Peers, now: Now) {
+        let address = peers.address(self.log);
+        for channel in self
+            .channels()
+            .filter(|channel| peers.address(channel.peer) == address)
+        {
+            channel.trust = Trust::Unverified;
+        }
+        let logged = self.rejection.as_ref();
+        if logged.is_none_or(|(_, logged_us)| logged_us + REJECTED_LOG_US <= now.monotonic_us) {
+            let message = format!("refusing the controller at {address}: {cause}");
+            tracing::error!("{message}");
+            self.rejection = Some((message, now.monotonic_us));
+        }
+    }
+
+    /// Forgets the leader, and looks for one after a pause.
+    fn retry(&mut self, pause_us: u64, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        self.log_again_us = context.now.monotonic_us + pause_us;
+        self.leader = None;
+        self.ask_another(peers, context);
     }
 
     /// Turns to the leader of the quorum.
@@ -197,24 +362,13 @@ impl QuorumLink {
             .as_ref()
             .is_some_and(|it| it.epoch > leader.epoch)
         {
-            return;
+            // Stale news, or a controller that lost its epoch: if it is named again, its log decides.
+            return self.retry(AGAIN_US, peers, context);
         }
+        self.observer.turn_to_another();
         peers.turn(self.log, &leader.address, context);
-        let address = &leader.address;
-        // A heartbeat that is lost leaves time for another one.
-        let timeout_ms =
-            (self.config.session_timeout_ms / 2).max(self.config.controller_timeout_ms);
-        let beats = *self
-            .beats
-            .get_or_insert_with(|| peers.add_with_timeout(address.clone(), timeout_ms, context));
-        let active = *self
-            .active
-            .get_or_insert_with(|| peers.add(address.clone(), context));
-        for peer in [beats, active] {
-            let unanswered = peers.turn(peer, address, context);
-            self.unanswered.extend(unanswered);
-        }
-        if self.leader.as_ref() != Some(&leader) {
+        self.turn_channels(&leader.address, peers, context);
+        if self.leader.as_ref() != Some(&leader) && self.rejection.is_none() {
             let (node, epoch) = (leader.node, leader.epoch);
             tracing::info!(
                 "controller {node} leads at {}, epoch {epoch}",
@@ -224,8 +378,33 @@ impl QuorumLink {
         self.leader = Some(leader);
     }
 
+    fn turn_channels(
+        &mut self,
+        address: &Address,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        // A heartbeat that is lost leaves time for another one.
+        let timeout_ms =
+            (self.config.session_timeout_ms / 2).max(self.config.controller_timeout_ms);
+        let beats = self.beats.get_or_insert_with(|| {
+            Channel::new(peers.add_with_timeout(address.clone(), timeout_ms, context))
+        });
+        let active = self
+            .active
+            .get_or_insert_with(|| Channel::new(peers.add(address.clone(), context)));
+        for channel in [beats, active] {
+            if peers.address(channel.peer) != address {
+                channel.trust = Trust::Unverified;
+                self.unanswered
+                    .extend(peers.turn(channel.peer, address, context));
+            }
+        }
+    }
+
     /// Asks the next of the configured controllers who leads.
     fn ask_another(&mut self, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        self.observer.turn_to_another();
         let count = self.servers.len();
         let mut following = (1..=count).map(|step| (self.next_server + step) % count);
         let other = following.find(|at| self.servers[*at] != *peers.address(self.log));

@@ -8,6 +8,7 @@
 //! the start is refused.
 
 use super::metadata_log::{MetadataLog, has_segments};
+use super::recent_metadata::recent_batches;
 use crate::api::{Endpoint, Identity};
 use crate::config::{self, BrokerConfig, TopicConfig};
 use crate::controller::Rules;
@@ -157,11 +158,13 @@ pub fn boot(
                     ..metadata.rules
                 };
                 let seed = random.draw();
+                let recent = recent_batches(disk, &metadata.store);
                 Controller::new(ControllerSeed {
                     seed,
                     rules,
                     ..metadata
                 })
+                .with_recent_batches(recent)
             });
             let shard = Shard::new(
                 ShardId(id),
@@ -208,7 +211,7 @@ pub fn boot(
 pub(super) struct Directory {
     pub(super) path: PathBuf,
     pub(super) id: Uuid,
-    cluster_id: String,
+    pub(super) cluster_id: String,
     /// It has a `meta.properties`: a broker of this cluster has used it.
     is_formatted: bool,
     /// `meta.properties` says who it is.

@@ -1,10 +1,11 @@
 //! Asks the controllers which cluster they are, before the broker touches its directories: new ones become
-//! this cluster's.
+//! this cluster's. Directories that belong to a cluster accept only its controllers.
 
 use super::boot::StartError;
 use super::member::Seat;
 use crate::config::{Address, BrokerConfig, Controllers};
 use crate::limits;
+use crate::metadata::MetaProperties;
 use crate::sys;
 use crate::wire::{
     DescribeClusterRequest, DescribeClusterResponse, ErrorCode, decode_response, encode_request,
@@ -29,11 +30,19 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
         return Ok(None);
     };
     let until_us = sys::monotonic_us() + config.replication.registration_timeout_ms * 1000;
+    let own_id = stored_cluster_id(config);
     let mut has_complained = false;
     loop {
         let mut failures = Vec::new();
+        let mut foreign = 0;
         for server in servers {
             match ask(server) {
+                Ok(cluster_id) if own_id.as_ref().is_some_and(|own| *own != cluster_id) => {
+                    foreign += 1;
+                    failures.push(format!(
+                        "{server}: it belongs to another cluster, {cluster_id}"
+                    ));
+                }
                 Ok(cluster_id) => {
                     return Ok(Some(Seat {
                         servers: servers.clone(),
@@ -44,16 +53,39 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
             }
         }
         let failures = failures.join("; ");
-        if sys::monotonic_us() >= until_us {
+        let is_late = sys::monotonic_us() >= until_us;
+        if let Some(own) = &own_id
+            && (foreign == servers.len() || (foreign > 0 && is_late))
+        {
             return Err(StartError(format!(
-                "no controller answers ({failures}): start them first, or correct controller.quorum.bootstrap.servers"
+                "found no controller of cluster {own}, which meta.properties names ({failures}): correct \
+                 controller.quorum.bootstrap.servers or log.dirs; if the controller has lost its disk, run \
+                 `millstream cluster recover`"
+            )));
+        }
+        if is_late {
+            return Err(StartError(format!(
+                "no controller answers ({failures}): start them first, correct \
+                 controller.quorum.bootstrap.servers, or raise initial.broker.registration.timeout.ms"
             )));
         }
         if !std::mem::replace(&mut has_complained, true) {
-            tracing::warn!("waiting for a controller: {failures}");
+            let seconds = config.replication.registration_timeout_ms / 1000;
+            tracing::warn!("waiting for a controller: {failures}; giving up after {seconds} s");
         }
         std::thread::sleep(PAUSE);
     }
+}
+
+/// The cluster that the broker's directories belong to. Unreadable and conflicting files are reported when the
+/// directories are opened.
+fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
+    let mut directories = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    directories.find_map(|directory| {
+        let text = std::fs::read(directory.join(MetaProperties::NAME)).ok()?;
+        let meta = MetaProperties::parse(&String::from_utf8_lossy(&text)).ok()?;
+        Some(meta.cluster_id)
+    })
 }
 
 /// Asks one controller.

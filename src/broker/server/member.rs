@@ -9,7 +9,7 @@ use super::boot::{
 };
 use super::inventory::remember_partitions;
 use crate::api::{Endpoint, Identity};
-use crate::cluster::Joining;
+use crate::cluster::{Joining, StoredMetadata};
 use crate::config::{Address, BrokerConfig};
 use crate::io::Disk;
 use crate::metadata::{self, CleanShutdown, Image};
@@ -48,6 +48,8 @@ pub fn boot_member(
     let mut traces = Traces::default();
     let looked = look_at_directories(config, disk, Some(&cluster_id), &mut random, &mut traces);
     let (mut directories, home) = looked.inspect_err(|_| traces.remove(disk))?;
+    // The directories say which cluster this is, whoever answered at the controllers' address.
+    let cluster_id = directories[0].cluster_id.clone();
     let markers = take_markers(disk, &mut directories)?;
     write_identities(config, disk, &directories, &home)?;
     let advertised: Vec<Endpoint> = listeners.iter().map(|it| it.advertised.clone()).collect();
@@ -108,6 +110,7 @@ pub fn boot_member(
         servers,
         cluster_id,
         identity: member,
+        stored: StoredMetadata::read(config, disk),
         previous_epoch: marker.map_or(-1, |(_, text)| {
             CleanShutdown::parse(&String::from_utf8_lossy(text)).broker_epoch
         }),

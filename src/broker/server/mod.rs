@@ -15,6 +15,7 @@ mod metadata_log;
 pub mod notify;
 mod post;
 mod progress;
+mod recent_metadata;
 mod serve;
 mod signals;
 mod watch;

@@ -1,7 +1,7 @@
 //! Questions about partitions that change nothing: how large they are, where an epoch ended, who
 //! produces. Shard 0 is also asked what room the log directories have.
 
-use super::{Answer, Outbox, ReturnTo, Shard, Waiting};
+use super::{Answer, Outbox, ReaderProgress, ReturnTo, Shard, Waiting};
 use crate::controller::Observer;
 use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
@@ -67,6 +67,8 @@ pub struct QuorumState {
     pub voters: Vec<VoterNode>,
     /// The brokers that follow the log.
     pub observers: Vec<Observer>,
+    /// What their fetches show of them.
+    pub readers: Vec<ReaderProgress>,
 }
 
 /// The size of a partition's log.

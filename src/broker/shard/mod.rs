@@ -57,7 +57,8 @@ pub use mail::{
 };
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
-pub use published::{LogAnswer, LogAsk, SnapshotPart};
+pub(crate) use published::HISTORY_REJECTED;
+pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
 pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;

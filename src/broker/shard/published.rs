@@ -1,11 +1,51 @@
 //! Serves the committed metadata log to brokers, from memory: its newest batches, and a snapshot made on request.
+//!
+//! A broker that has committed metadata which this log lacks proves that the controller runs on an outdated disk. The
+//! node then stops, because it would elect leaders, its own broker among them, by outdated ISRs.
 
-use super::{Answer, Outbox, ReturnTo, Shard};
+use super::{Answer, Controller, Outbox, ReturnTo, Shard};
 use crate::limits;
-use crate::metadata::LogPosition;
-use crate::types::{Now, Offset};
+use crate::log::Epochs;
+use crate::metadata::{self, LogPosition, State};
+use crate::sorted::SortedMap;
+use crate::types::{NodeId, Now, Offset, Timestamp, Uuid};
 use bytes::Bytes;
 use std::collections::VecDeque;
+
+/// The high watermark by which a broker reports that the controller lacks its history, which offsets and epochs alone may
+/// not show. No log is that long, and Kafka's controllers ignore it.
+pub(crate) const HISTORY_REJECTED: Offset = Offset(i64::MAX - 1);
+
+/// How long an unregistered broker has to report lost history before the node stops, in microseconds. It shares no
+/// partition with this node as far as the log knows, so there is time to stop one that was started by mistake.
+const UNREGISTERED_GRACE_US: u64 = 10_000_000;
+/// How long a silent observer is remembered, in microseconds, as in Kafka.
+const OBSERVER_TIMEOUT_US: u64 = 300_000_000;
+/// How many observers are remembered.
+const OBSERVERS_MAX: usize = 4096;
+
+/// The sender of a fetch.
+#[derive(Clone, Copy, Debug)]
+pub struct LogReader {
+    pub(crate) id: NodeId,
+    pub(crate) directory: Uuid,
+    /// Its high watermark, if it names one and this cluster's id.
+    pub(crate) committed: Option<Offset>,
+}
+
+/// What its fetches show of an observer.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct ReaderProgress {
+    pub(crate) id: NodeId,
+    pub(crate) directory: Uuid,
+    pub(crate) log_end: Offset,
+    pub(crate) fetched: Timestamp,
+    /// When it last had the whole log.
+    pub(crate) caught_up: Option<Timestamp>,
+    fetched_us: u64,
+    /// The end of the log at its last fetch.
+    leader_end: Offset,
+}
 
 /// A broker's question for what follows in the metadata log.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +54,8 @@ pub struct LogAsk {
     pub after: LogPosition,
     /// Until when it waits for more, microseconds.
     pub until_us: u64,
+    /// Who asks.
+    pub reader: Option<LogReader>,
 }
 
 /// What it gets.
@@ -21,8 +63,10 @@ pub struct LogAsk {
 pub enum LogAnswer {
     /// Batches, perhaps none, and how far the log is committed.
     Batches(Bytes, Offset),
-    /// The log does not go back so far, or not to there: a snapshot comes first.
+    /// The log does not go back so far: a snapshot comes first.
     Snapshot(LogPosition),
+    /// The broker's log differs from this one after that position, or before.
+    Diverging(LogPosition),
 }
 
 /// A part of a snapshot.
@@ -43,18 +87,101 @@ pub(super) struct Published {
     begin: LogPosition,
     snapshot: Option<(LogPosition, Bytes)>,
     waiting: Vec<(ReturnTo, LogAsk)>,
+    readers: SortedMap<NodeId, ReaderProgress>,
+    /// The first and the last of a series of reports of lost history, in microseconds.
+    reported_us: Option<(u64, u64)>,
 }
 
 impl Published {
     /// A log that other brokers can read from there on.
     pub(super) fn new(begin: LogPosition) -> Published {
+        Published::with_recent(begin, Vec::new())
+    }
+
+    /// A log that ends at `end` with the `recent` batches.
+    fn with_recent(end: LogPosition, recent: Vec<(LogPosition, Bytes)>) -> Published {
+        let mut batches = VecDeque::from(recent);
+        if batches.back().is_some_and(|(last, _)| *last != end) {
+            batches.clear();
+        }
+        // The epoch before the oldest batch is unknown, so it only marks the beginning.
+        let begin = batches.pop_front().map_or(end, |(begin, _)| begin);
         Published {
-            batches: VecDeque::new(),
-            bytes: 0,
+            bytes: batches.iter().map(|(_, batch)| batch.len()).sum(),
+            batches,
             begin,
             snapshot: None,
             waiting: Vec::new(),
+            readers: SortedMap::new(),
+            reported_us: None,
         }
+    }
+
+    /// The observers that have fetched.
+    pub(super) fn readers(&self) -> Vec<ReaderProgress> {
+        self.readers.values().copied().collect()
+    }
+
+    fn record_fetch(&mut self, now: Now, reader: LogReader, offset: Offset) {
+        self.readers
+            .retain(|_, known| known.fetched_us + OBSERVER_TIMEOUT_US > now.monotonic_us);
+        let leader_end = self.end().end;
+        let caught_up = match self.readers.get(&reader.id) {
+            None if self.readers.len() >= OBSERVERS_MAX => return,
+            _ if offset >= leader_end => Some(now.wall),
+            Some(last) if offset >= last.leader_end => Some(last.fetched),
+            last => last.and_then(|last| last.caught_up),
+        };
+        let progress = ReaderProgress {
+            id: reader.id,
+            directory: reader.directory,
+            log_end: offset,
+            fetched: now.wall,
+            caught_up,
+            fetched_us: now.monotonic_us,
+            leader_end,
+        };
+        self.readers.insert(reader.id, progress);
+    }
+
+    /// Notes a report of lost history, and returns for how long those have kept coming, in microseconds.
+    fn record_report(&mut self, now: Now) -> u64 {
+        let now_us = now.monotonic_us;
+        let series = self
+            .reported_us
+            .filter(|(_, last_us)| last_us + UNREGISTERED_GRACE_US > now_us);
+        let first_us = series.map_or(now_us, |(first_us, _)| first_us);
+        self.reported_us = Some((first_us, now_us));
+        now_us - first_us
+    }
+
+    /// If a log that ends at `after` is no prefix of this one: the last position that both may share.
+    fn divergence(&self, after: LogPosition, epochs: &Epochs) -> Option<LogPosition> {
+        let last = self.end();
+        if after.end <= Offset(0) || after.epoch.0 < 0 || after == self.begin {
+            return None;
+        }
+        let before = self
+            .batches
+            .partition_point(|(end, _)| end.end <= after.end && end.epoch <= after.epoch);
+        if let Some(index) = before.checked_sub(1) {
+            return Some(self.batches[index].0).filter(|shared| *shared != after);
+        }
+        if after.epoch > last.epoch {
+            return Some(last);
+        }
+        let (epoch, end) = epochs.end_offset_for(after.epoch, last.end);
+        let differs = epoch != after.epoch || end < after.end;
+        (end != Offset::UNKNOWN && differs).then_some(LogPosition { end, epoch })
+    }
+
+    /// A snapshot beyond `after` that the batches continue. It stays available while the log grows.
+    fn offer_snapshot(&mut self, after: LogPosition, state: &State) -> LogPosition {
+        self.snapshot
+            .take_if(|(id, _)| *id < self.begin || *id <= after);
+        self.snapshot
+            .get_or_insert_with(|| (state.position, state.snapshot().into()))
+            .0
     }
 
     fn end(&self) -> LogPosition {
@@ -118,6 +245,14 @@ impl Published {
     }
 }
 
+impl Controller {
+    /// Also serves these batches, with which the log ended at start-up; each with the position after it.
+    pub(crate) fn with_recent_batches(mut self, recent: Vec<(LogPosition, Bytes)>) -> Controller {
+        self.published = Published::with_recent(self.state.position, recent);
+        self
+    }
+}
+
 impl Shard {
     /// Answers a broker that follows the metadata log, now or when there is more.
     pub(super) fn read_metadata_log(
@@ -127,16 +262,44 @@ impl Shard {
         ask: LogAsk,
         out: &mut Outbox,
     ) {
-        let published = &mut self
-            .controller
-            .as_mut()
-            .expect("shard 0 is asked")
-            .published;
+        let controller = self.controller.as_mut().expect("shard 0 is asked");
+        let published = &mut controller.published;
+        let divergence = published.divergence(ask.after, controller.store.log().epochs());
+        let shows_loss = |committed: Offset| {
+            committed == HISTORY_REJECTED
+                || divergence
+                    .is_some_and(|shared| shared.end < committed || ask.after.end <= committed)
+        };
+        if let Some(reader) = ask
+            .reader
+            .filter(|reader| reader.committed.is_some_and(shows_loss))
+        {
+            let shared = divergence.unwrap_or(published.end());
+            out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
+            let reported_for_us = published.record_report(now);
+            let is_registered = controller.state.image.broker(reader.id).is_some();
+            if is_registered || reported_for_us >= UNREGISTERED_GRACE_US {
+                self.fail(lost_history(reader.id));
+            } else if reported_for_us == 0 {
+                tracing::error!("{}", lost_history(reader.id));
+            }
+            return;
+        }
+        if let Some(shared) = divergence {
+            return out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
+        }
+        if let Some(reader) = ask.reader {
+            published.record_fetch(now, reader, ask.after.end);
+        }
         if ask.after == published.end() && ask.until_us > now.monotonic_us {
             published.waiting.push((from, ask));
             return;
         }
-        out.answer(from, Answer::MetadataLog(published.read(ask.after)));
+        let mut answer = published.read(ask.after);
+        if let LogAnswer::Snapshot(id) = &mut answer {
+            *id = published.offer_snapshot(ask.after, &controller.state);
+        }
+        out.answer(from, Answer::MetadataLog(answer));
     }
 
     /// Answers with a part of the snapshot at that position, which is the newest one.
@@ -165,4 +328,13 @@ impl Shard {
             });
         out.answer(from, Answer::MetadataSnapshot(part));
     }
+}
+
+fn lost_history(broker: NodeId) -> String {
+    format!(
+        "broker {broker} has committed metadata that this controller lacks, as after a restore from a backup. Start \
+         this node on its current disk, or run `millstream cluster recover`; to give up the newer metadata instead, \
+         stop broker {broker} and remove its {}",
+        metadata::DIRECTORY
+    )
 }

@@ -30,6 +30,7 @@ mod epochs;
 mod fetched;
 pub mod files;
 mod load;
+mod metadata_copy;
 mod relocation;
 mod task;
 mod trim;
@@ -41,6 +42,8 @@ pub use compaction::{
 };
 pub use fetched::{FetchFault, Fetched};
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};
+pub(crate) use metadata_copy::MetadataReset;
+pub use metadata_copy::MetadataWrite;
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
 pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;

@@ -6,6 +6,7 @@ use super::cleaning::{self, Compacted, HeldSegment};
 use super::compaction::{self, Compaction, SegmentSwap};
 use super::files;
 use super::load::{LoadFault, LogToLoad, OpenedLog};
+use super::metadata_copy::MetadataWrite;
 use super::relocation::{CopyStep, Placed, Relocation, TakePlace};
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
 use crate::io::{self, Disk, File, FileRange, Pieces};
@@ -85,6 +86,8 @@ pub enum Task {
         /// What makes it.
         content: Box<dyn Content>,
     },
+    /// Updates a broker's copy of the metadata log. -> `Finished`.
+    WriteMetadataCopy(Box<MetadataWrite>),
     /// Writes a file that can be made again; not synced. -> `Finished`.
     Note {
         /// The file.
@@ -259,6 +262,7 @@ impl io::Task for Task {
             | Task::Flush { .. }
             | Task::Truncate { .. }
             | Task::TakePlace(_)
+            | Task::WriteMetadataCopy(_)
             | Task::Convert(_)
             | Task::Sift(_)
             | Task::ReadBatches(_)
@@ -318,6 +322,7 @@ impl io::Task for Task {
                 let written = files::write_beside(disk, &path, ".part", &content);
                 Written(written.map(|()| content.len() as u64))
             }
+            Task::WriteMetadataCopy(write) => Finished(write.run(disk)),
             Task::Note { path, content } => Finished(files::note(disk, &path, &content)),
             Task::SetAside { directory, renamed } => {
                 Finished(files::set_aside(disk, &directory, &renamed))
