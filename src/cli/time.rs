@@ -79,10 +79,14 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     let Some(at) = text.rfind(['+', '-']) else {
         return Some((text, 0));
     };
-    let (hours, minutes) = text[at + 1..].split_once(':')?;
+    // ISO 8601 allows +01:00, +0100 and +01.
+    let (hours, minutes) = match text[at + 1..].split_at_checked(2)? {
+        (hours, "") => (hours, "00"),
+        (hours, rest) => (hours, rest.strip_prefix(':').unwrap_or(rest)),
+    };
     let offset = digits(hours, 2)? * 60 + digits(minutes, 2)?;
     let sign = if text[at..].starts_with('-') { -1 } else { 1 };
-    Some((&text[..at], sign * offset * 60 * SECOND_MS))
+    Some((text[..at].trim_end(), sign * offset * 60 * SECOND_MS))
 }
 
 /// `10:00`, `10:00:30`, `10:00:30.125` in ms.
@@ -171,6 +175,13 @@ mod tests {
         assert_eq!(at("2027-01-15T08:00"), Some(1_800_000_000_000));
         assert_eq!(at("2027-01-15 08:00:00.5"), Some(1_800_000_000_500));
         assert_eq!(at("2027-01-15T10:30:00+02:30"), Some(1_800_000_000_000));
+        for text in [
+            "2027-01-15T09:00:00+0100",
+            "2027-01-15 09:00:00+01",
+            "2027-01-15 04:30:00 -0330",
+        ] {
+            assert_eq!(at(text), Some(1_800_000_000_000), "{text}");
+        }
         assert_eq!(at("@1800000000000"), Some(1_800_000_000_000));
         assert_eq!(at("-90s"), Some(1_800_000_000_000 - 90_000));
         assert_eq!(at("-1h30m"), Some(1_800_000_000_000 - 5_400_000));
@@ -191,7 +202,7 @@ mod tests {
             "2027-01-15T25:00",
             "2027-01-15T08",
             "2027-01-15T08:00:00.x",
-            "2027-01-15T08:00:00+02",
+            "2027-01-15T08:00:00+020",
             "1800000000",
             "äöüäöü",
         ] {

@@ -729,3 +729,14 @@ fn what_is_not_a_broker_is_named_so() {
         "{said}"
     );
 }
+
+#[test]
+fn blank_lines_between_records_with_headers_are_skipped() {
+    run("topics create cli-blank -p 1").ok();
+    run_with(
+        "produce cli-blank --headers",
+        "h:1\ta\n \n\t\nh:2\tb\r\n\r\n",
+    )
+    .ok();
+    assert_eq!(run("consume cli-blank -e").ok(), "a\n\nb\n");
+}

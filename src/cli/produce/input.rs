@@ -52,10 +52,12 @@ pub(super) enum Next {
 impl Lines {
     /// Lines of text that `ends` ends, or of JSON.
     pub(super) fn new(source: Box<dyn Read>, ends: Ends, json: bool) -> Lines {
+        // Records between explicit delimiters may be binary, and begin like a byte order mark.
+        let is_text = json || ends == Ends::Lines;
         Lines {
             source,
             drops_return: ends == Ends::Lines,
-            decoder: (ends != Ends::Never).then(|| Decoder::new(json)),
+            decoder: is_text.then(|| Decoder::new(json)),
             delimiter: match ends {
                 Ends::Lines => Some(b"\n".to_vec()),
                 Ends::At(delimiter) => Some(delimiter),
@@ -126,7 +128,9 @@ impl Lines {
             let bytes = self.buffer.split_off(length);
             decoder
                 .take(&bytes, self.ended, &mut self.buffer)
-                .map_err(|why| Failure::new(why.to_string()).advise("--whole takes bytes"))?;
+                .map_err(|why| {
+                    Failure::new(why.to_string()).advise("--delimiter and --whole take bytes")
+                })?;
             if decoder.is_done() {
                 self.decoder = None;
             }
@@ -162,6 +166,11 @@ pub(super) struct Syntax {
 }
 
 impl Syntax {
+    /// Whether a line is blank and cannot be a record. In plain text, a blank line is a value.
+    pub(super) fn skips(&self, line: &[u8]) -> bool {
+        (self.json || self.headers && !line.contains(&b'\t')) && line.trim_ascii().is_empty()
+    }
+
     /// The record that a line is.
     pub(super) fn record(&self, line: &[u8]) -> Result<NewRecord, String> {
         match self.json {
@@ -324,5 +333,18 @@ mod tests {
         assert!(syntax.record(b"\tv").unwrap().headers.is_empty());
         assert!(syntax.record(b"no tab").is_err());
         assert!(syntax.record(b"nocolon\tv").is_err());
+    }
+
+    #[test]
+    fn an_explicit_delimiter_keeps_binary_input() {
+        for first in [
+            &b"\xff\xfea\0"[..],
+            b"\xfe\xff\x01",
+            b"\xef\xbb\xbfa",
+            b"\xff\xfe\0\0",
+        ] {
+            let lines = crate::produce::lines_of(vec![[first, b"|b"].concat()], Some(b"|"));
+            assert_eq!(lines.unwrap(), [first, b"b"]);
+        }
     }
 }

@@ -1,13 +1,13 @@
 //! Records from JSON objects: as `consume --json` prints them, and as other tools do (kcat, kaf, rpk,
 //! kafkactl, Kafka's REST proxy in JSON). A record whose value is null deletes its key from a compacted topic:
-//! so null has to be written, and an unknown name is refused. Only rpk leaves the value out where it
-//! is null.
+//! so an object without a value is refused if it has an unknown member, which may be the misspelled value.
 
 use super::input::NewRecord;
+use super::raw_json::{Object, bytes, is_null, is_string, parse};
 use crate::text::from_base64;
 use crate::time;
 use millstream::types::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::value::RawValue;
 
 /// Names for the value of a record.
 const VALUE: [&str; 3] = ["value", "payload", "content"];
@@ -43,31 +43,31 @@ const IGNORED: [&str; 19] = [
 pub(super) fn record(line: &[u8]) -> Result<NewRecord, String> {
     // Files that were put together have marks within.
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
-    let value: Value = serde_json::from_slice(line).map_err(|error| error.to_string())?;
-    let members = match value {
-        Value::Object(members) => members,
-        Value::Array(_) => {
-            return Err(
-                "an array, not a JSON object: jq -c '.[]' prints what is in it line by line".into(),
-            );
-        }
-        _ => return Err("not a JSON object".into()),
-    };
+    let members = object(line)?;
+    let has = |name| members.get(name).is_some();
+    // The names that `consume --json` prints take precedence over those of other tools.
+    let is_native = has("value") || has("value_base64");
+    let is_kcat = !is_native && has("payload");
     let mut record = NewRecord::default();
     let mut value_from: Option<&str> = None;
-    let (mut has_value, mut size) = (false, None);
-    for (name, member) in &members {
+    let (mut has_value, mut size, mut unknown) = (false, None, None);
+    for (name, member) in &members.0 {
         let plain = name.to_ascii_lowercase().replace('_', "");
+        if plain != *name && members.get(&plain).is_some() {
+            continue;
+        }
         match plain.as_str() {
-            "key" if !has_base64(&members, "key_base64") => record.key = bytes(member),
+            "key" if !has_base64(&members, "key_base64") => record.key = bytes(member)?,
             "keybase64" => record.key = base64(name, member)?.or(record.key),
             "valuebase64" => {
                 has_value = true;
                 record.value = base64(name, member)?.or(record.value);
             }
             "partition" => record.partition = partition(member)?,
-            "headers" => record.headers = headers(member)?,
+            "headers" => record.headers = headers(member, is_kcat)?,
             "key" => {}
+            "payload" | "content" if has("value") => {}
+            "ts" if has("timestamp") || is_native && timestamp(name, member).is_err() => {}
             it if TIMESTAMP.contains(&it) => record.timestamp = timestamp(name, member)?,
             it if VALUE.contains(&it) => {
                 if let Some(other) = value_from.replace(name) {
@@ -75,60 +75,61 @@ pub(super) fn record(line: &[u8]) -> Result<NewRecord, String> {
                 }
                 has_value = true;
                 if !has_base64(&members, "value_base64") {
-                    record.value = bytes(member);
+                    record.value = bytes(member)?;
                 }
             }
             "valuesize" => size = Some(name),
-            "truncated" if *member == Value::Bool(true) => {
+            "truncated" if parse(member) == Some(true) => {
                 return Err(format!(
                     "\"{name}\" says that a part of the value is missing"
                 ));
             }
             "truncated" => {}
             it if IGNORED.contains(&it) => {}
-            _ => {
-                return Err(format!(
-                    "\"{name}\" is not known: key, value (or payload), headers, partition and timestamp \
-                     (or ts) are"
-                ));
-            }
+            _ => unknown = unknown.or(Some(name)),
         }
     }
-    match (has_value, size) {
-        (false, Some(size)) => Err(format!("\"{size}\" stands there without the value")),
-        (false, None) if record.key.is_none() || !members.contains_key("offset") => {
-            Err("there is no value: \"value\":null is one that deletes the key".into())
-        }
+    match (has_value, size, unknown) {
+        (false, Some(size), _) => Err(format!("\"{size}\" stands there without the value")),
+        (false, _, Some(name)) => Err(format!(
+            "\"{name}\" is not known and there is no \"value\": write \"value\":null for a tombstone"
+        )),
         _ => Ok(record),
     }
 }
 
+fn object(line: &[u8]) -> Result<Object<'_>, String> {
+    match line.trim_ascii_start().first() {
+        Some(b'{') => serde_json::from_slice(line).map_err(|error| {
+            if error.is_eof() {
+                format!(
+                    "{error}: JSON lines have one whole object per line, as jq -c . prints them"
+                )
+            } else {
+                error.to_string()
+            }
+        }),
+        Some(b'[') => Err("a JSON array, not JSON lines: convert it with jq -c '.[]'".into()),
+        _ => Err("not a JSON object".into()),
+    }
+}
+
 /// Whether bytes are given as base64, which goes before text.
-fn has_base64(members: &Map<String, Value>, name: &str) -> bool {
-    matches!(members.get(name), Some(Value::String(_)))
+fn has_base64(members: &Object<'_>, name: &str) -> bool {
+    members.get(name).is_some_and(is_string)
 }
 
-/// Text as it is, what is not text as JSON.
-fn bytes(member: &Value) -> Option<Vec<u8>> {
-    match member {
-        Value::Null => None,
-        Value::String(text) => Some(text.clone().into_bytes()),
-        other => Some(other.to_string().into_bytes()),
+fn base64(name: &str, member: &RawValue) -> Result<Option<Vec<u8>>, String> {
+    if is_null(member) {
+        return Ok(None);
     }
+    let decoded = parse::<String>(member).and_then(|text| from_base64(&text));
+    decoded
+        .map(Some)
+        .ok_or_else(|| format!("\"{name}\" is not base64"))
 }
 
-fn base64(name: &str, member: &Value) -> Result<Option<Vec<u8>>, String> {
-    match member {
-        Value::Null => Ok(None),
-        Value::String(text) => match from_base64(text) {
-            Some(bytes) => Ok(Some(bytes)),
-            None => Err(format!("\"{name}\" is not base64")),
-        },
-        _ => Err(format!("\"{name}\" is not base64")),
-    }
-}
-
-fn partition(member: &Value) -> Result<Option<i32>, String> {
+fn partition(member: &RawValue) -> Result<Option<i32>, String> {
     let Some(number) = integer("partition", member)? else {
         return Ok(None);
     };
@@ -136,23 +137,17 @@ fn partition(member: &Value) -> Result<Option<i32>, String> {
     Ok(Some(partition))
 }
 
-fn integer(name: &str, member: &Value) -> Result<Option<i64>, String> {
-    match member {
-        Value::Null => Ok(None),
-        value => match value.as_i64() {
-            Some(number) => Ok(Some(number)),
-            None => Err(format!("\"{name}\" is not a whole number")),
-        },
-    }
+fn integer(name: &str, member: &RawValue) -> Result<Option<i64>, String> {
+    parse(member).ok_or_else(|| format!("\"{name}\" is not a whole number"))
 }
 
 /// Milliseconds since 1970, or a time as kaf and kafkactl print it.
-fn timestamp(name: &str, member: &Value) -> Result<Option<i64>, String> {
-    let Value::String(text) = member else {
+fn timestamp(name: &str, member: &RawValue) -> Result<Option<i64>, String> {
+    let Some(text) = parse::<String>(member) else {
         return integer(name, member);
     };
     let is_date = text.as_bytes().first().is_some_and(u8::is_ascii_digit);
-    let time = is_date.then(|| time::parse(text, Timestamp(0))).flatten();
+    let time = is_date.then(|| time::parse(&text, Timestamp(0))).flatten();
     match time {
         Some(time) => Ok(Some(time.0)),
         None => Err(format!(
@@ -164,56 +159,50 @@ fn timestamp(name: &str, member: &Value) -> Result<Option<i64>, String> {
 type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An array of objects; one of names and values in turn (kcat); or an object.
-fn headers(member: &Value) -> Result<Headers, String> {
+fn headers(member: &RawValue, is_kcat: bool) -> Result<Headers, String> {
     let mut headers = Vec::new();
-    match member {
-        Value::Null => {}
-        Value::Array(all) if all.iter().any(Value::is_string) => {
-            let (pairs, []) = all.as_chunks() else {
-                return Err("\"headers\" has a name without a value".into());
-            };
-            for [name, value] in pairs {
-                let name = bytes(name).ok_or("a header without a name")?;
-                headers.push((name, bytes(value)));
-            }
+    if let Some(items) = parse::<Vec<&RawValue>>(member) {
+        if !items.iter().copied().any(is_string) {
+            return items.into_iter().map(one_header).collect();
         }
-        Value::Array(all) => {
-            for header in all {
-                headers.push(one_header(header)?);
-            }
+        let (pairs, []) = items.as_chunks() else {
+            return Err("\"headers\" has a name without a value".into());
+        };
+        for [name, value] in pairs {
+            let name = bytes(name)?.ok_or("a header without a name")?;
+            headers.push((name, bytes(value)?));
         }
-        Value::Object(all) => {
-            for (name, value) in all {
-                let name = name.clone().into_bytes();
-                match value {
-                    // Several of one name (kcat).
-                    Value::Array(values) if values.iter().all(is_text) => {
-                        headers.extend(values.iter().map(|value| (name.clone(), bytes(value))));
-                    }
-                    value => headers.push((name, bytes(value))),
+    } else if let Some(Object(members)) = parse(member) {
+        for (name, value) in members {
+            let name = name.into_bytes();
+            // kcat lists the values of a repeated header. In other input a list is one value.
+            if is_kcat && let Some(values) = parse::<Vec<Option<String>>>(value) {
+                for value in values {
+                    headers.push((name.clone(), value.map(String::into_bytes)));
                 }
+            } else {
+                headers.push((name, bytes(value)?));
             }
         }
-        _ => return Err("\"headers\" is neither an array nor an object".into()),
+    } else if !is_null(member) {
+        return Err("\"headers\" is neither an array nor an object".into());
     }
     Ok(headers)
 }
 
-fn is_text(value: &Value) -> bool {
-    value.is_string() || value.is_null()
-}
-
-fn one_header(header: &Value) -> Result<(Vec<u8>, Option<Vec<u8>>), String> {
-    let header = header.as_object().ok_or("a header is not an object")?;
+fn one_header(header: &RawValue) -> Result<(Vec<u8>, Option<Vec<u8>>), String> {
+    let header: Object<'_> = parse(header).ok_or("a header is not an object")?;
+    let has_value = header.get("value").is_some() || has_base64(&header, "value_base64");
     let (mut name, mut value) = (None, None);
-    for (member, given) in header {
+    for (member, given) in &header.0 {
         match member.as_str() {
-            "key" if !has_base64(header, "key_base64") => name = bytes(given),
-            "value" if !has_base64(header, "value_base64") => value = bytes(given),
+            "key" if !has_base64(&header, "key_base64") => name = bytes(given)?,
+            "value" if !has_base64(&header, "value_base64") => value = bytes(given)?,
             "key" | "value" => {}
             // Go's own JSON of a sarama header is base64 in capitals (kaf).
             "key_base64" | "Key" => name = base64(member, given)?.or(name),
             "value_base64" | "Value" => value = base64(member, given)?.or(value),
+            _ if has_value => {}
             _ => {
                 return Err(format!(
                     "\"{member}\" of a header is not known: key and value are"
@@ -285,7 +274,8 @@ mod tests {
     fn what_is_not_understood_is_refused_by_its_name() {
         for (line, why) in [
             ("1", "not a JSON object"),
-            (r#"[{"key":"k","value":"v"}]"#, "an array, not"),
+            (r#"[{"key":"k","value":"v"}]"#, "array, not JSON lines"),
+            (" [", "array, not JSON lines"),
             (r#"{"records":[{"value":"v"}]}"#, "\"records\" is not known"),
             // rpk topic consume --meta-only
             (
@@ -296,11 +286,9 @@ mod tests {
                 r#"{"key":"k","value":"v","truncated":true}"#,
                 "a part of the value is missing",
             ),
-            (r#"{"topic":"t","offset":3}"#, "there is no value"),
-            (r#"{"key":"k"}"#, "there is no value: \"value\":null is"),
             ("{", "EOF"),
             (r#"{"key":"k","vaule":"v"}"#, "\"vaule\" is not known"),
-            (r#"{"value":"a","payload":"b"}"#, "both say the value"),
+            (r#"{"content":"a","payload":"b"}"#, "both say the value"),
             (r#"{"timestamp":"x"}"#, "\"timestamp\" is neither"),
             (r#"{"key_base64":"?"}"#, "\"key_base64\" is not base64"),
             (r#"{"headers":1}"#, "neither an array nor an object"),
@@ -311,5 +299,70 @@ mod tests {
             let said = record(line.as_bytes()).unwrap_err();
             assert!(said.contains(why), "{line}: {said}");
         }
+    }
+
+    #[test]
+    fn numbers_keep_their_text() {
+        for json in [
+            "123456789012345678901",
+            "19.90",
+            "-0",
+            "1E400",
+            r#"{"z":[0.9856906946328695,1e3],"a":"x \" y"}"#,
+        ] {
+            for headers in [
+                format!(r#"{{"h":{json}}}"#),
+                format!(r#"["h",{json}]"#),
+                format!(r#"[{{"key":"h","value":{json}}}]"#),
+            ] {
+                let record = read(&format!(
+                    r#"{{"key":{json},"value": {json} ,"headers":{headers}}}"#
+                ));
+                assert_eq!((record.key, record.value), (text(json), text(json)));
+                assert_eq!(record.headers, [(b"h".to_vec(), text(json))]);
+            }
+        }
+    }
+
+    #[test]
+    fn formatting_does_not_change_a_key() {
+        let record = read(r#"{"key": { "\u00e9 a" : [1, 2.0] }}"#);
+        assert_eq!(record.key, text(r#"{"é a":[1,2.0]}"#));
+    }
+
+    #[test]
+    fn a_key_without_a_value_is_a_tombstone() {
+        for line in [r#"{"key":"k"}"#, r#"{"key_base64":"aw==","partition":0}"#] {
+            let record = read(line);
+            assert_eq!((record.key, record.value), (text("k"), None));
+        }
+    }
+
+    #[test]
+    fn other_members_beside_the_value_are_ignored() {
+        for extra in [
+            r#""source":{}"#,
+            r#""payload":1"#,
+            r#""Value":1"#,
+            r#""_key":1"#,
+            r#""ts":"noon""#,
+        ] {
+            let record = read(&format!(r#"{{"key":"k","value":"v",{extra}}}"#));
+            assert_eq!(record, read(r#"{"key":"k","value":"v"}"#), "{extra}");
+        }
+        let record = read(r#"{"value":"v","headers":[{"key":"h","value":"x","type":1}]}"#);
+        assert_eq!(record.headers, [(b"h".to_vec(), text("x"))]);
+    }
+
+    #[test]
+    fn a_list_is_the_value_of_one_header() {
+        let record = read(r#"{"value":"v","headers":{"z":["a","b"],"a":[]}}"#);
+        assert_eq!(
+            record.headers,
+            [
+                (b"z".to_vec(), text(r#"["a","b"]"#)),
+                (b"a".to_vec(), text("[]"))
+            ]
+        );
     }
 }

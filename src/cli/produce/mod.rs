@@ -6,6 +6,7 @@
 mod input;
 mod json;
 mod partitioner;
+mod raw_json;
 mod send;
 
 use super::client::{Client, Connect};
@@ -90,6 +91,7 @@ pub(super) struct Produce {
     input: Input,
 
     /// What ends a line; \n \t \0 \xNN and the like are understood. By default \n or \r\n.
+    /// With this option the bytes of the input are kept, a byte order mark too.
     #[arg(short, long, value_name = "TEXT", value_parser = text::separator)]
     delimiter: Option<Bytes>,
 
@@ -231,7 +233,7 @@ impl Produce {
                 Next::End => return Ok(()),
             };
             number += 1;
-            if self.input == Input::Json && line.trim_ascii().is_empty() {
+            if syntax.skips(&line) {
                 continue;
             }
             let in_line = |why: String| Failure::new(format!("line {number}: {why}"));
