@@ -101,6 +101,11 @@ impl Failure {
     }
 }
 
+/// Reports on stderr a problem that does not end the command.
+pub(super) fn warn(message: impl fmt::Display) {
+    eprintln!("millstream: {}", for_terminal(&message.to_string()));
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.what)?;

@@ -4,7 +4,7 @@ use super::csv::{self, Plan};
 use super::scope::{self, Scope};
 use super::{Chosen, conclude, positions};
 use crate::client::{At, Client, Committer, Connect, Part, Parts, TopicState};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
 use crate::time;
 use clap::{ArgGroup, Args};
@@ -107,9 +107,13 @@ type Moves = SortedMap<String, SortedMap<Part, Move>>;
 
 impl Reset {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
-        let plan = self.from_file.as_deref().map(read).transpose()?;
         let mut client = Client::new(connect);
         let ids = self.chosen.ids(&mut client)?;
+        let plan = self
+            .from_file
+            .as_deref()
+            .map(|path| read(path, &ids))
+            .transpose()?;
         let is_of_several = ids.len() > 1 || self.chosen.all_groups;
         if is_of_several && matches!(plan, Some(Plan::OfOne(_))) {
             return Err(Failure::new("the file does not say of which groups it is")
@@ -288,12 +292,17 @@ fn of_group(plan: &Plan, id: &str) -> Result<SortedMap<Part, Offset>, Failure> {
     }
 }
 
-fn read(path: &Path) -> Result<Plan, Failure> {
+fn read(path: &Path, groups: &[String]) -> Result<Plan, Failure> {
     let shown = path.display();
     let bytes =
         fs::read(path).map_err(|error| Failure::new(format!("{shown} cannot be read: {error}")))?;
     let text = text::decode(bytes).map_err(|why| Failure::new(format!("{shown}: {why}")))?;
-    csv::parse(&text).map_err(|why| Failure::new(format!("{shown}, {why}")))
+    let (plan, warnings) =
+        csv::parse(&text, groups).map_err(|why| Failure::new(format!("{shown}, {why}")))?;
+    for warning in warnings {
+        warn(format!("{shown}, {warning}"));
+    }
+    Ok(plan)
 }
 
 /// Whether a topic is not there any more.
