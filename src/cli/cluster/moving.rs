@@ -3,7 +3,7 @@
 use super::plan::{Move, Placed, Wish, plan};
 use super::throttle::{Limits, Throttle};
 use crate::client::{Client, Connect, Part, Parts, To, TopicState, unknown};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, or_none, plural};
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
@@ -136,7 +136,18 @@ impl MoveReplicas {
         }
         let emptied: SortedSet<i32> = self.empty.iter().copied().collect();
         let balances = emptied.is_empty() && self.replication_factor.is_none();
+        let states = || {
+            topics.iter().flat_map(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|state| (topic.part(state.index), state))
+            })
+        };
         let wish = Wish {
+            isr: states()
+                .map(|(part, state)| (part, state.in_sync.clone()))
+                .collect(),
             filled: match self.fill.is_empty() && balances {
                 true => brokers.keys().copied().collect(),
                 false => self.fill.iter().copied().collect(),
@@ -153,8 +164,21 @@ impl MoveReplicas {
             })
         });
         let partitions: Vec<Placed> = partitions.collect();
-        plan(&partitions, &wish)
-            .map_err(|why| Failure::new(why).advise("start more brokers, or keep fewer replicas"))
+        let moves = plan(&partitions, &wish).map_err(|why| {
+            Failure::new(why).advise("start more brokers, or keep fewer replicas")
+        })?;
+        let offline = states().filter(|(_, state)| state.leader.is_none());
+        let offline: SortedSet<Part> = offline.map(|(part, _)| part).collect();
+        for stalled in moves
+            .iter()
+            .filter(|planned| offline.contains(&planned.part))
+        {
+            let (topic, index) = &stalled.part;
+            warn(format!(
+                "'{topic}' partition {index} has no leader: its move cannot finish until it has one"
+            ));
+        }
+        Ok(moves)
     }
 }
 

@@ -27,6 +27,8 @@ pub(super) struct Wish {
     pub(super) factor: Option<usize>,
     /// Brokers that are to get their share; none if loads are not to be balanced.
     pub(super) filled: SortedSet<i32>,
+    /// The ISR of each partition.
+    pub(super) isr: SortedMap<Part, Vec<i32>>,
 }
 
 /// A partition that gets other replicas.
@@ -53,10 +55,13 @@ pub(super) fn plan(partitions: &[Placed], wish: &Wish) -> Result<Vec<Move>, Stri
     let may_move = |at: &usize| partitions[*at].may_move;
     let movable: Vec<usize> = (0..partitions.len()).filter(may_move).collect();
     if let Some(factor) = wish.factor {
-        movable.iter().for_each(|at| draft.shrink(*at, factor));
+        for at in &movable {
+            let isr = wish.isr.get(&partitions[*at].part);
+            draft.shrink(*at, factor, isr.map_or(&[], Vec::as_slice))?;
+        }
     }
     for at in &movable {
-        draft.empty(*at)?;
+        draft.replace_all(*at, |broker| broker.is_emptied)?;
     }
     for at in &movable {
         draft.grow(*at, wish.factor.unwrap_or(0))?;
@@ -182,24 +187,36 @@ impl<'a> Draft<'a> {
             .count()
     }
 
-    /// Takes away what is too much: first from brokers that are to be emptied, then from crowded racks, then from the
-    /// fullest broker. The preferred leader stays if it can.
-    fn shrink(&mut self, at: usize, factor: usize) {
+    /// Removes surplus replicas: first from brokers that are down or to be emptied, then those outside the ISR, then from
+    /// crowded racks, then from the fullest broker. The preferred leader stays if it can.
+    fn shrink(&mut self, at: usize, factor: usize, isr: &[i32]) -> Result<(), String> {
+        if self.placed[at].len() <= factor {
+            return Ok(());
+        }
         while self.placed[at].len() > factor {
             let mut replicas = self.placed[at].clone();
             let surplus = (0..replicas.len()).max_by_key(|place| {
                 let broker = &self.brokers[replicas[*place]];
                 let crowd = self.in_rack_of(replicas[*place], at, Some(*place));
-                (broker.is_emptied, *place > 0, crowd, broker.replicas)
+                let is_behind = !isr.contains(&broker.id);
+                (
+                    !broker.may_receive(),
+                    is_behind,
+                    *place > 0,
+                    crowd,
+                    broker.replicas,
+                )
             });
             replicas.remove(surplus.expect("there is more than one"));
             self.place(at, replicas);
         }
+        // A reassignment to fewer replicas completes only when all of them are in the ISR.
+        self.replace_all(at, |broker| !broker.is_live)
     }
 
-    fn empty(&mut self, at: usize) -> Result<(), String> {
+    fn replace_all(&mut self, at: usize, must_go: fn(&Broker) -> bool) -> Result<(), String> {
         for place in 0..self.placed[at].len() {
-            if self.brokers[self.placed[at][place]].is_emptied {
+            if must_go(&self.brokers[self.placed[at][place]]) {
                 let other = self.another(at, Some(place));
                 let other = other.ok_or_else(|| self.too_few(at, self.placed[at].len()))?;
                 self.replace(at, place, other);
@@ -333,8 +350,9 @@ impl<'a> Draft<'a> {
             }
             let mut replicas = self.placed[at].clone();
             let leads = |place: usize| self.brokers[replicas[place]].leads;
-            let least = (0..replicas.len()).min_by_key(|place| leads(*place));
-            let least = least.expect("a partition has replicas");
+            let live = (0..replicas.len()).filter(|place| self.brokers[replicas[*place]].is_live);
+            let least = live.min_by_key(|place| leads(*place));
+            let least = least.expect("a new replica is on a live broker");
             if leads(0) >= leads(least) + 2 {
                 replicas.swap(0, least);
                 self.place(at, replicas);
@@ -593,5 +611,23 @@ mod tests {
         let moves = plan(&before, &wish).unwrap();
         assert_eq!(copies(&moves), 1);
         assert_eq!((moves[0].part.0.as_str(), &moves[0].to), ("a", &vec![3]));
+    }
+
+    #[test]
+    fn shrinking_keeps_live_replicas_in_the_isr() {
+        let shrunk = |replicas: &[i32], isr: &[i32], live: usize| {
+            let wish = Wish {
+                brokers: brokers(&vec![None; live]),
+                factor: Some(2),
+                isr: [(("a".to_owned(), 0), isr.to_vec())].into(),
+                ..Wish::default()
+            };
+            plan(&partitions(&[("a", &[replicas])]), &wish).map(|moves| moves[0].to.clone())
+        };
+        assert_eq!(shrunk(&[3, 1, 2], &[1, 2], 2), Ok(vec![1, 2]));
+        assert_eq!(shrunk(&[1, 3, 2], &[1], 2), Ok(vec![1, 2]));
+        assert_eq!(shrunk(&[1, 2, 3], &[2, 3], 3), Ok(vec![2, 3]));
+        assert_eq!(shrunk(&[1, 3, 4], &[1], 2), Ok(vec![1, 2]));
+        assert!(shrunk(&[1, 2, 3], &[1], 1).is_err());
     }
 }
