@@ -57,6 +57,7 @@ impl Three {
             &controller,
             &format!("node.id={id}"),
             &format!("broker.rack=rack-{id}"),
+            &format!("millstream.metrics.listener=127.0.0.1:{}", free_port()),
             "num.shards=2",
             "controller.listener.names=CONTROLLER",
             "broker.session.timeout.ms=3600000",

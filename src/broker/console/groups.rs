@@ -9,13 +9,14 @@
 //! The number of offsets shown is bounded ([`limits::GROUP_OFFSETS_SHOWN_MAX`]): shard after shard, by the
 //! partition of `__consumer_offsets` and the group's id, so that those shown stay the same ones.
 
-use super::{Said, Watched};
+use super::{ClusterView, Said, Watched};
 use crate::group::{Standing, StandingOffset};
 use crate::limits;
 use crate::metrics::LogReport;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
 use serde_json::{Value, json};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// All groups of a broker.
@@ -25,6 +26,10 @@ pub(super) struct Lags {
     pub(super) groups: SortedMap<Arc<str>, GroupLag>,
     /// Whether there are more than are shown.
     pub(super) is_cut: bool,
+    /// Whether groups may be missing, because of the limit or of a silent shard.
+    pub(super) is_partial: bool,
+    /// Groups of which offsets may be missing.
+    pub(super) partial_groups: SortedSet<Arc<str>>,
 }
 
 /// One group.
@@ -45,7 +50,7 @@ pub(super) struct GroupLag {
 pub(super) struct PartitionLag {
     /// The offset, and who consumes the partition.
     pub(super) at: StandingOffset,
-    /// Where the log ends; nothing if it is not here.
+    /// The leader's high watermark; nothing if no leader reports it.
     pub(super) end: Option<Offset>,
     /// How long the oldest record that is not consumed has been there, ms; 0 if there is none. Nothing
     /// where that is not known.
@@ -70,40 +75,55 @@ pub(super) struct Times(SortedMap<(PartitionId, Offset), Timestamp>);
 
 /// A place in a log whose time is wanted.
 struct Wanted {
-    shard: ShardId,
+    /// The shard whose replica has the record; without one, it is fetched from the leader.
+    shard: Option<ShardId>,
     /// How many records lie behind it.
     records: i64,
 }
 
 /// Asks the shards, and remembers the times.
-pub(super) fn gather(watched: &Watched, said: &[Said], times: &mut Times) -> Lags {
-    let mut lags = Lags::default();
+pub(super) fn gather(
+    watched: &Watched,
+    said: &[Said],
+    view: Option<&ClusterView<'_>>,
+    times: &mut Times,
+) -> Lags {
+    let mut lags = Lags {
+        is_partial: said.iter().any(|said| !said.answers),
+        ..Lags::default()
+    };
     let mut now = Timestamp::NONE;
     for shard in said.iter().filter(|said| said.answers) {
         let at = collect(watched, shard.report.shard, &mut lags);
         now = now.max(at);
     }
-    let logs = Logs::of(said);
+    let logs = Logs::of(said, view);
+    let offsets = logs.leader_offsets(&lags);
     let mut wanted: SortedMap<(PartitionId, Offset), Wanted> = SortedMap::new();
     for lag in lags.groups.values_mut().flat_map(|it| &mut it.partitions) {
-        let Some((shard, log)) = logs.find(&lag.at.topic, lag.at.partition) else {
+        let Some(id) = logs.id(&lag.at) else {
             continue;
         };
-        lag.end = Some(log.high_watermark);
-        let Some(records) = lag.offset().map(|offset| log.high_watermark.0 - offset.0) else {
+        let Some(range) = offsets.get(&id) else {
             continue;
         };
-        if records <= 0 {
+        lag.end = Some(range.end);
+        let Some(records) = lag.records() else {
+            continue;
+        };
+        if records == 0 {
             lag.behind_ms = Some(0);
-        } else if lag.at.offset >= log.log_start {
-            let place = (partition_id(log), lag.at.offset);
-            wanted.insert(place, Wanted { shard, records });
+        } else if range.contains(&lag.at.offset) {
+            let replica = logs
+                .find(&lag.at)
+                .filter(|(_, log)| readable(log).contains(&lag.at.offset));
+            let shard = replica.map(|(shard, _)| shard);
+            wanted.insert((id, lag.at.offset), Wanted { shard, records });
         }
     }
-    times.learn(watched, &wanted);
+    times.learn(watched, view, &wanted);
     for lag in lags.groups.values_mut().flat_map(|it| &mut it.partitions) {
-        let log = logs.find(&lag.at.topic, lag.at.partition);
-        let place = log.map(|(_, log)| (partition_id(log), lag.at.offset));
+        let place = logs.id(&lag.at).map(|id| (id, lag.at.offset));
         if let Some(written) = place.and_then(|place| times.0.get(&place))
             && lag.behind_ms.is_none()
         {
@@ -122,23 +142,25 @@ fn collect(watched: &Watched, shard: ShardId, lags: &mut Lags) -> Timestamp {
     let mut room = limits::GROUP_OFFSETS_SHOWN_MAX.saturating_sub(shown(lags));
     let mut from = None;
     let mut at = Timestamp::NONE;
-    loop {
+    let mut last_group = None;
+    'pages: loop {
         // A shard that says nothing is not waited for again.
         let Some(page) = (watched.standings)(shard, from.take()) else {
-            return at;
+            break;
         };
         at = page.at;
         for standing in page.standings {
             if room == 0 {
                 lags.is_cut = true;
-                return at;
+                break 'pages;
             }
             room -= 1;
             let is_whole = standing.offsets.len() <= room;
+            last_group = Some(standing.group.clone());
             lags.add(standing, &mut room);
             if !is_whole {
                 lags.is_cut = true;
-                return at;
+                break 'pages;
             }
         }
         from = page.next;
@@ -146,6 +168,9 @@ fn collect(watched: &Watched, shard: ShardId, lags: &mut Lags) -> Timestamp {
             return at;
         }
     }
+    lags.is_partial = true;
+    lags.partial_groups.extend(last_group);
+    at
 }
 
 impl Lags {
@@ -220,7 +245,12 @@ impl Lags {
 
 impl Times {
     /// Forgets what is wanted no more, and asks for what is not known: first where most lies behind it.
-    fn learn(&mut self, watched: &Watched, wanted: &SortedMap<(PartitionId, Offset), Wanted>) {
+    fn learn(
+        &mut self,
+        watched: &Watched,
+        view: Option<&ClusterView<'_>>,
+        wanted: &SortedMap<(PartitionId, Offset), Wanted>,
+    ) {
         self.0.retain(|place, _| wanted.contains_key(place));
         let mut unknown: Vec<_> = wanted
             .iter()
@@ -228,8 +258,15 @@ impl Times {
             .collect();
         unknown.sort_by_key(|(_, wanted)| std::cmp::Reverse(wanted.records));
         let mut by_shard: SortedMap<ShardId, Vec<(PartitionId, Offset)>> = SortedMap::new();
+        let mut remote = Vec::new();
         for (place, wanted) in unknown.into_iter().take(limits::GROUP_TIMES_PER_PAGE) {
-            by_shard.entry(wanted.shard).or_default().push(*place);
+            match wanted.shard {
+                Some(shard) => by_shard.entry(shard).or_default().push(*place),
+                None => remote.push(*place),
+            }
+        }
+        if let Some(view) = view {
+            self.0.extend(view.cluster.timestamps(&view.image, &remote));
         }
         for (shard, places) in by_shard {
             for portion in places.chunks(limits::GROUP_TIMES_PER_TURN) {
@@ -244,22 +281,63 @@ impl Times {
     }
 }
 
-/// The broker's logs, by topic and partition.
-struct Logs<'a>(SortedMap<(&'a str, i32), (ShardId, &'a LogReport)>);
+/// The logs that groups consume.
+struct Logs<'a> {
+    /// This broker's online replicas, by topic and partition.
+    local: SortedMap<(&'a str, i32), (ShardId, &'a LogReport)>,
+    view: Option<&'a ClusterView<'a>>,
+}
 
 impl<'a> Logs<'a> {
-    fn of(said: &'a [Said]) -> Logs<'a> {
+    fn of(said: &'a [Said], view: Option<&'a ClusterView<'a>>) -> Logs<'a> {
         let reports = said.iter().map(|said| &said.report);
         let logs = reports.flat_map(|report| {
-            let logs = report.logs.iter();
+            let logs = report.logs.iter().filter(|log| !log.is_offline);
             logs.map(move |log| ((&*log.topic, log.partition), (report.shard, log)))
         });
-        Logs(logs.collect())
+        Logs {
+            local: logs.collect(),
+            view,
+        }
     }
 
-    fn find(&self, topic: &str, partition: PartitionIndex) -> Option<(ShardId, &'a LogReport)> {
-        self.0.get(&(topic, partition.0)).copied()
+    fn find(&self, at: &StandingOffset) -> Option<(ShardId, &'a LogReport)> {
+        self.local.get(&(&*at.topic, at.partition.0)).copied()
     }
+
+    fn id(&self, at: &StandingOffset) -> Option<PartitionId> {
+        if let Some((_, log)) = self.find(at) {
+            return Some(partition_id(log));
+        }
+        Some(PartitionId {
+            topic: self.view?.image.topic(&at.topic)?.id,
+            index: at.partition,
+        })
+    }
+
+    /// The readable offsets of each consumed partition on its leader. A follower may be behind by any amount.
+    fn leader_offsets(&self, lags: &Lags) -> SortedMap<PartitionId, Range<Offset>> {
+        let mut offsets = SortedMap::new();
+        let mut remote = Vec::new();
+        for (_, lag) in lags.partitions() {
+            match self.find(&lag.at) {
+                Some((_, log)) if log.is_led => {
+                    offsets.insert(partition_id(log), readable(log));
+                }
+                _ => remote.extend(self.id(&lag.at)),
+            }
+        }
+        if let Some(view) = self.view {
+            remote.sort_unstable();
+            remote.dedup();
+            offsets.extend(view.cluster.offsets(&view.image, &remote));
+        }
+        offsets
+    }
+}
+
+fn readable(log: &LogReport) -> Range<Offset> {
+    log.log_start..log.high_watermark
 }
 
 fn partition_id(log: &LogReport) -> PartitionId {

@@ -11,6 +11,7 @@
 //! marked as silent.
 //!
 //! - `http`: requests in, answers out
+//! - `cluster`: metadata, and the leaders on other brokers
 //! - `groups`: how far groups are behind
 //! - `retention`: when old segments go, when the disk is full
 //! - [`histograms`]: times as an HdrHistogram log, here and in the command line
@@ -22,6 +23,7 @@
 //!
 //! Where the port is in use the broker serves without it, says so, and tries again.
 
+mod cluster;
 mod groups;
 pub mod histograms;
 mod http;
@@ -30,12 +32,14 @@ mod retention;
 pub mod stats;
 mod window;
 
+pub(crate) use cluster::Cluster;
 pub use retention::LogDirRoom;
 
 use crate::config::Address;
 use crate::group::{Bookmark, StandingPage};
 use crate::metrics::Report;
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
+use cluster::ClusterView;
 use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
@@ -99,6 +103,7 @@ struct Console {
     /// When the broker began to be watched, on its monotonic clock.
     begun_us: u64,
     watched: Watched,
+    cluster: Option<Box<dyn Cluster>>,
     memory: Mutex<Memory>,
     /// Held while groups are gathered, which is done once at a time.
     times: Mutex<groups::Times>,
@@ -112,9 +117,15 @@ struct Memory {
 
 /// Begins to answer there. A port in use is tried again until it is free.
 pub fn start(address: &Address, watched: Watched) {
+    start_with(address, watched, None);
+}
+
+/// Like [`start`]. With `cluster`, metrics also cover partitions that other brokers lead.
+pub(crate) fn start_with(address: &Address, watched: Watched, cluster: Option<Box<dyn Cluster>>) {
     let console = Arc::new(Console {
         begun_us: (watched.clock)(),
         watched,
+        cluster,
         memory: Mutex::default(),
         times: Mutex::default(),
     });
@@ -177,10 +188,12 @@ impl Console {
         match path {
             "/metrics" => {
                 let (said, recent) = self.look();
-                let lags = self.lags(&said);
+                let view = self.cluster_view();
+                let lags = self.lags(&said, view.as_ref());
+                let image = view.as_ref().map(|view| &*view.image);
                 Some(http::Answer {
                     kind: "text/plain; version=0.0.4; charset=utf-8",
-                    body: prometheus::text(&self.watched, &said, &recent, &lags),
+                    body: prometheus::text(&self.watched, &said, &recent, &lags, image),
                 })
             }
             "/stats" => {
@@ -194,7 +207,10 @@ impl Console {
                 let (said, _) = self.look();
                 Some(http::Answer {
                     kind: "application/json",
-                    body: self.lags(&said).document(&self.watched).to_string(),
+                    body: self
+                        .lags(&said, self.cluster_view().as_ref())
+                        .document(&self.watched)
+                        .to_string(),
                 })
             }
             "/retention" => {
@@ -229,9 +245,15 @@ impl Console {
         }
     }
 
-    fn lags(&self, said: &[Said]) -> groups::Lags {
+    fn cluster_view(&self) -> Option<ClusterView<'_>> {
+        let cluster = self.cluster.as_deref()?;
+        let image = cluster.image()?;
+        Some(ClusterView { cluster, image })
+    }
+
+    fn lags(&self, said: &[Said], view: Option<&ClusterView<'_>>) -> groups::Lags {
         let mut times = self.times.lock().expect("nobody panics with it");
-        groups::gather(&self.watched, said, &mut times)
+        groups::gather(&self.watched, said, view, &mut times)
     }
 
     /// Asks the shards, and remembers.

@@ -24,6 +24,7 @@
 use super::groups::{Lags, PartitionLag};
 use super::window::Recent;
 use super::{Said, Watched, retention};
+use crate::metadata::{Image, NO_LEADER};
 use crate::metrics::{
     Class, ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, MemberReport, Replicated,
     Report, Row, Snapshot, Traffic, Unsynced,
@@ -49,7 +50,13 @@ const FETCH: i16 = 1;
 const CONSUMERS: &str = "FetchConsumer";
 
 /// Everything that the shards have said.
-pub(super) fn text(watched: &Watched, said: &[Said], recent: &Recent, lags: &Lags) -> String {
+pub(super) fn text(
+    watched: &Watched,
+    said: &[Said],
+    recent: &Recent,
+    lags: &Lags,
+    image: Option<&Image>,
+) -> String {
     let mut text = Text::default();
     let reports: Vec<&Report> = said.iter().map(|said| &said.report).collect();
     topics(&mut text, &reports);
@@ -63,6 +70,9 @@ pub(super) fn text(watched: &Watched, said: &[Said], recent: &Recent, lags: &Lag
     }
     if let Some(cluster) = cluster {
         controller(&mut text, watched, &cluster, &reports);
+    }
+    if let Some(image) = image {
+        offline_partitions(&mut text, image, &reports);
     }
     logs(&mut text, &reports);
     retention_outlook(&mut text, watched, said);
@@ -552,6 +562,21 @@ fn controller(text: &mut Text, watched: &Watched, cluster: &ClusterReport, repor
     }
 }
 
+/// Every broker reports this, because the controllers may be Apache Kafka's, or down.
+fn offline_partitions(text: &mut Text, image: &Image, reports: &[&Report]) {
+    let leaderless = image
+        .partitions()
+        .filter(|(_, _, partition)| partition.leader == NO_LEADER);
+    let mut offline: SortedSet<_> = leaderless
+        .map(|(topic, index, _)| (topic.id, index.0))
+        .collect();
+    let logs = reports.iter().flat_map(|report| &report.logs);
+    let failed = logs.filter(|log| log.is_offline && log.is_led);
+    offline.extend(failed.map(|log| (log.topic_id, log.partition)));
+    let help = "Partitions of the cluster without a leader, as far as this broker knows.";
+    text.gauge("millstream_offline_partitions", help, offline.len());
+}
+
 fn logs(text: &mut Text, reports: &[&Report]) {
     type Of = fn(&LogReport) -> i64;
     let metrics: [(&str, &str, Of); 8] = [
@@ -589,12 +614,19 @@ fn logs(text: &mut Text, reports: &[&Report]) {
         ),
     ];
     for (name, help, of) in metrics {
+        // As in Kafka, followers report 0, so that a sum over brokers counts a partition once.
+        let is_leader_only = name.starts_with("cluster_partition_");
         let name = format!("kafka_{name}");
         text.family(&name, "gauge", help);
         for log in reports.iter().flat_map(|report| &report.logs) {
             let partition = log.partition.to_string();
             let labels = [("topic", &*log.topic), ("partition", &partition)];
-            text.sample(&name, &labels, of(log));
+            let value = if is_leader_only && !log.is_led {
+                0
+            } else {
+                of(log)
+            };
+            text.sample(&name, &labels, value);
         }
     }
 }
@@ -603,7 +635,7 @@ fn logs(text: &mut Text, reports: &[&Report]) {
 /// that a group can be in for longer than a moment.
 fn coordinators(text: &mut Text, lags: &Lags) {
     // A part of the groups is no count of them.
-    if lags.is_cut {
+    if lags.is_partial {
         return;
     }
     const PREFIX: &str = "kafka_server_group_coordinator_metrics_";
@@ -677,7 +709,8 @@ fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
         }
     }
     const SIZE: &str = "millstream_retention_expected_bytes";
-    let help = "The largest size that a topic comes to; none where it grows without end.";
+    let help =
+        "The largest size that a topic comes to on this broker; none where it grows without end.";
     text.family(SIZE, "gauge", help);
     for (topic, bytes) in retention::sizes(said) {
         if let Some(bytes) = bytes {
@@ -760,14 +793,31 @@ fn groups(text: &mut Text, lags: &Lags) {
     ];
     for (name, help, of) in sums {
         text.family(name, "gauge", help);
-        let mut by_topic: SortedMap<(&str, &str), f64> = SortedMap::new();
+        // A sum with an unknown term is omitted: it would look like a group that catches up.
+        let mut by_topic: SortedMap<(&str, &str), Option<f64>> = SortedMap::new();
         for (group, lag) in lags.partitions() {
-            *by_topic.entry((group, &lag.at.topic)).or_default() += of(lag).unwrap_or(0.0);
+            let sum = by_topic.entry((group, &lag.at.topic)).or_insert(Some(0.0));
+            if lag.offset().is_some() {
+                *sum = sum.zip(of(lag)).map(|(sum, term)| sum + term);
+            }
         }
         for ((group, topic), sum) in by_topic {
-            text.sample(name, &[("consumergroup", group), ("topic", topic)], sum);
+            if let Some(sum) = sum
+                && !lags.partial_groups.contains(group)
+            {
+                text.sample(name, &[("consumergroup", group), ("topic", topic)], sum);
+            }
         }
     }
+    let unknown = lags
+        .partitions()
+        .filter(|(_, lag)| lag.offset().is_some() && lag.end.is_none());
+    let help = "Committed offsets whose lag is unknown, because no leader reported the log's end.";
+    text.gauge(
+        "millstream_consumergroup_lag_unknown",
+        help,
+        unknown.count(),
+    );
     const MEMBERS: &str = "kafka_consumergroup_members";
     text.family(MEMBERS, "gauge", "Members of a group.");
     for (group, lag) in &lags.groups {

@@ -147,6 +147,7 @@ fn console(watched: Watched) -> Console {
     Console {
         begun_us: 0,
         watched,
+        cluster: None,
         memory: Mutex::default(),
         times: Mutex::default(),
     }
@@ -308,6 +309,8 @@ fn replicas_are_counted_where_they_are_led() {
     for line in [
         "kafka_server_replicamanager_partitioncount 2",
         "kafka_server_replicamanager_leadercount 1",
+        "kafka_cluster_partition_replicascount{topic=\"orders\",partition=\"0\"} 3",
+        "kafka_cluster_partition_underminisr{topic=\"orders\",partition=\"1\"} 0",
         "kafka_server_replicamanager_underreplicatedpartitions 1",
         "kafka_server_replicamanager_underminisrpartitioncount 0",
         "kafka_server_replicamanager_atminisrpartitioncount 1",
@@ -658,4 +661,17 @@ fn retention_says_when_segments_go_and_when_the_disk_is_full() {
     assert_eq!(document["partitions"][1]["next_ms"], 1_500_000);
     assert_eq!(document["partitions"][1]["kept_by_time_ms"], 1_400_000);
     assert_eq!(document["partitions"][1]["bytes_max"], 4_100);
+}
+
+#[test]
+fn sums_are_omitted_when_a_shard_stops_responding_within_a_group() {
+    let mut watched = watched_groups([3, 3]);
+    let all_pages = watched.standings.clone();
+    watched.standings =
+        Arc::new(move |shard, from| all_pages(shard, None).filter(|_| from.is_none()));
+    let text = page(&console(watched), "/metrics");
+    assert!(text.contains("kafka_consumergroup_lag{"));
+    for partial in ["lag_sum{", "current_offset_sum{", "metrics_offset_count"] {
+        assert!(!text.contains(partial), "{partial}");
+    }
 }

@@ -11,7 +11,6 @@ use super::watch;
 use super::worker::{Event, Worker};
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
-use crate::console;
 use crate::io::{Completion, Outcome, Socket};
 use crate::limits;
 use crate::shard::Outbox;
@@ -96,7 +95,6 @@ fn run(
     let cores = sys::cpu::allowed_cores();
     let shards = workers.len();
     let cluster_id = workers[0].cluster_id();
-    let watched = |senders, wakers| watch::watched(config, cluster_id, senders, wakers);
     let crowded = shards > cores.len();
     let (senders, inboxes): (Senders, Vec<Inbox>) = workers.iter().map(|_| unbounded()).unzip();
     let (ready, readiness) = bounded(shards);
@@ -132,9 +130,7 @@ fn run(
         });
         match started {
             Ok(wakers) => {
-                if let Some(address) = &config.metrics_listener {
-                    console::start(address, watched(senders.clone(), wakers.clone()));
-                }
+                watch::start_console(config, cluster_id, senders.clone(), wakers.clone());
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
                 tracing::info!(shards, "the broker is ready");
                 notify::ready();

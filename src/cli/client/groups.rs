@@ -2,7 +2,8 @@
 //! asked again, for as long as the command may take, while it moves or loads its groups.
 
 use super::{Client, Deadline, NEWEST, Reply, To};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
+use millstream::metadata::OFFSETS_TOPIC_NAME;
 use millstream::sorted::SortedMap;
 use millstream::types::{LeaderEpoch, NodeId, Offset};
 use millstream::wire::{
@@ -247,6 +248,13 @@ impl Client {
     ) -> Result<Vec<ListedGroup>, Failure> {
         let deadline = Deadline::after(self.timeout());
         let mut listed = Vec::new();
+        let offsets_topic = self.topics(Some(&[OFFSETS_TOPIC_NAME]), false)?;
+        let mut partitions = offsets_topic.iter().flat_map(|topic| &topic.partitions);
+        if partitions.any(|partition| partition.leader.is_none()) {
+            warn(format!(
+                "groups may be missing: partitions of {OFFSETS_TOPIC_NAME} have no leader"
+            ));
+        }
         for coordinator in self.brokers()? {
             let request = ListGroupsRequest {
                 states_filter: states.iter().map(Into::into).collect(),

@@ -1,9 +1,10 @@
 //! `cluster log-dirs`: what lies in each broker's log directories.
 
 use crate::client::{Client, Connect, To};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, known, known_json};
 use clap::Args;
+use millstream::sorted::SortedSet;
 use millstream::types::NodeId;
 use millstream::wire::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode,
@@ -30,7 +31,7 @@ impl LogDirs {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut client = Client::new(connect);
         let brokers: Vec<NodeId> = match self.broker.is_empty() {
-            true => client.brokers()?,
+            true => live_brokers(&mut client)?,
             false => self.broker.iter().map(|id| NodeId(*id)).collect(),
         };
         let topics = match self.topic.is_empty() {
@@ -136,4 +137,21 @@ impl LogDirs {
         }
         out.flush()
     }
+}
+
+/// The live brokers. Warns of the others that have replicas.
+fn live_brokers(client: &mut Client) -> Result<Vec<NodeId>, Failure> {
+    let live = client.brokers()?;
+    let topics = client.topics(None, false)?;
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let assigned: SortedSet<i32> = partitions
+        .flat_map(|partition| &partition.replicas)
+        .copied()
+        .collect();
+    for id in assigned.iter().filter(|id| !live.contains(&NodeId(**id))) {
+        warn(format!(
+            "broker {id} is down: its log directories are not shown"
+        ));
+    }
+    Ok(live)
 }

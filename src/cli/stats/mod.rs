@@ -50,7 +50,7 @@ pub(super) struct Stats {
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics_address)]
     at: Option<Address>,
 
-    /// Which broker, by its id. Without it the only one, or the first.
+    /// Which broker, by its id. Without it the one at --bootstrap-server.
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     node: Option<i32>,
 
@@ -130,7 +130,7 @@ impl Stats {
     }
 }
 
-/// Asks the cluster which brokers there are, and one of them, the first if it is not said which, where
+/// Asks the cluster which brokers there are, and one of them, by default the bootstrap server, where
 /// it answers for its metrics.
 ///
 /// # Errors
@@ -139,14 +139,15 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
     let reply = client.describe_cluster()?;
     let cluster: DescribeClusterResponse<'_> = reply.body()?;
     let brokers = &cluster.brokers;
-    let broker = match node {
-        None => brokers.iter().min_by_key(|it| it.broker_id),
-        Some(node) => brokers.iter().find(|it| it.broker_id == node.0),
+    let node = match (node, brokers.as_slice()) {
+        (Some(node), _) => node.0,
+        (None, [only]) => only.broker_id,
+        (None, _) => connected_broker(client, &cluster)?,
     };
+    let broker = brokers.iter().find(|broker| broker.broker_id == node);
     let broker = broker.ok_or_else(|| {
         Failure::new("there is no such broker").advise("`millstream cluster describe` lists them")
     })?;
-    let node = broker.broker_id;
     const NAME: &str = "millstream.metrics.listener";
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
@@ -181,6 +182,37 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
     })
 }
 
+/// The id of the broker that the client is connected to. Its address need not be the advertised one, but a broker
+/// describes only its own configuration.
+fn connected_broker(
+    client: &mut Client,
+    cluster: &DescribeClusterResponse<'_>,
+) -> Result<i32, Failure> {
+    let resources = cluster
+        .brokers
+        .iter()
+        .map(|broker| DescribeConfigsResource {
+            resource_type: BROKER,
+            resource_name: broker.broker_id.to_string().into(),
+            configuration_keys: Some(vec!["node.id".into()]),
+        });
+    let request = DescribeConfigsRequest {
+        resources: resources.collect(),
+        ..Default::default()
+    };
+    let reply = client.call(To::Any, &request)?;
+    let response: DescribeConfigsResponse<'_> = reply.body()?;
+    let own = response
+        .results
+        .iter()
+        .find(|result| result.error_code.is_none());
+    own.and_then(|result| result.resource_name.parse().ok())
+        .ok_or_else(|| {
+            Failure::new("the bootstrap server does not report its id")
+                .advise("name a broker with --node")
+        })
+}
+
 impl Wanted {
     /// The broker that answers there, whichever it is.
     pub(crate) fn at(address: &Address) -> Wanted {
@@ -207,7 +239,7 @@ impl Wanted {
                 Err(
                     Failure::new(format!("{found} answers at {address}")).advise(
                         "give each broker of a machine a millstream.metrics.listener of its own, \
-                         or say where with --at",
+                         at an address that this machine reaches, or say where with --at",
                     ),
                 )
             }

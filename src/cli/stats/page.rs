@@ -31,10 +31,18 @@ fn fetch(address: &Address, path: &str, timeout: Duration) -> io::Result<String>
             .left()
             .ok_or(io::Error::from(io::ErrorKind::TimedOut))
     };
-    let mut found = (address.host.as_str(), address.port).to_socket_addrs()?;
-    let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let to = found.next().ok_or_else(none)?;
-    let mut stream = TcpStream::connect_timeout(&to, left()?)?;
+    let targets: Vec<_> = (address.host.as_str(), address.port)
+        .to_socket_addrs()?
+        .collect();
+    let mut connected = Err(io::Error::new(
+        io::ErrorKind::NotFound,
+        "the name has no address",
+    ));
+    for target in &targets {
+        connected = connected
+            .or_else(|_| TcpStream::connect_timeout(target, left()? / targets.len() as u32));
+    }
+    let mut stream = connected?;
     stream.set_write_timeout(Some(left()?))?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;

@@ -1,13 +1,14 @@
 //! `topics retention`: when old segments go, what keeps them, how large topics become, and when the disk is
 //! full. Only a Millstream tells; it is asked over HTTP, as by `stats`.
 
-use crate::client::{Client, Connect};
-use crate::failure::Failure;
+use crate::client::{Client, Connect, Part};
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
 use crate::stats::{Wanted, find, metrics_address, size};
 use crate::time;
 use clap::Args;
 use millstream::config::Address;
+use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::{NodeId, Timestamp};
 use serde_json::{Value, json};
 
@@ -27,12 +28,11 @@ pub(super) struct Retention {
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
 
-    /// Where the broker answers for its metrics. Without it the broker is asked for its
-    /// millstream.metrics.listener.
+    /// Only the replicas on the broker with this millstream.metrics.listener.
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics_address)]
     at: Option<Address>,
 
-    /// Which broker, by its id. Without it the only one, or the first.
+    /// Only the replicas on this broker. Without it every partition, as its leader has it.
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     node: Option<i32>,
 }
@@ -43,23 +43,107 @@ impl Retention {
         for topic in &self.topics {
             client.topic(topic, false)?;
         }
-        let broker = match &self.at {
-            Some(address) => Wanted::at(address),
-            None => find(&mut client, self.node.map(NodeId))?,
+        let broker = match (&self.at, self.node) {
+            (Some(address), _) => Wanted::at(address),
+            (None, Some(node)) => find(&mut client, Some(NodeId(node)))?,
+            (None, None) => return self.run_on_cluster(&mut client, connect),
         };
-        let mut page = broker.page("/retention", connect.timeout)?;
-        let is_wanted = |row: &Value| {
-            let topic = row["topic"].as_str().unwrap_or_default();
-            self.topics.is_empty() || self.topics.iter().any(|name| name == topic)
+        let mut forecast = Forecast::default();
+        forecast.add(&broker.page("/retention", connect.timeout)?, &self.topics);
+        forecast.show(connect.json)
+    }
+
+    /// Queries every broker with a replica of the topics. Fails after the output if a partition is missing from it.
+    fn run_on_cluster(&self, client: &mut Client, connect: &Connect) -> Result<(), Failure> {
+        let live = client.brokers()?;
+        let mut brokers: SortedSet<NodeId> = SortedSet::new();
+        let mut topics = client.topics(None, false)?;
+        if self.topics.is_empty() {
+            brokers.extend(live.iter().copied());
+        } else {
+            topics.retain(|topic| self.topics.contains(&topic.name));
+        }
+        let mut forecast = Forecast::default();
+        for topic in &topics {
+            for partition in &topic.partitions {
+                forecast
+                    .leaders
+                    .insert(topic.part(partition.index), partition.leader);
+                brokers.extend(partition.replicas.iter().copied().map(NodeId));
+            }
+        }
+        forecast.names_brokers = brokers.len().max(live.len()) > 1;
+        for node in brokers.iter() {
+            let page = if live.contains(node) {
+                find(client, Some(*node))
+                    .and_then(|broker| broker.page("/retention", connect.timeout))
+            } else {
+                Err(Failure::new("it is down"))
+            };
+            match page {
+                Ok(page) => forecast.add(&page, &self.topics),
+                Err(failure) if !forecast.names_brokers => return Err(failure),
+                Err(failure) => warn(format!("broker {node} is not shown: {failure}")),
+            }
+        }
+        forecast.show(connect.json)?;
+        let all = forecast.leaders.len();
+        match forecast
+            .leaders
+            .keys()
+            .filter(|part| !forecast.partitions.contains_key(*part))
+            .count()
+        {
+            0 => Ok(()),
+            missing => Err(Failure::new(format!(
+                "no broker reported {missing} of {all} partitions"
+            ))
+            .advise("--node shows the replicas on one broker")),
+        }
+    }
+}
+
+/// The merged `/retention` pages of brokers.
+#[derive(Default)]
+struct Forecast {
+    leaders: SortedMap<Part, Option<NodeId>>,
+    /// The leader's row, or a follower's if the leader gave none.
+    partitions: SortedMap<Part, Value>,
+    log_dirs: Vec<Value>,
+    names_brokers: bool,
+}
+
+impl Forecast {
+    /// Adds a broker's log directories and its partitions of `topics`, or of all topics if there are none.
+    fn add(&mut self, page: &Value, topics: &[String]) {
+        let rows = |name: &str| {
+            let rows = page[name].as_array().into_iter().flatten();
+            rows.filter(|row| row.is_object()).cloned().map(|mut row| {
+                row["broker"] = page["node"].clone();
+                row
+            })
         };
-        let rows: Vec<Value> = match page["partitions"].take() {
-            Value::Array(rows) => rows.into_iter().filter(|row| is_wanted(row)).collect(),
-            _ => Vec::new(),
-        };
-        let mut out = Out::new(connect.json);
-        if out.json {
-            let log_dirs = page["log_dirs"].take();
-            out.document(&json!({ "partitions": rows, "log_dirs": log_dirs }))?;
+        self.log_dirs.extend(rows("log_dirs"));
+        for row in rows("partitions") {
+            let topic = row["topic"].as_str().unwrap_or_default().to_owned();
+            if !topics.is_empty() && !topics.contains(&topic) {
+                continue;
+            }
+            let part = (topic, row["partition"].as_i64().unwrap_or_default() as i32);
+            let leader = self.leaders.get(&part).copied().flatten();
+            if leader.is_some_and(|leader| page["node"] == leader.0)
+                || !self.partitions.contains_key(&part)
+            {
+                self.partitions.insert(part, row);
+            }
+        }
+    }
+
+    fn show(&self, json: bool) -> Result<(), Failure> {
+        let rows: Vec<&Value> = self.partitions.values().collect();
+        let mut out = Out::new(json);
+        if json {
+            out.document(&json!({ "partitions": rows, "log_dirs": self.log_dirs }))?;
             return out.flush();
         }
         let mut table = Table::new(&[
@@ -83,8 +167,11 @@ impl Retention {
             ]);
         }
         out.table(&table)?;
-        for dir in page["log_dirs"].as_array().into_iter().flatten() {
-            let path = dir["path"].as_str().unwrap_or_default();
+        for dir in &self.log_dirs {
+            let mut path = dir["path"].as_str().unwrap_or_default().to_owned();
+            if self.names_brokers {
+                path = format!("{path} on broker {}", dir["broker"]);
+            }
             let when = match dir["full_ms"].as_i64() {
                 Some(_) => format!("full on {} at this rate", moment(&dir["full_ms"])),
                 None if dir["bytes_per_day"].is_null() => {

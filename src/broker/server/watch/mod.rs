@@ -1,8 +1,10 @@
 //! The shards, asked from outside: how the console comes by their reports.
 
+mod leaders;
+
 use super::worker::{Event, Times};
 use crate::config::BrokerConfig;
-use crate::console::{LogDirRoom, Watched};
+use crate::console::{self, LogDirRoom, Watched};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::Disk;
 use crate::metrics::{FETCH_OF_FOLLOWER, Report};
@@ -11,6 +13,7 @@ use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{ApiKey, ErrorCode};
 use crossbeam_channel::{Sender, bounded};
+use leaders::Leaders;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +21,26 @@ use std::time::Duration;
 /// How long shards may take to answer, all together: less than a scraper waits.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// Starts the console, if the configuration has a listener for it.
+pub(super) fn start_console(
+    config: &BrokerConfig,
+    cluster_id: Arc<str>,
+    senders: Vec<Sender<(ShardId, Event)>>,
+    wakers: Arc<Vec<Waker>>,
+) {
+    let Some(address) = &config.metrics_listener else {
+        return;
+    };
+    let watched = watched(config, cluster_id, senders.clone(), wakers.clone());
+    let leaders = Leaders {
+        listener: config.inter_broker_listener.clone(),
+        image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::Image)),
+    };
+    console::start_with(address, watched, Some(Box::new(leaders)));
+}
+
 /// What the console has to know of this broker.
-pub(super) fn watched(
+fn watched(
     config: &BrokerConfig,
     cluster_id: Arc<str>,
     senders: Vec<Sender<(ShardId, Event)>>,

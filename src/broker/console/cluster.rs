@@ -1,0 +1,34 @@
+//! The console's access to the rest of the cluster. A group's coordinator need not have a replica of the partitions
+//! that the group consumes, so lag comes from their leaders.
+
+use crate::metadata::Image;
+use crate::sorted::SortedMap;
+use crate::types::{Offset, PartitionId, Timestamp};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Calls block for a bounded time, and omit what they could not learn in it.
+pub(crate) trait Cluster: Send + Sync {
+    /// This broker's current metadata.
+    fn image(&self) -> Option<Arc<Image>>;
+
+    /// The offsets of partitions from log start to high watermark, according to their leaders.
+    fn offsets(
+        &self,
+        image: &Arc<Image>,
+        partitions: &[PartitionId],
+    ) -> SortedMap<PartitionId, Range<Offset>>;
+
+    /// The timestamps of records, fetched from their leaders in the given order.
+    fn timestamps(
+        &self,
+        image: &Arc<Image>,
+        records: &[(PartitionId, Offset)],
+    ) -> Vec<((PartitionId, Offset), Timestamp)>;
+}
+
+/// The cluster during one scrape.
+pub(super) struct ClusterView<'a> {
+    pub(super) cluster: &'a dyn Cluster,
+    pub(super) image: Arc<Image>,
+}

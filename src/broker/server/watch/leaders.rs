@@ -1,0 +1,307 @@
+//! Queries partition leaders for the lag metrics. It sends a consumer's requests to the inter-broker listener, so a
+//! leader may also be Apache Kafka.
+//!
+//! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
+
+use crate::config::Address;
+use crate::console::Cluster;
+use crate::log::{Source, time_at};
+use crate::metadata::Image;
+use crate::shard::address_of;
+use crate::sorted::SortedMap;
+use crate::sys::monotonic_us;
+use crate::types::{Few, NodeId, Offset, PartitionId, PartitionIndex, Timestamp};
+use crate::wire::{
+    Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
+    encode_request,
+};
+use crossbeam_channel::{Sender, unbounded};
+use std::io::{self, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for one query of all leaders. A scrape makes two, and Prometheus waits ten seconds.
+const QUERY_US_MAX: u64 = 2_000_000;
+/// The bytes that one query receives from one leader.
+const QUERY_BYTES_MAX: usize = 32 * 1024 * 1024;
+const CLIENT_ID: &str = "millstream-lag";
+const LIST_OFFSETS_VERSION: i16 = 6;
+/// The first version with topic ids.
+const FETCH_VERSION: i16 = 13;
+const CONSUMER: i32 = -1;
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+/// The leaders of the cluster's partitions.
+pub(super) struct Leaders {
+    /// The name of the inter-broker listener.
+    pub(super) listener: String,
+    pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
+}
+
+impl Cluster for Leaders {
+    fn image(&self) -> Option<Arc<Image>> {
+        (self.image)()
+    }
+
+    fn offsets(
+        &self,
+        image: &Arc<Image>,
+        partitions: &[PartitionId],
+    ) -> SortedMap<PartitionId, Range<Offset>> {
+        let ranges = self.query(
+            image,
+            partitions,
+            |id| id,
+            |leader, partitions, results| {
+                let starts = leader.list_offsets(partitions, EARLIEST)?;
+                for (id, end) in leader.list_offsets(partitions, LATEST)? {
+                    if let Some(start) = starts.get(&id) {
+                        let _ = results.send((id, *start..end));
+                    }
+                }
+                Ok(())
+            },
+        );
+        ranges.into_iter().collect()
+    }
+
+    fn timestamps(
+        &self,
+        image: &Arc<Image>,
+        records: &[(PartitionId, Offset)],
+    ) -> Vec<((PartitionId, Offset), Timestamp)> {
+        self.query(
+            image,
+            records,
+            |(id, _)| id,
+            |leader, records, results| {
+                for &(id, offset) in records {
+                    if let Some(timestamp) = leader.timestamp(id, offset)? {
+                        let _ = results.send(((id, offset), timestamp));
+                    }
+                }
+                Ok(())
+            },
+        )
+    }
+}
+
+impl Leaders {
+    /// Runs `work` for each leader's share of `items`, and returns the results that arrive in time.
+    fn query<T: Copy + Send + 'static, R: Send + 'static>(
+        &self,
+        image: &Arc<Image>,
+        items: &[T],
+        partition_of: fn(T) -> PartitionId,
+        work: fn(&mut Connection, &[T], &Sender<R>) -> io::Result<()>,
+    ) -> Vec<R> {
+        let mut by_leader: SortedMap<NodeId, Vec<T>> = SortedMap::new();
+        for item in items {
+            let id = partition_of(*item);
+            if let Some((_, partition)) = image.partition(id.topic, id.index) {
+                by_leader.entry(partition.leader).or_default().push(*item);
+            }
+        }
+        let deadline_us = monotonic_us() + QUERY_US_MAX;
+        let (sender, results) = unbounded();
+        for (leader, items) in by_leader {
+            let Some(address) = address_of(image, leader, &self.listener) else {
+                continue;
+            };
+            let (image, sender) = (image.clone(), sender.clone());
+            // Not joined, because name resolution has no timeout.
+            let spawned = std::thread::Builder::new()
+                .name("lag".into())
+                .spawn(move || {
+                    let outcome = Connection::open(&address, image, deadline_us)
+                        .and_then(|mut connection| work(&mut connection, &items, &sender));
+                    if let Err(error) = outcome {
+                        tracing::debug!(
+                            "lag query to broker {leader} at {address} failed: {error}"
+                        );
+                    }
+                });
+            if let Err(error) = spawned {
+                tracing::warn!("cannot start the lag query to broker {leader}: {error}");
+            }
+        }
+        drop(sender);
+        let next = || {
+            results
+                .recv_timeout(time_left(deadline_us).unwrap_or_default())
+                .ok()
+        };
+        std::iter::from_fn(next).collect()
+    }
+}
+
+fn time_left(deadline_us: u64) -> io::Result<Duration> {
+    match deadline_us.saturating_sub(monotonic_us()) {
+        0 => Err(io::ErrorKind::TimedOut.into()),
+        left => Ok(Duration::from_micros(left)),
+    }
+}
+
+/// A blocking connection to a leader, for one query.
+struct Connection {
+    stream: TcpStream,
+    image: Arc<Image>,
+    deadline_us: u64,
+    bytes_left: usize,
+}
+
+impl Connection {
+    fn open(address: &Address, image: Arc<Image>, deadline_us: u64) -> io::Result<Connection> {
+        let targets: Vec<_> = (address.host.as_str(), address.port)
+            .to_socket_addrs()?
+            .collect();
+        let mut connected = Err(io::Error::other("the name has no address"));
+        for target in &targets {
+            let timeout = time_left(deadline_us)? / targets.len() as u32;
+            connected = connected.or_else(|_| TcpStream::connect_timeout(target, timeout));
+        }
+        let stream = connected?;
+        stream.set_nodelay(true)?;
+        Ok(Connection {
+            stream,
+            image,
+            deadline_us,
+            bytes_left: QUERY_BYTES_MAX,
+        })
+    }
+
+    fn list_offsets(
+        &mut self,
+        partitions: &[PartitionId],
+        timestamp: i64,
+    ) -> io::Result<SortedMap<PartitionId, Offset>> {
+        let image = self.image.clone();
+        let mut by_topic: SortedMap<&str, Vec<ListOffsetsPartition>> = SortedMap::new();
+        for id in partitions {
+            if let Some((topic, partition)) = image.partition(id.topic, id.index) {
+                by_topic
+                    .entry(&topic.name)
+                    .or_default()
+                    .push(ListOffsetsPartition {
+                        partition_index: id.index.0,
+                        current_leader_epoch: partition.leader_epoch.0,
+                        timestamp,
+                        ..Default::default()
+                    });
+            }
+        }
+        let topics = by_topic
+            .into_iter()
+            .map(|(name, partitions)| ListOffsetsTopic {
+                name: name.into(),
+                partitions,
+            });
+        let request = ListOffsetsRequest {
+            replica_id: CONSUMER,
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        let frame = self.call(LIST_OFFSETS_VERSION, &request)?;
+        let (_, response) =
+            decode_response::<ListOffsetsResponse>([&frame[..]], LIST_OFFSETS_VERSION)
+                .map_err(io::Error::other)?;
+        let mut offsets = SortedMap::new();
+        for listed in &response.topics {
+            let Some(topic) = image.topic(&listed.name) else {
+                continue;
+            };
+            for partition in &listed.partitions {
+                if partition.error_code.is_none() && partition.offset >= 0 {
+                    let id = PartitionId {
+                        topic: topic.id,
+                        index: PartitionIndex(partition.partition_index),
+                    };
+                    offsets.insert(id, Offset(partition.offset));
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    fn timestamp(&mut self, id: PartitionId, offset: Offset) -> io::Result<Option<Timestamp>> {
+        // The first batch of a response is complete whatever the limits, and no other is needed.
+        let request = FetchRequest {
+            replica_id: CONSUMER,
+            max_wait_ms: 0,
+            min_bytes: 0,
+            max_bytes: 1,
+            topics: Few::from_iter([FetchTopic {
+                topic_id: id.topic,
+                partitions: Few::from_iter([FetchPartition {
+                    partition: id.index.0,
+                    fetch_offset: offset.0,
+                    partition_max_bytes: 1,
+                    ..Default::default()
+                }]),
+                ..Default::default()
+            }]),
+            ..Default::default()
+        };
+        let frame = self.call(FETCH_VERSION, &request)?;
+        let (_, response) = decode_response::<FetchResponse>([&frame[..]], FETCH_VERSION)
+            .map_err(io::Error::other)?;
+        let partition = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let batch = partition.and_then(|partition| match &partition.records {
+            Records::Range { start, length } => frame.get(*start..start + length),
+            Records::Bytes(bytes) => Some(&bytes[..]),
+            Records::Null | Records::Hole(_) => None,
+        });
+        let timestamp = batch.and_then(|batch| time_at(&Fetched(batch), 0, offset).ok()?);
+        Ok(timestamp.filter(|timestamp| timestamp.0 >= 0))
+    }
+
+    /// Returns the response's frame without its size.
+    fn call<'a>(&mut self, version: i16, request: &impl Body<'a>) -> io::Result<Vec<u8>> {
+        let request =
+            encode_request(version, 0, Some(CLIENT_ID), request).map_err(io::Error::other)?;
+        self.stream
+            .set_write_timeout(Some(time_left(self.deadline_us)?))?;
+        self.stream.write_all(&request.bytes)?;
+        let mut size = [0; 4];
+        self.read_exact(&mut size)?;
+        let size = u32::from_be_bytes(size) as usize;
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(size)
+            .ok_or_else(|| io::Error::other("the responses exceed the size limit of a scrape"))?;
+        let mut frame = vec![0; size];
+        self.read_exact(&mut frame)?;
+        Ok(frame)
+    }
+}
+
+impl Read for Connection {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.stream
+            .set_read_timeout(Some(time_left(self.deadline_us)?))?;
+        self.stream.read(into)
+    }
+}
+
+/// Fetched batches, read like a segment.
+struct Fetched<'a>(&'a [u8]);
+
+impl Source for Fetched<'_> {
+    fn length(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.0
+            .get(position as usize..)
+            .unwrap_or_default()
+            .read(into)
+    }
+}
