@@ -51,7 +51,7 @@ pub use kernel::{Kernel, KernelConfig};
 pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;
-pub use socket::{listen, local_address};
+pub use socket::{connect_with_default_buffers as connect, listen, local_address};
 pub use tasks::TaskThreads;
 pub use waker::Waker;
 

@@ -45,6 +45,11 @@ pub(super) fn connect(address: SocketAddr, buffers: Buffers) -> Result<Socket> {
     Ok(wrap(socket))
 }
 
+/// Starts a non-blocking connection. The socket becomes writable when it is established or has failed.
+pub fn connect_with_default_buffers(address: SocketAddr) -> Result<Socket> {
+    connect(address, Buffers::default())
+}
+
 /// Where a socket is bound: tells the port that port 0 became.
 pub fn local_address(socket: &Socket) -> Result<SocketAddr> {
     let storage: SockaddrStorage = getsockname(socket.number())?;
