@@ -29,13 +29,13 @@ groups:
           description: After an error of the disk the directory is offline until the broker is started again. The broker's log names it.
 
       - alert: MillstreamPartitionsOffline
-        expr: kafka_controller_kafkacontroller_offlinepartitionscount > 0
+        expr: max without (instance) (millstream_offline_partitions or kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.instance }} have no leader"
-          description: A disk has failed or is full, or the limit of open files is reached. The broker's log says which.
+          summary: "{{ $value }} partitions have no leader"
+          description: Their brokers are down, a disk has failed or is full, or the limit of open files is reached. `millstream cluster` shows the partitions.
 
       - alert: MillstreamUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0

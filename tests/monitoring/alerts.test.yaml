@@ -30,7 +30,8 @@ tests:
       - {series: 'process_max_fds{job="other", instance="c"}', values: 1000x180}
       - {series: 'millstream_shard_up{instance="a", shard="1"}', values: 0x180}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: 1x180}
-      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: 3x180}
+      - {series: 'millstream_offline_partitions{instance="a"}', values: 3x180}
+      - {series: 'millstream_offline_partitions{instance="b"}', values: 3x180}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: 2x180}
       - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: 1x180}
       - {series: 'millstream_log_dir_full_timestamp_seconds{instance="a", log_dir="/data"}', values: 97200x180}
