@@ -79,7 +79,7 @@ mod tests {
         RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
     };
 
-    const TOPIC: TopicId = TopicId(Uuid([5; 16]));
+    const TOPIC: TopicId = Uuid([5; 16]);
 
     fn after(state: &State, records: &[MetadataRecord<'_>]) -> State {
         let mut state = state.clone();
@@ -144,7 +144,7 @@ mod tests {
             (registration(3, 2), no_op()),
             (registration(3, 2), registration(3, 3)),
             (producer_ids, no_op()),
-            (topic("young", TopicId(Uuid([6; 16]))), no_op()),
+            (topic("young", Uuid([6; 16])), no_op()),
         ] {
             let applied = after(&backup, std::slice::from_ref(&lost));
             assert!(
