@@ -1,0 +1,245 @@
+//! Features of Apache Kafka that this release lacks, and that cannot be ignored without harm to data or access.
+//!
+//! A node of a cluster stops before it applies metadata that uses one, unless `millstream.ignore.unsupported` names
+//! the feature. A single node warns and serves.
+
+use crate::config::{BrokerConfig, Controllers, IGNORE_UNSUPPORTED};
+use crate::metadata::{Image, Resource};
+
+/// Checks a node's images before they are applied, and warns once of each feature that it ignores.
+pub(crate) struct FeatureGate {
+    config: BrokerConfig,
+    warned: Vec<&'static str>,
+}
+
+/// An unsupported feature in use.
+struct Finding {
+    /// Its name in `millstream.ignore.unsupported`.
+    feature: &'static str,
+    cause: String,
+    harm: &'static str,
+}
+
+impl FeatureGate {
+    pub(crate) fn new(config: &BrokerConfig) -> FeatureGate {
+        FeatureGate {
+            config: config.clone(),
+            warned: Vec::new(),
+        }
+    }
+
+    /// # Errors
+    /// Why the node must stop instead of applying `image`.
+    pub(crate) fn check(&mut self, image: &Image) -> Result<(), String> {
+        let findings = findings(&self.config, image);
+        refuse(&self.config, image, &findings)?;
+        for Finding {
+            feature,
+            cause,
+            harm,
+        } in findings
+        {
+            if !self.warned.contains(&feature) {
+                self.warned.push(feature);
+                tracing::warn!("ignoring an unsupported feature: {cause}, but {harm}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the configuration alone, before the node touches its directories.
+    ///
+    /// # Errors
+    /// Why the node must not start.
+    pub(crate) fn check_config(config: &BrokerConfig) -> Result<(), String> {
+        let image = Image::new();
+        refuse(config, &image, &findings(config, &image))
+    }
+}
+
+fn refuse(config: &BrokerConfig, image: &Image, findings: &[Finding]) -> Result<(), String> {
+    let refused = findings
+        .iter()
+        .filter(|finding| !config.ignores_unsupported(finding.feature));
+    let reasons: Vec<String> = refused
+        .map(|finding| format!("{}, but {}", finding.cause, finding.harm))
+        .collect();
+    if reasons.is_empty() || is_single_node(config, image) {
+        return Ok(());
+    }
+    let features: Vec<&str> = findings.iter().map(|finding| finding.feature).collect();
+    Err(format!(
+        "{}. Run Apache Kafka on this node, or accept that with {IGNORE_UNSUPPORTED}={}",
+        reasons.join("; "),
+        features.join(",")
+    ))
+}
+
+/// Fenced brokers do not count: one that registers and then refuses the cluster must not stop this node.
+fn is_single_node(config: &BrokerConfig, image: &Image) -> bool {
+    config.controllers == Controllers::Own
+        && config.is_broker()
+        && image
+            .brokers()
+            .all(|broker| broker.id == config.node_id || broker.fenced)
+}
+
+fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
+    let all = [
+        tiered_storage(config, image),
+        acls(config, image),
+        transactions(config, image),
+    ];
+    all.into_iter().flatten().collect()
+}
+
+fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
+    let tiered = image.configs().filter(|(resource, settings)| {
+        let enabled = settings.get("remote.storage.enable");
+        resource.kind == Resource::TOPIC
+            && enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    });
+    let topic = tiered
+        .filter_map(|(resource, _)| image.topic(&resource.name))
+        .find(|topic| {
+            let mut partitions = topic.partitions.values();
+            partitions.any(|partition| partition.replicas.contains(&config.node_id))
+        })?;
+    Some(Finding {
+        feature: "tiered-storage",
+        cause: format!(
+            "topic {} has remote.storage.enable=true and a replica on this broker",
+            topic.name
+        ),
+        harm: "this release has no tiered storage: once this broker has led the topic, Apache Kafka deletes its remote records",
+    })
+}
+
+fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
+    let cause = if !image.acls().is_empty() {
+        "the cluster has ACLs"
+    } else if config
+        .value("authorizer.class.name")
+        .is_some_and(|class| !class.is_empty())
+    {
+        "authorizer.class.name is set"
+    } else {
+        return None;
+    };
+    Some(Finding {
+        feature: "acls",
+        cause: cause.into(),
+        harm: "this release does not enforce ACLs: every client can read, write and delete everything through this node",
+    })
+}
+
+fn transactions(config: &BrokerConfig, image: &Image) -> Option<Finding> {
+    let topic = image
+        .topic("__transaction_state")
+        .filter(|_| config.is_broker())?;
+    Some(Finding {
+        feature: "transactions",
+        cause: format!("the cluster uses transactions ({} exists)", topic.name),
+        harm: "this release cannot complete a transaction: one that is open on this broker hides all later records \
+               from read_committed consumers",
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+    use crate::wire::{
+        AccessControlEntryRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord,
+    };
+
+    fn member(setting: (&str, &str)) -> BrokerConfig {
+        BrokerConfig::of(&[
+            ("process.roles", "broker"),
+            ("controller.quorum.voters", "9@a:1"),
+            setting,
+        ])
+        .unwrap()
+    }
+
+    fn with_topic(name: &str, replica: i32, is_tiered: &str) -> Image {
+        let topic_id = Uuid([7; 16]);
+        let mut image = Image::new();
+        for record in [
+            MetadataRecord::Topic(TopicRecord {
+                name: name.into(),
+                topic_id,
+            }),
+            MetadataRecord::Partition(PartitionRecord {
+                topic_id,
+                replicas: vec![replica],
+                isr: vec![replica],
+                leader: replica,
+                ..Default::default()
+            }),
+            MetadataRecord::Config(ConfigRecord {
+                resource_type: Resource::TOPIC,
+                resource_name: name.into(),
+                name: "remote.storage.enable".into(),
+                value: Some(is_tiered.into()),
+            }),
+        ] {
+            image.replay(&record).unwrap();
+        }
+        image
+    }
+
+    #[test]
+    fn each_feature_is_refused_in_a_cluster_unless_it_is_named() {
+        let mut with_acl = Image::new();
+        with_acl
+            .replay(&MetadataRecord::AccessControlEntry(
+                AccessControlEntryRecord::default(),
+            ))
+            .unwrap();
+        for (image, cause, feature, others) in [
+            (
+                with_topic("old", 1, "TRUE"),
+                "topic old",
+                "tiered-storage",
+                "acls,transactions",
+            ),
+            (with_acl, "has ACLs", "acls", "tiered-storage,transactions"),
+            (
+                with_topic("__transaction_state", 2, "false"),
+                "__transaction_state",
+                "transactions",
+                "acls",
+            ),
+        ] {
+            let check = |config| FeatureGate::new(&config).check(&image);
+            let refusal = check(member((IGNORE_UNSUPPORTED, others))).unwrap_err();
+            assert!(refusal.contains(cause), "{refusal}");
+            assert!(
+                refusal.ends_with(&format!("{IGNORE_UNSUPPORTED}={feature}")),
+                "{refusal}"
+            );
+            assert_eq!(check(member((IGNORE_UNSUPPORTED, feature))), Ok(()));
+            assert_eq!(
+                check(BrokerConfig::of(&[]).unwrap()),
+                Ok(()),
+                "a single node"
+            );
+        }
+    }
+
+    #[test]
+    fn tiered_topic_of_other_brokers_is_no_obstacle() {
+        let config = member((IGNORE_UNSUPPORTED, ""));
+        for image in [with_topic("t", 2, "true"), with_topic("t", 1, "false")] {
+            assert_eq!(FeatureGate::new(&config).check(&image), Ok(()));
+        }
+    }
+
+    #[test]
+    fn authorizer_is_refused_without_any_acl() {
+        let authorizer = ("authorizer.class.name", "an.Authorizer");
+        assert!(FeatureGate::check_config(&member(authorizer)).is_err());
+        assert!(FeatureGate::check_config(&BrokerConfig::of(&[authorizer]).unwrap()).is_ok());
+    }
+}

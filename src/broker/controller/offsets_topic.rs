@@ -1,0 +1,87 @@
+//! Grows `__consumer_offsets` to `offsets.topic.replication.factor` when a cluster gets enough brokers.
+//!
+//! A single node creates the topic with one replica, so that it can serve groups. Only a new broker triggers the
+//! reassignment: restarts do not undo an operator's own assignment.
+
+use super::{Cluster, Draft, Reassignment};
+use crate::metadata::{Decision, Image, OFFSETS_TOPIC_NAME};
+use crate::sorted::SortedMap;
+use crate::types::NodeId;
+
+impl Cluster<'_> {
+    /// Adds the reassignments to the decision on a heartbeat, if that unfences a broker without replicas.
+    pub(crate) fn grow_offsets_topic<T>(
+        &self,
+        heartbeat: Decision<T>,
+        broker: NodeId,
+        factor: usize,
+    ) -> Decision<T> {
+        let is_fenced = |image: &Image| image.broker(broker).is_none_or(|known| known.fenced);
+        if heartbeat.records.is_empty()
+            || !is_fenced(self.image)
+            || self
+                .image
+                .partitions()
+                .any(|(.., partition)| partition.replicas.contains(&broker))
+        {
+            return heartbeat;
+        }
+        let mut draft = Draft::new(self.image);
+        draft.add(heartbeat.records);
+        let plan = plan(&draft.image, factor);
+        if !is_fenced(&draft.image) && !plan.is_empty() {
+            tracing::info!(
+                "growing {} partitions of {OFFSETS_TOPIC_NAME} to offsets.topic.replication.factor={factor}: broker {broker} has joined",
+                plan.len()
+            );
+            let records = draft.cluster(self.rules).reassign(&plan, true).records;
+            draft.add(records);
+        }
+        draft.decide(heartbeat.outcome)
+    }
+}
+
+/// Keeps all replicas, and adds active brokers: those of unused racks first, then those that were added least often.
+fn plan(image: &Image, factor: usize) -> Vec<Reassignment> {
+    let usable = image
+        .brokers()
+        .filter(|broker| broker.is_active() && broker.takes_partitions());
+    let mut added: SortedMap<NodeId, usize> = usable.map(|broker| (broker.id, 0)).collect();
+    let Some(topic) = image
+        .topic(OFFSETS_TOPIC_NAME)
+        .filter(|_| added.len() >= factor)
+    else {
+        return Vec::new();
+    };
+    let rack = |id: NodeId| image.broker(id).and_then(|broker| broker.rack.as_deref());
+    let mut plan = Vec::new();
+    for (index, partition) in &topic.partitions {
+        if partition.replicas.len() >= factor
+            || !partition.adding.is_empty()
+            || !partition.removing.is_empty()
+        {
+            continue;
+        }
+        let mut replicas = partition.replicas.clone();
+        while replicas.len() < factor {
+            let in_rack = |id| {
+                replicas
+                    .iter()
+                    .filter(|other| rack(**other) == rack(id))
+                    .count()
+            };
+            let free = added.iter_mut().filter(|(id, _)| !replicas.contains(id));
+            let (id, count) = free
+                .min_by_key(|(id, count)| (in_rack(**id), **count))
+                .expect("there are enough brokers");
+            *count += 1;
+            replicas.push(*id);
+        }
+        plan.push(Reassignment {
+            topic: OFFSETS_TOPIC_NAME.into(),
+            index: *index,
+            replicas: Some(replicas),
+        });
+    }
+    plan
+}
