@@ -64,7 +64,7 @@ impl Serve {
 }
 
 /// Reads the file and says what there is to say about it.
-fn configuration(
+pub(super) fn configuration(
     file: Option<&Path>,
     overrides: &[(String, String)],
 ) -> Result<BrokerConfig, String> {

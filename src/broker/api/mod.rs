@@ -54,6 +54,7 @@ mod offset_for_leader_epoch;
 mod pending;
 mod produce;
 mod quorum;
+mod recovery;
 mod session;
 mod spares;
 mod sync_group;
@@ -532,7 +533,7 @@ pub fn begin(context: &mut Context<'_>, frame: Pieces) -> (Option<(ApiKey, i16)>
             let progress = api.enter(context, head, frame);
             (Some((context.session.counted_as(key), version)), progress)
         }
-        None => (None, head.not_served()),
+        None => (None, recovery::begin(context, &head, &frame)),
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
     alter_partition_reassignments, alter_replica_log_dirs, create_partitions, create_topics,
     delete_records, delete_topics, describe_log_dirs, describe_producers, describe_quorum,
     elect_leaders, fetch, find_coordinator, forwarded, group_calls, init_producer_id, list_groups,
-    list_offsets, metadata, offset_for_leader_epoch, produce, quorum, unregister_broker,
+    list_offsets, metadata, offset_for_leader_epoch, produce, quorum, recovery, unregister_broker,
     update_features,
 };
 use crate::shard::Answer;
@@ -76,6 +76,8 @@ pub enum Pending {
     Groups(Box<group_calls::GroupCalls>),
     /// For the groups of all shards.
     ListGroups(list_groups::ListGroups),
+    /// For the committed metadata and the ends of all logs.
+    RecoveryState(Box<recovery::RecoveryState>),
 }
 
 impl Pending {
@@ -170,6 +172,9 @@ impl Pending {
             }
             (Pending::ListGroups(it), Event::Answer(Answer::Inspected(answer))) => {
                 it.answered(answer)
+            }
+            (Pending::RecoveryState(request), Event::Answer(Answer::Inspected(answer))) => {
+                request.answered(answer)
             }
             (_, Event::Answer(answer)) => unreachable!("nobody asked for {answer:?}"),
             (waiting, Event::Moved | Event::Timeout) => Progress::Wait(waiting),

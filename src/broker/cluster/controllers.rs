@@ -14,7 +14,7 @@ use crate::config::Replication;
 use crate::io::Pieces;
 use crate::metadata::{Image, versions};
 use crate::mutation::{Mutation, planted};
-use crate::shard::{Ask, Change, Mail};
+use crate::shard::{Answer, Ask, Change, InspectAsk, Inspected, Mail};
 use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use crate::wire::{
     BrokerHeartbeatResponse, BrokerRegistrationResponse, DecodeError, decode_response,
@@ -149,6 +149,12 @@ impl Controllers {
         match ask {
             Ask::Forward { frame, client } => self.decisions.forward(now, from, frame, client),
             Ask::Admin(ask) => self.decisions.ask(now, from, ask, context.out),
+            Ask::Inspect(InspectAsk::CommittedMetadata) => {
+                let state = Box::new(self.link.state().clone());
+                context
+                    .out
+                    .answer(from, Answer::Inspected(Inspected::CommittedMetadata(state)));
+            }
             ask => unreachable!("{ask:?} is not the controller's"),
         }
     }

@@ -15,7 +15,7 @@ use super::peers::{PeerContext, PeerId, Peers};
 use super::{Leader, Question, StoredMetadata};
 use crate::config::{Address, Replication};
 use crate::io::{Operation, Outcome, Pieces, Token};
-use crate::metadata::{self, Identity, Image, LogPosition};
+use crate::metadata::{self, Identity, Image, LogPosition, State};
 use crate::store::{Task, TaskOutcome};
 use crate::types::{LeaderEpoch, Now, Offset};
 use crate::wire::{DecodeError, FetchResponse, FetchSnapshotResponse, decode_response};
@@ -126,6 +126,11 @@ impl QuorumLink {
     /// The newest committed image that the broker may act on.
     pub(super) fn image(&self) -> &Image {
         &self.copy.released().image
+    }
+
+    /// The committed metadata with its position.
+    pub(super) fn state(&self) -> &State {
+        self.observer.state()
     }
 
     /// The offset of the last record in that image.

@@ -61,6 +61,11 @@ pub fn broker_property(name: &str) -> Option<&'static Property> {
     TABLE.get(name).copied()
 }
 
+/// Whether clients must not see the value of this broker setting: it is sensitive, or unknown.
+pub(crate) fn may_be_secret(name: &str) -> bool {
+    !dynamic::THROTTLES.contains(&name) && broker_property(name).is_none_or(Property::is_sensitive)
+}
+
 /// The topic property of this name.
 pub fn topic_property(name: &str) -> Option<&'static Property> {
     static TABLE: LazyLock<Table> = LazyLock::new(|| table(|it| matches!(it, Scope::Topic(_))));

@@ -589,7 +589,10 @@ impl Worker {
             }
             Mail::Ask {
                 from,
-                ask: ask @ (Ask::Forward { .. } | Ask::Admin(_)),
+                ask:
+                    ask @ (Ask::Forward { .. }
+                    | Ask::Admin(_)
+                    | Ask::Inspect(InspectAsk::CommittedMetadata)),
             } if self.cluster.has_controllers() => {
                 self.with_cluster(now, out, |cluster, shard, context| {
                     cluster.decide(from, ask, shard, context);

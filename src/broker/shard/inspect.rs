@@ -1,15 +1,15 @@
 //! Questions about partitions that change nothing: how large they are, where an epoch ended, who
 //! produces. Shard 0 is also asked what room the log directories have.
 
-use super::{Answer, Outbox, ReaderProgress, ReturnTo, Shard, Waiting};
+use super::{Answer, Ask, Mail, Outbox, ReaderProgress, ReturnTo, Shard, Waiting};
 use crate::controller::Observer;
 use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
 use crate::log::ProducerState;
-use crate::metadata::VoterNode;
+use crate::metadata::{State, VoterNode};
 use crate::store::{Task, TaskOutcome};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, RecoveryStateLog};
 use std::sync::Arc;
 
 /// A question.
@@ -29,6 +29,10 @@ pub enum InspectAsk {
     Groups(ListFilter),
     /// When records were written. -> `Times`.
     Times(Vec<TimePart>),
+    /// Where the shard's logs end. -> `LogEnds`.
+    LogEnds,
+    /// The metadata that this broker has fetched (shard 0). -> `CommittedMetadata`.
+    CommittedMetadata,
 }
 
 /// The answer to the [`InspectAsk`] that names it.
@@ -49,6 +53,10 @@ pub enum Inspected {
     /// By the parts' index: the time of the first record at or behind the place; nothing where there is none,
     /// or it cannot be read.
     Times(Vec<(u32, Option<Timestamp>)>),
+    /// In no particular order.
+    LogEnds(Vec<RecoveryStateLog<'static>>),
+    /// It may be ahead of the shards' image.
+    CommittedMetadata(Box<State>),
 }
 
 /// An epoch, and the offset behind its last record.
@@ -114,6 +122,12 @@ impl Shard {
     pub(super) fn inspect(&mut self, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
         let answer = match ask {
             InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
+            InspectAsk::LogEnds => Inspected::LogEnds(self.log_ends()),
+            InspectAsk::CommittedMetadata => {
+                // The worker passes it to the observer of the metadata log.
+                let ask = Ask::Inspect(ask);
+                return out.mail.push_back((self.id, Mail::Ask { from, ask }));
+            }
             InspectAsk::Space => {
                 let directories = self.placement.log_dirs.iter();
                 let directories = directories.map(|(path, _)| path.clone()).collect();
@@ -151,6 +165,29 @@ impl Shard {
                 future_lag: None,
             })
             .chain(self.copies())
+            .collect()
+    }
+
+    fn log_ends(&self) -> Vec<RecoveryStateLog<'static>> {
+        let slots = self.partitions.slots();
+        let partitions = slots.filter_map(|slot| self.slots[slot as usize].as_ref());
+        partitions
+            .map(|partition| {
+                let log = partition.store.log();
+                let last_offset = Offset(log.log_end().0 - 1).max(log.log_start());
+                let last_epoch = log
+                    .epochs()
+                    .epoch_of(last_offset)
+                    .filter(|_| log.log_end().0 > 0);
+                RecoveryStateLog {
+                    topic: partition.topic.to_string().into(),
+                    topic_id: partition.id.topic,
+                    partition: partition.id.index.0,
+                    log_end: log.log_end().0,
+                    last_epoch: last_epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
+                    highest_epoch: log.epochs().latest().unwrap_or(LeaderEpoch::UNKNOWN).0,
+                }
+            })
             .collect()
     }
 

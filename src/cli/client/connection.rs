@@ -156,7 +156,11 @@ impl Connection {
         Ok(version)
     }
 
-    fn send_as<'a, Q: Body<'a>>(&mut self, version: i16, request: &Q) -> Result<(), Failure> {
+    pub(super) fn send_as<'a, Q: Body<'a>>(
+        &mut self,
+        version: i16,
+        request: &Q,
+    ) -> Result<(), Failure> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = encode_request(version, self.correlation_id, Some(&self.client_id), request)?;
         assert!(frame.holes.is_empty(), "a request has all of its bytes");

@@ -4,12 +4,14 @@
 //! One request at a time per broker; nothing runs in the background.
 
 mod connection;
+mod direct;
 pub(super) mod groups;
 mod offsets;
 mod times;
 mod topics;
 
 pub(super) use connection::{Deadline, Reply};
+pub(super) use direct::{Direct, NamedServers};
 pub(super) use groups::{Committer, Group, GroupMember, Part, Parts, unknown_group};
 pub(super) use offsets::{At, OffsetAt, is_stale};
 pub(super) use topics::{TopicState, unknown};

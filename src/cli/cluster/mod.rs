@@ -8,6 +8,7 @@ mod moving;
 mod overview;
 mod plan;
 mod quorum;
+mod recover;
 mod replicas;
 mod throttle;
 
@@ -39,6 +40,7 @@ enum Command {
     Quorum,
     Replicas(replicas::Replicas),
     Move(moving::MoveReplicas),
+    Recover(recover::Recover),
 }
 
 impl Cluster {
@@ -53,6 +55,7 @@ impl Cluster {
             Command::LogDirs(directories) => directories.run(&self.connect),
             Command::Quorum => quorum::run(&self.connect),
             Command::Replicas(replicas) => replicas.run(&self.connect),
+            Command::Recover(recover) => recover.run(&self.connect),
             Command::Move(replicas) => replicas.run(&self.connect),
         }
     }

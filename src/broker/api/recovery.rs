@@ -1,0 +1,160 @@
+//! RecoveryState: this broker's committed metadata and log ends, for `millstream cluster recover`.
+//!
+//! Any client can send the request, so the response leaves out credentials and the settings that DescribeConfigs hides.
+
+use super::{Context, Head, Pending, Progress};
+use crate::config::{self, Controllers};
+use crate::io::Pieces;
+use crate::metadata::{Image, Resource, State};
+use crate::shard::{Ask, InspectAsk, Inspected};
+use crate::types::ShardId;
+use crate::wire::{
+    Body, ConfigRecord, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
+    RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
+};
+
+/// A request that waits for every shard.
+pub struct RecoveryState {
+    head: Head,
+    response: RecoveryStateResponse<'static>,
+    missing: usize,
+}
+
+/// Takes a request whose key is not in the table of APIs.
+#[cold]
+pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Progress {
+    if head.key != RecoveryStateRequest::KEY || head.version != 0 {
+        return head.not_served();
+    }
+    let request: RecoveryStateRequest = match head.decode(frame) {
+        Ok(request) => request,
+        Err(error) => return Progress::Disconnect(error.to_string()),
+    };
+    let (peer, controller) = (context.session.peer, request.controller_id);
+    tracing::debug!("sending the metadata to {peer} for the recovery of controller {controller}");
+    let response = RecoveryStateResponse {
+        cluster_id: context.identity.cluster_id.to_string().into(),
+        node_id: context.identity.node.0,
+        is_controller: !matches!(context.config.controllers, Controllers::Others(_)),
+        ..Default::default()
+    };
+    if response.is_controller {
+        return head.reply(&response);
+    }
+    let asks = &mut context.asks.asks;
+    asks.push((
+        Context::CONTROLLER,
+        Ask::Inspect(InspectAsk::CommittedMetadata),
+    ));
+    asks.extend(
+        (0..context.shards).map(|shard| (ShardId(shard), Ask::Inspect(InspectAsk::LogEnds))),
+    );
+    Progress::Wait(Pending::RecoveryState(Box::new(RecoveryState {
+        head: *head,
+        response,
+        missing: usize::from(context.shards) + 1,
+    })))
+}
+
+impl RecoveryState {
+    /// Takes the answer of one shard.
+    pub(super) fn answered(mut self: Box<Self>, answer: Inspected) -> Progress {
+        match answer {
+            Inspected::LogEnds(logs) => self.response.logs.extend(logs),
+            Inspected::CommittedMetadata(state) => self.add_metadata(*state),
+            answer => unreachable!("RecoveryState did not request {answer:?}"),
+        }
+        self.missing -= 1;
+        if self.missing > 0 {
+            return Progress::Wait(Pending::RecoveryState(self));
+        }
+        self.head.reply(&self.response)
+    }
+
+    fn add_metadata(&mut self, mut state: State) {
+        if state.image.metadata_version() == 0 {
+            return;
+        }
+        let removals = secret_removals(&state.image);
+        // Inside a metadata transaction the removals would not take effect.
+        let abort = state
+            .image
+            .in_transaction()
+            .then(crate::metadata::abort_transaction);
+        for record in abort.iter().chain(&removals) {
+            state
+                .image
+                .replay(record)
+                .expect("the records are derived from the image");
+        }
+        self.response.secrets_omitted = i32::try_from(removals.len()).unwrap_or(i32::MAX);
+        self.response.metadata_end = state.position.end.0;
+        self.response.metadata_epoch = state.position.epoch.0;
+        self.response.snapshot = state.snapshot().into();
+    }
+}
+
+/// The records that remove every secret from the image.
+fn secret_removals(image: &Image) -> Vec<MetadataRecord<'static>> {
+    let mut records = Vec::new();
+    for (mechanism, user) in image.scram().keys() {
+        let record = RemoveUserScramCredentialRecord {
+            name: user.clone().into(),
+            mechanism: *mechanism,
+        };
+        records.push(MetadataRecord::RemoveUserScramCredential(record));
+    }
+    for id in image.tokens().keys() {
+        let record = RemoveDelegationTokenRecord {
+            token_id: id.clone().into(),
+        };
+        records.push(MetadataRecord::RemoveDelegationToken(record));
+    }
+    for (resource, settings) in image
+        .configs()
+        .filter(|(resource, _)| resource.kind == Resource::BROKER)
+    {
+        for name in settings.keys().filter(|name| config::may_be_secret(name)) {
+            records.push(MetadataRecord::Config(ConfigRecord {
+                resource_type: resource.kind,
+                resource_name: resource.name.clone().into(),
+                name: name.clone().into(),
+                value: None,
+            }));
+        }
+    }
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::UserScramCredentialRecord;
+
+    #[test]
+    fn credentials_passwords_and_unknown_settings_are_left_out() {
+        let mut image = Image::new();
+        let credential = UserScramCredentialRecord::default();
+        image
+            .replay(&MetadataRecord::UserScramCredential(credential))
+            .unwrap();
+        let public = ["leader.replication.throttled.rate", "log.retention.ms"];
+        for name in ["ssl.key.password", "plugin.token"]
+            .into_iter()
+            .chain(public)
+        {
+            let record = ConfigRecord {
+                resource_type: Resource::BROKER,
+                resource_name: "".into(),
+                name: name.into(),
+                value: Some("1".into()),
+            };
+            image.replay(&MetadataRecord::Config(record)).unwrap();
+        }
+        for record in secret_removals(&image) {
+            image.replay(&record).unwrap();
+        }
+        assert!(image.scram().is_empty());
+        assert_eq!(image.cluster_config().keys().collect::<Vec<_>>(), public);
+    }
+}

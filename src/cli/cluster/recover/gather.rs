@@ -1,0 +1,186 @@
+//! Collects the sources of a recovery: the named directories and brokers, and the brokers that those know.
+
+use crate::client::{Connect, Direct};
+use crate::failure::Failure;
+use millstream::config::Address;
+use millstream::metadata::{Endpoint, Image, LogPosition, State};
+use millstream::recover::{self, Origin, Replica, Source};
+use millstream::sorted::SortedSet;
+use millstream::sys::Files;
+use millstream::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex};
+use millstream::wire::{
+    DescribeClusterRequest, DescribeClusterResponse, RecoveryStateRequest, RecoveryStateResponse,
+};
+use std::path::PathBuf;
+
+/// The `endpoint_type` of controllers in DescribeCluster (KIP-919).
+const CONTROLLER_ENDPOINTS: i8 = 2;
+
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub(super) sources: Vec<Source>,
+    /// Why addresses gave no source.
+    pub(super) failures: Vec<String>,
+    tried: SortedSet<String>,
+}
+
+impl Gathered {
+    /// Uses the network only if `servers` are named, so that a rehearsal on copies stays away from their cluster.
+    pub(super) fn collect(
+        connect: &Connect,
+        controller: NodeId,
+        servers: &[String],
+        directories: &[PathBuf],
+    ) -> Result<Gathered, Failure> {
+        let mut gathered = Gathered::default();
+        for path in directories {
+            gathered
+                .sources
+                .push(recover::read_directory(&Files, path)?);
+        }
+        if servers.is_empty() {
+            return Ok(gathered);
+        }
+        for address in servers {
+            gathered.ask(connect, controller, address)?;
+        }
+        while let Some(address) = gathered.next_address(controller) {
+            gathered.ask(connect, controller, &address)?;
+        }
+        if gathered.sources.is_empty() {
+            let failures = gathered.failures.join(", ");
+            return Err(Failure::new(format!("no broker has sent its metadata: {failures}"))
+                .advise("name a running broker, or the log directories of stopped ones with --directory"));
+        }
+        gathered.check_controllers(connect)?;
+        Ok(gathered)
+    }
+
+    fn newest_image(&self) -> Option<&Image> {
+        let copies = self
+            .sources
+            .iter()
+            .filter_map(|source| source.metadata.as_ref());
+        copies
+            .max_by_key(|state| state.position)
+            .map(|state| &state.image)
+    }
+
+    /// An untried address of a registered broker that is not among the sources.
+    fn next_address(&self, controller: NodeId) -> Option<String> {
+        self.newest_image()?
+            .brokers()
+            .filter(|broker| {
+                broker.id != controller
+                    && self.sources.iter().all(|source| source.node != broker.id)
+            })
+            .flat_map(|broker| broker.endpoints.iter().map(address_of))
+            .find(|address| !self.tried.contains(address))
+    }
+
+    /// Adds the broker at that address. One that is down is noted; a controller is an error.
+    fn ask(&mut self, connect: &Connect, controller: NodeId, address: &str) -> Result<(), Failure> {
+        self.tried.insert(address.to_owned());
+        let request = RecoveryStateRequest {
+            controller_id: controller.0,
+        };
+        let reply = Direct::open(connect, address).and_then(|mut broker| {
+            broker.call(0, &request).map_err(|_| {
+                Failure::new(format!(
+                    "{address} did not answer the recovery request, which Apache Kafka and older releases do not know"
+                ))
+            })
+        });
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(failure) => {
+                self.failures.push(failure.to_string());
+                return Ok(());
+            }
+        };
+        let response: RecoveryStateResponse = reply.body()?;
+        if response.is_controller {
+            return Err(running_controller(address));
+        }
+        let is_known = self.sources.iter().any(|source| {
+            let is_same =
+                source.node.0 == response.node_id && source.cluster_id == *response.cluster_id;
+            is_same && matches!(source.origin, Origin::Broker(_))
+        });
+        if response.snapshot.is_empty() {
+            self.failures.push(format!("{address} has no metadata"));
+        } else if !is_known {
+            self.sources.push(source_of(address, &response)?);
+        }
+        Ok(())
+    }
+
+    /// The lock on the directories does not reveal a controller that runs on another disk or machine.
+    fn check_controllers(&self, connect: &Connect) -> Result<(), Failure> {
+        let request = DescribeClusterRequest {
+            endpoint_type: CONTROLLER_ENDPOINTS,
+            ..Default::default()
+        };
+        let controllers = self.newest_image().into_iter().flat_map(Image::controllers);
+        for address in
+            controllers.flat_map(|controller| controller.endpoints.iter().map(address_of))
+        {
+            if let Ok(reply) =
+                Direct::open(connect, &address).and_then(|mut node| node.call(1, &request))
+                && let Ok(response) = reply.body::<DescribeClusterResponse>()
+                && *response.cluster_id == self.sources[0].cluster_id
+            {
+                return Err(running_controller(&address));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn running_controller(address: &str) -> Failure {
+    Failure::new(format!("a controller is running at {address}"))
+        .advise("stop the controller first")
+}
+
+fn address_of(endpoint: &Endpoint) -> String {
+    let address = Address {
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+    };
+    address.to_string()
+}
+
+fn source_of(address: &str, response: &RecoveryStateResponse<'_>) -> Result<Source, Failure> {
+    let position = LogPosition {
+        end: Offset(response.metadata_end),
+        epoch: LeaderEpoch(response.metadata_epoch),
+    };
+    let state = State::from_snapshot(&response.snapshot, position)
+        .map_err(|fault| format!("{address}: {fault}"))?;
+    let replicas = response.logs.iter().map(|log| Replica {
+        topic: log.topic.to_string(),
+        id: PartitionId {
+            topic: log.topic_id,
+            index: PartitionIndex(log.partition),
+        },
+        last_epoch: LeaderEpoch(log.last_epoch),
+        log_end: Offset(log.log_end),
+        highest_epoch: LeaderEpoch(log.highest_epoch),
+        highest_producer_id: -1,
+    });
+    let omitted = (response.secrets_omitted > 0).then(|| {
+        format!(
+            "{} credentials and sensitive settings, which {address} does not send: they are kept only if the newest \
+             copy is read with --directory",
+            response.secrets_omitted
+        )
+    });
+    Ok(Source {
+        origin: Origin::Broker(address.to_owned()),
+        cluster_id: response.cluster_id.to_string(),
+        node: NodeId(response.node_id),
+        metadata: Some(state),
+        replicas: replicas.collect(),
+        warnings: omitted.into_iter().collect(),
+    })
+}
