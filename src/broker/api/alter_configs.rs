@@ -83,6 +83,8 @@ pub(super) fn ask(
     }
     let mut changes = Vec::new();
     let resources = wanted.into_iter().map(|(resource, edit)| {
+        let edit =
+            edit.and_then(|edit| check_cordoned(context, head, &resource, &edit).map(|()| edit));
         let verdict = match edit {
             _ if times[&resource] > 1 => Verdict::Refused(Refusal::new(
                 ErrorCode::INVALID_REQUEST,
@@ -117,6 +119,38 @@ pub(super) fn ask(
         .asks
         .push((Context::CONTROLLER, Ask::Admin(ask)));
     Progress::Wait(Pending::AlterConfigs(waiting))
+}
+
+/// Only a broker knows its paths, so a request that bypasses it may only remove entries of `cordoned.log.dirs`.
+fn check_cordoned(
+    context: &Context<'_>,
+    head: &Head,
+    resource: &Resource,
+    edit: &ConfigEdit,
+) -> Result<(), Refusal> {
+    const NAME: &str = "cordoned.log.dirs";
+    if resource.kind != Resource::BROKER || head.is_forwarded || !context.is_for_controllers() {
+        return Ok(());
+    }
+    let wanted = match edit {
+        ConfigEdit::Replace(settings) => settings.get(NAME),
+        ConfigEdit::Each(steps) => steps.iter().find_map(|(name, step)| match step {
+            ConfigStep::Set(value) | ConfigStep::Append(value) if name == NAME => Some(value),
+            _ => None,
+        }),
+    };
+    let current = context.image.config_value(resource, NAME).unwrap_or("");
+    let mut paths = wanted
+        .into_iter()
+        .flat_map(|value| value.split(','))
+        .map(str::trim);
+    if paths.all(|path| path.is_empty() || current.split(',').any(|known| known.trim() == path)) {
+        return Ok(());
+    }
+    let why = format!(
+        "A controller can only remove entries of {NAME}: send other changes to the broker."
+    );
+    Err(Refusal::new(ErrorCode::INVALID_CONFIG, why))
 }
 
 /// No name stands twice, and none lacks a value.

@@ -496,6 +496,8 @@ pub struct Head {
     throttle_time_ms: i32,
     /// Where the body begins in the frame, bytes.
     body: usize,
+    /// A broker has forwarded the request in an envelope.
+    is_forwarded: bool,
 }
 
 /// How far a request has come.
@@ -570,6 +572,7 @@ fn head(context: &mut Context<'_>, frame: &Pieces) -> Result<Head, DecodeError> 
         correlation_id: header.correlation_id,
         throttle_time_ms: 0,
         body: reader.position(),
+        is_forwarded: false,
     })
 }
 
@@ -627,6 +630,7 @@ impl Head {
             correlation_id: head.correlation_id,
             throttle_time_ms: 0,
             body: 0,
+            is_forwarded: false,
         }
     }
 

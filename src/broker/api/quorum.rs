@@ -404,6 +404,7 @@ fn envelope(
         correlation_id: header.correlation_id,
         throttle_time_ms: 0,
         body: reader.position(),
+        is_forwarded: true,
     };
     drop(reader);
     if !is_controllers(inside.key) {
