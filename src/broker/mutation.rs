@@ -42,6 +42,12 @@ pub enum Mutation {
     AnyControllerObeyed,
     /// A leader does not compare the epochs of a follower's log with its own.
     FetchedPastDivergence,
+    /// A follower whose records are all deleted fetches without a last epoch, and misses a divergence.
+    EmptiedLogNamesNoEpoch,
+    /// A compacted replica keeps the gap where a power failure has taken the end of a segment.
+    CompactedGapKept,
+    /// Tombstones are removed while a replica is away, and it does not notice when it returns.
+    TombstoneMissed,
     /// The shutdown of the controller's own broker counts as clean whatever its log directories say.
     OwnShutdownAssumedClean,
     /// A replaced broker keeps running and fetches with its successor's broker epoch.

@@ -50,6 +50,7 @@ mod consumer;
 mod conversation;
 mod cutting;
 mod disk;
+mod disk_faults;
 mod failed_sync;
 mod following;
 mod history;

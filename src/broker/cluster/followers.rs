@@ -7,6 +7,7 @@
 //! room, those that are behind their leader are left out of fetches.
 
 use super::Question;
+use super::fetch_errors::FetchErrors;
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::config::Replication;
 use crate::io::Pieces;
@@ -25,6 +26,7 @@ use crate::wire::{
     FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
 };
+use std::sync::Arc;
 
 /// The versions in which leaders are asked: every broker of Apache Kafka 4 knows them.
 const FETCH: i16 = 17;
@@ -34,15 +36,21 @@ const LIST_OFFSETS: i16 = 7;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
+/// The longest wait of a fetch while a log start is being checkpointed, in ms: DeleteRecords waits for the next fetch.
+const LOG_START_WAIT_MS: i32 = 50;
+
 /// The leaders that a shard follows.
 pub(super) struct Followers {
     node: NodeId,
+    cluster_id: Option<Arc<str>>,
     config: FetcherConfig,
     leaders: SortedMap<NodeId, Led>,
     /// Which leader each partition follows.
     followed: SortedMap<PartitionId, NodeId>,
     /// Bytes of throttled partitions that have been counted.
     counted: u64,
+    /// Counts that shard 0 has not answered yet. Until it has, the throttle may be used up, so no fetch is sent.
+    counts_in_flight: usize,
     used_up: UsedUp,
 }
 
@@ -50,9 +58,29 @@ pub(super) struct Followers {
 struct Led {
     peer: PeerId,
     fetcher: Fetcher,
+    errors: FetchErrors,
+    /// Partitions whose log start the last request understated, because it was not durable yet.
+    unconfirmed_starts: Vec<PartitionId>,
 }
 
 impl Led {
+    /// The next request, if one is due. It reports only log starts that survive a crash.
+    fn next_request(&mut self, now: Now, shard: &Shard) -> Option<FetchPlan> {
+        for id in self.unconfirmed_starts.drain(..) {
+            self.fetcher.name_again(id);
+        }
+        let mut plan = self.fetcher.next_request(now)?;
+        for partition in &mut plan.partitions {
+            let durable = shard.lagging_durable_start(partition.id);
+            if let Some(durable) = durable.filter(|start| *start < partition.log_start) {
+                partition.log_start = durable;
+                plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
+                self.unconfirmed_starts.push(partition.id);
+            }
+        }
+        Some(plan)
+    }
+
     /// These questions have no answer.
     fn lost(&mut self, questions: &[Question], now: Now) {
         for question in questions {
@@ -70,6 +98,7 @@ impl Followers {
     pub(super) fn new(node: NodeId, config: &Replication) -> Followers {
         Followers {
             node,
+            cluster_id: None,
             config: FetcherConfig {
                 backoff_ms: config.fetch_backoff_ms as u32,
                 wait_ms_max: config.fetch_wait_ms_max,
@@ -80,8 +109,14 @@ impl Followers {
             leaders: SortedMap::new(),
             followed: SortedMap::new(),
             counted: 0,
+            counts_in_flight: 0,
             used_up: UsedUp::default(),
         }
+    }
+
+    /// Sets the cluster id that fetches carry, so that a broker of another cluster refuses them.
+    pub(super) fn set_cluster_id(&mut self, cluster_id: Arc<str>) {
+        self.cluster_id = Some(cluster_id);
     }
 
     /// When [`Followers::drive`] has something to do without news, microseconds.
@@ -90,7 +125,8 @@ impl Followers {
             .leaders
             .values()
             .filter(|it| peers.is_connected(it.peer) && !peers.is_asked(it.peer));
-        ready.filter_map(|it| it.fetcher.poll_timeout()).min()
+        let due_us = ready.filter_map(|it| it.fetcher.poll_timeout()).min();
+        due_us.filter(|_| self.counts_in_flight == 0)
     }
 
     /// Takes in what has become of the shard's partitions.
@@ -120,6 +156,8 @@ impl Followers {
                 let led = self.leaders.entry(leader).or_insert_with(|| Led {
                     peer: peers.add(address.clone(), context),
                     fetcher: Fetcher::new(self.config),
+                    errors: FetchErrors::default(),
+                    unconfirmed_starts: Vec::new(),
                 });
                 let unanswered = peers.turn(led.peer, &address, context);
                 led.lost(&unanswered, context.now);
@@ -131,6 +169,7 @@ impl Followers {
                 };
                 let led = self.leaders.get_mut(&leader).expect("it is followed");
                 led.fetcher.unfollow(id);
+                led.errors.forget(id);
             }
             ReplicaNews::Appended {
                 id,
@@ -145,8 +184,11 @@ impl Followers {
                 }
             }
             ReplicaNews::Failed(id) => {
-                if let Some(fetcher) = self.fetcher(id) {
-                    fetcher.append_failed(context.now, id, shard.position_here(id));
+                let position = shard.position_here(id);
+                if let Some(fetcher) = self.fetcher(id)
+                    && let Some(marks) = fetcher.append_failed_with_marks(context.now, id, position)
+                {
+                    shard.follow_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::BeginsEarlier(id, first) => {
@@ -196,17 +238,20 @@ impl Followers {
             peers.remove(led.peer, context);
         }
         for led in self.leaders.values_mut() {
-            if !peers.is_connected(led.peer) || peers.is_asked(led.peer) {
+            if self.counts_in_flight > 0
+                || !peers.is_connected(led.peer)
+                || peers.is_asked(led.peer)
+            {
                 continue;
             }
             if let Some(until_us) = used_up_until_us {
                 let is_throttled = |id| shard.is_fetched_throttled(id);
                 led.fetcher.hold_back(now, until_us, is_throttled);
             }
-            let Some(plan) = led.fetcher.next_request(now) else {
+            let Some(plan) = led.next_request(now, shard) else {
                 continue;
             };
-            let request = request(self.node, broker_epoch, &plan);
+            let request = request(self.cluster_id.as_deref(), self.node, broker_epoch, &plan);
             peers.ask(led.peer, FETCH, &request, Question::Records, context);
         }
     }
@@ -223,6 +268,7 @@ impl Followers {
         let Some(bound) = bound.filter(|_| bytes > 0) else {
             return;
         };
+        self.counts_in_flight += 1;
         let ask = Ask::ChargeReplicas {
             way: Way::In,
             bytes,
@@ -236,6 +282,7 @@ impl Followers {
     /// It is counted: partitions that are behind have to wait for so long.
     pub(super) fn counted(&mut self, now: Now, held_ms: i32, shard: &Shard) {
         let bound = shard.config().replication.fetched_rate_max;
+        self.counts_in_flight -= 1;
         self.used_up = UsedUp::new(now, held_ms, bound.unwrap_or(u64::MAX));
     }
 
@@ -268,6 +315,19 @@ impl Followers {
             let (answers, sets) = take_apart(&response);
             (response.error_code, response.session_id, answers, sets)
         };
+        let results = answers
+            .iter()
+            .map(|answer| (Some(answer.id), ErrorCode(answer.error)));
+        for (id, error) in results.chain([(None, error)]) {
+            let is_followed = || id.is_none_or(|id| led.fetcher.follows(id));
+            if (error == ErrorCode::NONE || is_followed()) && led.errors.record(now, id, error) {
+                let subject = id.map_or("records".into(), |id| partition_name(shard, id));
+                let (leader, code, cause) = (peers.address(peer), error.name(), error.message());
+                tracing::warn!(
+                    "failed to fetch {subject} from the leader at {leader}: {code}: {cause}"
+                );
+            }
+        }
         let epochs = |id, epoch| shard.epoch_end_here(id, epoch);
         let steps = led.fetcher.answered(now, error.0, session, answers, epochs);
         let mut records = cut_out(frame, sets);
@@ -291,7 +351,7 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> Result<(), DecodeError> {
-        match offset_told(frame)? {
+        match offset_told(frame, id, shard)? {
             Some(start) => self.ask_offset(peer, (id, epoch), Some(start), shard, peers, context),
             None => self.lost(peer, &[Question::LogStart(id, epoch)], context.now),
         }
@@ -300,6 +360,9 @@ impl Followers {
 
     /// Asks a leader where its log begins or, once that is known, where it ends. The request names the topic, whose image
     /// may not be in force here yet: then the partition tries again later.
+    ///
+    /// ListOffsets carries neither a cluster id nor a topic id. It is only sent on the connection on which a fetch with
+    /// both was just found out of range; after a reconnection the partition begins with a fetch again.
     fn ask_offset(
         &mut self,
         peer: PeerId,
@@ -332,13 +395,37 @@ impl Followers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> Result<(), DecodeError> {
-        let leader = offset_told(frame)?.map(|end| LeaderOffsets { start, end });
-        let fetcher = self.fetcher(id);
+        let leader = offset_told(frame, id, shard)?.map(|end| LeaderOffsets { start, end });
+        // The partition may follow another leader by now, of whose log these offsets say nothing.
+        let fetcher = self.led_by(peer).map(|led| &mut led.fetcher);
         let step = fetcher.and_then(|it| it.offsets_answered(context.now, id, leader));
         if let Some(step) = step {
             self.take_step(peer, step, Pieces::new(), shard, peers, context);
         }
         Ok(())
+    }
+
+    /// Appends fetched records, unless the replica has to be copied again because it may have missed tombstones.
+    fn append(
+        &mut self,
+        id: PartitionId,
+        records: Pieces,
+        shard: &mut Shard,
+        context: &mut PeerContext<'_>,
+    ) {
+        if shard.may_miss_tombstones(context.now, id, &records)
+            && let Some(start) = self
+                .fetcher(id)
+                .and_then(|fetcher| fetcher.restart_copy(id))
+        {
+            tracing::warn!(
+                "copying {} again from offset {start}: the replica lags by more than delete.retention.ms, and the \
+                 leader has compacted records that it lacks",
+                partition_name(shard, id)
+            );
+            return cut(shard, id, Cut::All(start), context);
+        }
+        shard.append_fetched(context.now, id, records);
     }
 
     fn take_step(
@@ -351,7 +438,7 @@ impl Followers {
         context: &mut PeerContext<'_>,
     ) {
         match step {
-            Step::Append(id) => shard.append_fetched(context.now, id, records),
+            Step::Append(id) => self.append(id, records, shard, context),
             Step::Cut(id, offset) => cut(shard, id, Cut::From(offset), context),
             Step::BeginAt(id, offset) => cut(shard, id, Cut::All(offset), context),
             Step::AskOffsets(id, epoch) => {
@@ -364,15 +451,31 @@ impl Followers {
 
 fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
     if let Err(error) = shard.truncate(id, cut, context.out) {
-        tracing::warn!("a follower's log cannot be cut now: {}", error.name());
+        let (partition, offset) = (partition_name(shard, id), cut.at());
+        tracing::warn!(
+            "failed to truncate {partition} to offset {offset}: {}",
+            error.name()
+        );
     }
 }
 
-fn request(node: NodeId, broker_epoch: i64, plan: &FetchPlan) -> FetchRequest<'static> {
-    let mut topics: Few<FetchTopic<'static>> = Few::new();
-    let mut partitions = plan.partitions.clone();
-    partitions.sort_by_key(|it| it.id);
-    for asked in &partitions {
+/// `<topic>-<partition>`, with the topic's id while its name is not known.
+fn partition_name(shard: &Shard, id: PartitionId) -> String {
+    match shard.image().topic_by_id(id.topic) {
+        Some(topic) => format!("{}-{}", topic.name, id.index),
+        None => format!("{}-{}", id.topic, id.index),
+    }
+}
+
+/// The partitions keep the plan's order, even if a topic then appears twice: the leader fills its response in that order.
+fn request<'a>(
+    cluster_id: Option<&'a str>,
+    node: NodeId,
+    broker_epoch: i64,
+    plan: &FetchPlan,
+) -> FetchRequest<'a> {
+    let mut topics: Few<FetchTopic<'a>> = Few::new();
+    for asked in &plan.partitions {
         let partition = FetchPartition {
             partition: asked.id.index.0,
             current_leader_epoch: asked.leader_epoch.0,
@@ -397,6 +500,7 @@ fn request(node: NodeId, broker_epoch: i64, plan: &FetchPlan) -> FetchRequest<'s
         ..Default::default()
     });
     FetchRequest {
+        cluster_id: cluster_id.map(Into::into),
         replica_state: FetchReplicaState {
             replica_id: node.0,
             replica_epoch: broker_epoch,
@@ -464,10 +568,24 @@ fn cut_out(frame: &mut Pieces, sets: Vec<RecordSet>) -> SortedMap<PartitionId, P
     records
 }
 
-/// The only offset of an answer to ListOffsets, if it has one.
-fn offset_told(frame: &Pieces) -> Result<Option<Offset>, DecodeError> {
+/// The partition's offset in a ListOffsets response, if it has one and the topic's name still stands for its id.
+fn offset_told(
+    frame: &Pieces,
+    id: PartitionId,
+    shard: &Shard,
+) -> Result<Option<Offset>, DecodeError> {
     let (_, response) = decode_response::<ListOffsetsResponse<'_>>(frame.chunks(), LIST_OFFSETS)?;
-    let partition = response.topics.first().and_then(|it| it.partitions.first());
+    let name = shard
+        .image()
+        .topic_by_id(id.topic)
+        .map(|topic| &*topic.name);
+    let topics = response
+        .topics
+        .iter()
+        .filter(|topic| Some(&*topic.name) == name);
+    let partition = topics
+        .flat_map(|topic| &topic.partitions)
+        .find(|partition| partition.partition_index == id.index.0);
     let told = partition.filter(|it| it.error_code == ErrorCode::NONE && it.offset >= 0);
     Ok(told.map(|it| Offset(it.offset)))
 }
@@ -491,5 +609,44 @@ fn offsets(
             }],
         }],
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    #[test]
+    fn a_fetch_identifies_its_sender_and_keeps_the_fair_order() {
+        let order = [(2, 1), (1, 0), (2, 0)];
+        let partitions = order.map(|(topic, index)| crate::replica::FetchPartition {
+            id: PartitionId {
+                topic: Uuid([topic; 16]),
+                index: PartitionIndex(index),
+            },
+            leader_epoch: LeaderEpoch(0),
+            offset: Offset(0),
+            last_epoch: LeaderEpoch::UNKNOWN,
+            log_start: Offset(0),
+            bytes_max: 1,
+        });
+        let plan = FetchPlan {
+            session_id: 0,
+            session_epoch: 0,
+            partitions: partitions.into(),
+            forgotten: Vec::new(),
+            wait_ms_max: 0,
+            bytes_min: 1,
+            bytes_max: 1,
+        };
+        let request = request(Some("cluster"), NodeId(2), 7, &plan);
+        assert_eq!(request.cluster_id.as_deref(), Some("cluster"));
+        assert_eq!(request.replica_state.replica_epoch, 7);
+        let sent = request
+            .topics
+            .iter()
+            .map(|topic| (topic.topic_id.0[0], topic.partitions[0].partition));
+        assert_eq!(sent.collect::<Vec<_>>(), order);
     }
 }

@@ -15,6 +15,7 @@ mod controllers;
 mod copy_writer;
 mod decisions;
 mod directories;
+mod fetch_errors;
 mod followers;
 mod in_sync;
 mod lineage;
@@ -129,6 +130,12 @@ impl Cluster {
             followers: Followers::new(config.node_id, replication),
             watch: Watch::default(),
         }
+    }
+
+    /// Sets the cluster id that replica fetches carry.
+    pub(crate) fn with_cluster_id(mut self, cluster_id: &str) -> Cluster {
+        self.followers.set_cluster_id(cluster_id.into());
+        self
     }
 
     /// Begins to talk with the controllers (shard 0).

@@ -116,6 +116,10 @@ pub struct Log {
     pub(super) roll_due: bool,
     /// The place of the sealed segment that was read last: a consumer of a backlog stays in one for long.
     pub(super) last_read: usize,
+    /// Compaction keeps expired tombstones and markers, because a replica may lack them.
+    pub(super) keeps_tombstones: bool,
+    /// The disk was too full for the derived files when the log was loaded.
+    lacks_derived_files: bool,
 }
 
 /// Where a batch is to be written.
@@ -258,6 +262,8 @@ impl Log {
             producers_ahead: SortedMap::new(),
             roll_due: false,
             last_read: 0,
+            keeps_tombstones: false,
+            lacks_derived_files: false,
         };
         log.settle(log_start, log.high, log_end);
         log
@@ -344,6 +350,28 @@ impl Log {
     /// The leader epochs.
     pub fn epochs(&self) -> &Epochs {
         &self.epochs
+    }
+
+    /// The epoch that a follower sends with its fetch: that of its last record. A log whose records are all deleted
+    /// can diverge too, so it names the epoch in force at its end or, if that is lost, the oldest possible one.
+    pub(crate) fn last_fetched_epoch(&self) -> LeaderEpoch {
+        let is_emptied = self.log_start == self.log_end && self.log_end > Offset(0);
+        if is_emptied && !planted(Mutation::EmptiedLogNamesNoEpoch) {
+            return self.epochs.latest().unwrap_or(LeaderEpoch(0));
+        }
+        let last = self.epochs.epoch_of(Offset(self.log_end.0 - 1));
+        last.unwrap_or(LeaderEpoch::UNKNOWN)
+    }
+
+    /// Notes that the load could not write all indexes, snapshots or epochs.
+    pub(crate) fn note_unwritten_files(&mut self) {
+        self.lacks_derived_files = true;
+        self.producers.forget_snapshot();
+    }
+
+    /// Whether [`Log::note_unwritten_files`] was called.
+    pub(crate) fn lacks_derived_files(&self) -> bool {
+        self.lacks_derived_files
     }
 
     /// How many producers are known.
@@ -709,6 +737,7 @@ impl Log {
         assert!(self.staged.is_empty(), "a replica begins without appends");
         let offset = offset.clamp(self.log_start, self.log_end);
         let mark = self.mark(offset);
+        self.decide(offset);
         self.settle(self.log_start, mark, self.log_end);
     }
 

@@ -61,6 +61,7 @@ pub use names::{
     swaps_to_finish,
 };
 pub use producers::ProducerState;
+pub(crate) use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
 pub use retention::{AgeClock, RetentionRules};
 pub(crate) use scan::Walk;

@@ -388,6 +388,18 @@ impl Producers {
             .collect()
     }
 
+    /// Whether a coordinator has written a marker for any of them.
+    pub(crate) fn has_markers(&self) -> bool {
+        self.known
+            .values()
+            .any(|producer| producer.coordinator_epoch >= 0)
+    }
+
+    /// The last snapshot that was taken could not be written.
+    pub(crate) fn forget_snapshot(&mut self) {
+        self.snapshot_at = Offset(0);
+    }
+
     /// The first offsets of the open transactions.
     pub(crate) fn open(&self) -> impl Iterator<Item = Offset> {
         self.open.keys().copied()

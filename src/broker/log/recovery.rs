@@ -5,6 +5,8 @@
 //!
 //! An I/O error ends the load. It never cuts: a disk that cannot be read may hold good data.
 
+mod undecided;
+
 use super::aborted::{Aborted, parse_aborted};
 use super::damage::{Fault, Found};
 use super::derive::Derived;
@@ -142,7 +144,17 @@ impl std::error::Error for LoadError {}
 ///
 /// # Errors
 /// A file could not be read, or is none of ours. Nothing may be cut or deleted then.
-pub fn load(config: LogConfig, mut files: Files<'_>, now: Timestamp) -> Result<Loaded, LoadError> {
+pub fn load(config: LogConfig, files: Files<'_>, now: Timestamp) -> Result<Loaded, LoadError> {
+    load_replica(config, files, None, now)
+}
+
+/// [`load`] for a log that may be committed only up to `high_watermark`.
+pub(crate) fn load_replica(
+    config: LogConfig,
+    mut files: Files<'_>,
+    high_watermark: Option<Offset>,
+    now: Timestamp,
+) -> Result<Loaded, LoadError> {
     if let Some(huge) = files
         .segments
         .iter()
@@ -171,7 +183,11 @@ pub fn load(config: LogConfig, mut files: Files<'_>, now: Timestamp) -> Result<L
         config: Arc::new(config),
         files,
     };
-    loading.run()
+    let mut loaded = loading.run()?;
+    if let Some(high_watermark) = high_watermark {
+        loading.restore_undecided(&mut loaded.log, high_watermark)?;
+    }
+    Ok(loaded)
 }
 
 struct Loading<'a> {
@@ -483,8 +499,8 @@ impl Loading<'_> {
     /// the next segment. A follower only fetches behind its log's end, so the gap would stay in a replica that counts as
     /// in sync. The only copy of a log keeps what it has.
     ///
-    /// Compaction leaves gaps, too. Where it is off now, it did so in segments that were closed, and closing ends with
-    /// the snapshot behind the segment.
+    /// Compaction leaves gaps, too, but only in closed segments, and closing ends with the snapshot after the segment.
+    /// A gap that was copied from a compacted leader just before the crash cannot be told apart, and is fetched again.
     fn has_lost_end(&self, at: usize, end: Offset, log_start: Offset) -> bool {
         let files = &self.files;
         let Some(next) = files.segments.get(at + 1) else {
@@ -497,7 +513,8 @@ impl Loading<'_> {
                 .iter()
                 .any(|(offset, _)| *offset == next.base)
         };
-        files.is_replicated && !self.config.compact && is_gap && !is_closed()
+        let is_ignored = self.config.compact && planted(Mutation::CompactedGapKept);
+        files.is_replicated && is_gap && !is_closed() && !is_ignored
     }
 
     /// The producers as of a segment's base, behind every batch before it, which may be a gap away. A start

@@ -1,5 +1,6 @@
 //! Why a connection ends, in words for the log.
 
+use crate::io::File;
 use std::fmt;
 use std::io;
 
@@ -32,7 +33,40 @@ pub enum Disconnect {
     File(io::Error),
 }
 
+/// The cause of a [`Disconnect::File`], with the file.
+#[derive(Debug)]
+struct ReadError {
+    file: File,
+    error: io::Error,
+}
+
+impl fmt::Display for ReadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.error.fmt(f)
+    }
+}
+
+impl std::error::Error for ReadError {}
+
 impl Disconnect {
+    /// Names the file, if a read has failed.
+    pub(super) fn with_file(self, file: &File) -> Disconnect {
+        let Disconnect::File(error) = self else {
+            return self;
+        };
+        let file = file.clone();
+        Disconnect::File(io::Error::new(error.kind(), ReadError { file, error }))
+    }
+
+    /// The file that could not be read, and the system's error.
+    pub(crate) fn unreadable_file(&self) -> Option<(&File, &io::Error)> {
+        let Disconnect::File(error) = self else {
+            return None;
+        };
+        let ReadError { file, error } = error.get_ref()?.downcast_ref()?;
+        Some((file, error))
+    }
+
     /// Whether it is an ordinary end, not worth more than a debug line.
     pub fn is_ordinary(&self) -> bool {
         match self {

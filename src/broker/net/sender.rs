@@ -292,7 +292,9 @@ impl Sender {
             Ok(Some(count)) => Ok(count),
             Err(error) => Err(error),
         };
-        let count = self.unless_blocked(result, metrics, broken_or_file)?;
+        let count = self
+            .unless_blocked(result, metrics, broken_or_file)
+            .map_err(|why| self.name_file(0, why))?;
         metrics.counters.bytes_sent_by_sendfile += count as u64;
         let left = self.advance_file(0, count);
         if left == 0 {
@@ -300,6 +302,15 @@ impl Sender {
         }
         self.blocked |= left > 0;
         Ok(count)
+    }
+
+    /// Adds the file of that item to the cause of a disconnect.
+    #[cold]
+    fn name_file(&self, at: usize, why: Disconnect) -> Disconnect {
+        match &self.queue[at].what {
+            What::File { range, .. } => why.with_file(&range.file),
+            _ => why,
+        }
     }
 
     /// A read has ended.
@@ -327,7 +338,7 @@ impl Sender {
             Ok(0) => return Err(Disconnect::File(cut_short())),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
-            Err(error) => return Err(Disconnect::File(error)),
+            Err(error) => return Err(self.name_file(at, Disconnect::File(error))),
         };
         assert!(count == bytes.len() && count <= wanted, "a read of {count}");
         metrics.counters.bytes_read += count as u64;
@@ -363,7 +374,7 @@ impl Sender {
             Ok(Some((_, 0))) => return Err(Disconnect::File(cut_short())),
             Ok(Some(filled)) => filled,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
-            Err(error) => return Err(Disconnect::File(error)),
+            Err(error) => return Err(self.name_file(0, Disconnect::File(error))),
         };
         metrics.counters.bytes_spliced += left as u64;
         let pipe = Some(pipe);

@@ -40,7 +40,7 @@ pub struct FetcherConfig {
 pub struct Position {
     /// The offset behind its last record.
     pub end: Offset,
-    /// The leader epoch that wrote its last record, [`LeaderEpoch::UNKNOWN`] if it has none.
+    /// The leader epoch that wrote its last record, even a deleted one; [`LeaderEpoch::UNKNOWN`] if there never was one.
     pub last_epoch: LeaderEpoch,
     /// Where it begins.
     pub log_start: Offset,
@@ -164,6 +164,8 @@ struct Followed {
     in_session: bool,
     /// The next request names it; answers until then are about what it was.
     queued: bool,
+    /// The log was empty under this leader and has not caught up yet, so all its records come from this leader.
+    is_copying: bool,
     /// Errors one after the other.
     failures: u32,
     /// When it last got records, beside others: those that waited longest are named first.
@@ -268,6 +270,11 @@ impl Fetcher {
         self.partitions.is_empty()
     }
 
+    /// Whether the partition follows this leader.
+    pub(crate) fn follows(&self, id: PartitionId) -> bool {
+        self.partitions.contains_key(&id)
+    }
+
     /// The partition follows this leader in this epoch. One that was followed begins anew.
     pub fn follow(&mut self, id: PartitionId, leader_epoch: LeaderEpoch, position: Position) {
         self.unfollow(id);
@@ -282,6 +289,7 @@ impl Fetcher {
             phase: Phase::Aside,
             in_session: false,
             queued: false,
+            is_copying: false,
             failures: 0,
             turn: 0,
         };
@@ -542,6 +550,49 @@ impl Fetcher {
         }
     }
 
+    /// [`Fetcher::append_failed`], which also returns the log's new marks: retention, which makes room for the next
+    /// append, stops at the high watermark.
+    pub(crate) fn append_failed_with_marks(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        position: Option<Position>,
+    ) -> Option<Marks> {
+        if self.partitions.get(&id)?.phase != Phase::Appending {
+            return None;
+        }
+        self.append_failed(now, id, position);
+        self.partitions.get_mut(&id)?.mark()
+    }
+
+    /// Has the next request name the partition although it has not moved.
+    pub(crate) fn name_again(&mut self, id: PartitionId) {
+        if let Some(followed) = self.partitions.get_mut(&id) {
+            self.agenda.name(id, followed);
+        }
+    }
+
+    /// Gives up the records of the last response, to copy the leader's log from its start, then [`Fetcher::moved`].
+    /// Returns that start, or nothing if such a copy is already under way.
+    pub(crate) fn restart_copy(&mut self, id: PartitionId) -> Option<Offset> {
+        let followed = self.partitions.get_mut(&id)?;
+        let Marks {
+            log_start,
+            high_watermark,
+        } = followed.leader;
+        // A replica that has all committed records may be in the ISR, and must keep them.
+        let is_lagging = followed.position.end < high_watermark;
+        if followed.is_copying
+            || !is_lagging
+            || log_start < Offset(0)
+            || planted(Mutation::TombstoneMissed)
+        {
+            return None;
+        }
+        self.agenda.enter(id, followed, Phase::Moving);
+        Some(log_start)
+    }
+
     /// The log ends in the middle of the first batch of the last answer: records were deleted up to there. If nothing
     /// before counts any more, here or at the leader, the log is to begin anew with that batch, then
     /// [`Fetcher::moved`]. Says whether it is. The same offset is asked for again: the leader serves no earlier one.
@@ -634,10 +685,16 @@ impl Followed {
         epochs: &mut impl FnMut(PartitionId, LeaderEpoch) -> EpochEnd,
     ) -> (Next, Option<Step>) {
         let id = answer.id;
+        let is_empty = self.position.log_start == self.position.end;
         if let Some(leader) = answer.diverging {
             let mut to = cut(leader, epochs(id, leader.epoch), self.position.end);
             if planted(Mutation::TruncatedToHighWatermark) {
                 to = self.position.high_watermark;
+            }
+            // An empty log may name an epoch in which nothing was written. The leader's older one then takes its place.
+            if is_empty && to == self.position.end && leader.epoch < self.position.last_epoch {
+                self.position.last_epoch = leader.epoch;
+                return (Next::Enter(Phase::Fetching), None);
             }
             // Anything else would be asked again and answered again.
             let gets_on = (Offset(0)..self.position.end).contains(&to);
@@ -650,6 +707,8 @@ impl Followed {
             high_watermark: answer.high_watermark,
             log_start: answer.log_start,
         };
+        self.is_copying =
+            (self.is_copying || is_empty) && self.position.end < answer.high_watermark;
         if answer.has_records {
             return (Next::Enter(Phase::Appending), Some(Step::Append(id)));
         }

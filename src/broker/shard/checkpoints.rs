@@ -7,21 +7,28 @@
 //! replication-offset-checkpoint     the high watermarks of partitions with several replicas
 //! ```
 //!
-//! Shards tell shard 0 of changes; it writes a file at most once per that file's interval. An entry that is too low
+//! Shards tell shard 0 of changes; it writes a file at that file's interval, or at once if an operation
+//! waits for it. An entry that is too low
 //! costs time at the next start, or has a log compacted once more. One that is too high would lose data: only
 //! offsets whose fsync has returned get here, an image that takes a partition away is not in force before its entries
 //! are out of the files (a log of the same name may come next), and a log is not cut before nothing here lies behind
 //! the cut.
 
+mod file;
+mod mail;
+mod writer;
+
+pub(super) use mail::CheckpointMail;
+
 use super::mail::ClosedLog;
-use super::{Answer, Change, FoundDirectory, Mail, Outbox, ReturnTo, Shard, Waiting};
+use super::{Change, FoundDirectory, Mail, Outbox, ReturnTo, Shard};
 use crate::log;
 use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{Task, TaskOutcome};
 use crate::types::{Now, Offset, PartitionId, ShardId};
-use std::path::PathBuf;
+use file::{CheckpointFile, Key};
 use std::sync::Arc;
+use writer::{Awaiting, Waiter};
 
 /// The file of how far logs are durable.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -32,9 +39,6 @@ pub const CLEANED: &str = "cleaner-offset-checkpoint";
 /// The file of high watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 
-/// After so long files that could not be written are tried again, microseconds.
-const WRITE_AGAIN_US: u64 = 5_000_000;
-
 /// An offset per topic and partition, as in the files.
 pub type Known = SortedMap<(Arc<str>, i32), Offset>;
 
@@ -42,9 +46,7 @@ pub type Known = SortedMap<(Arc<str>, i32), Offset>;
 #[derive(Debug, Default)]
 pub struct Checkpoint {
     name: &'static str,
-    known: Vec<Known>,
-    /// Directories whose file says something else.
-    is_behind: Vec<bool>,
+    files: Vec<CheckpointFile>,
 }
 
 impl Checkpoint {
@@ -52,8 +54,7 @@ impl Checkpoint {
     pub fn new(name: &'static str, known: Vec<Known>) -> Checkpoint {
         Checkpoint {
             name,
-            is_behind: vec![false; known.len()],
-            known,
+            files: known.into_iter().map(CheckpointFile::new).collect(),
         }
     }
 
@@ -64,76 +65,58 @@ impl Checkpoint {
 
     /// What a directory's file is to say.
     pub fn known(&self, log_dir: usize) -> &Known {
-        &self.known[log_dir]
+        self.files[log_dir].entries()
     }
 
     /// The text of a directory's file.
     pub fn text(&self, log_dir: usize) -> String {
-        let offsets = self.known[log_dir].iter();
+        let offsets = self.known(log_dir).iter();
         let offsets = offsets.map(|((topic, index), at)| ((topic.to_string(), *index), *at));
         log::offsets_text(&offsets.collect())
     }
+}
 
-    /// An entry is that now, or none. Says whether it was another.
-    fn set(&mut self, log_dir: usize, key: (Arc<str>, i32), offset: Option<Offset>) -> bool {
-        let known = &mut self.known[log_dir];
-        let before = match offset {
-            Some(offset) => known.insert(key, offset),
-            None => known.remove(&key),
-        };
-        self.is_behind[log_dir] |= before != offset;
-        before != offset
-    }
+/// The kinds of checkpoint, in the order of `Checkpoints::all`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    RecoveryPoints,
+    LogStarts,
+    Cleaned,
+    HighWatermarks,
+}
 
-    /// An entry says no more than that. Says whether it did.
-    fn lower(&mut self, log_dir: usize, key: &(Arc<str>, i32), offset: Offset) -> bool {
-        let entry = self.known[log_dir].get_mut(key);
-        let Some(entry) = entry.filter(|entry| **entry > offset) else {
-            return false;
-        };
-        *entry = offset;
-        self.is_behind[log_dir] = true;
-        true
-    }
+impl Kind {
+    const ALL: [Kind; 4] = [
+        Kind::RecoveryPoints,
+        Kind::LogStarts,
+        Kind::Cleaned,
+        Kind::HighWatermarks,
+    ];
 
-    /// Entries stay that this holds for, by directory and partition. Says whether any went.
-    fn retain(&mut self, stays: impl Fn(usize, &(Arc<str>, i32)) -> bool) -> bool {
-        let mut any = false;
-        for (log_dir, known) in self.known.iter_mut().enumerate() {
-            let before = known.len();
-            known.retain(|key, _| stays(log_dir, key));
-            self.is_behind[log_dir] |= known.len() < before;
-            any |= known.len() < before;
+    fn of(self, log_dir: usize) -> FileId {
+        FileId {
+            kind: self,
+            log_dir,
         }
-        any
     }
 }
 
-/// Something that goes on when the files say what is known now.
-enum Awaiting {
-    Install(u64),
-    FirstImage(ReturnTo),
-    Cut(ShardId, PartitionId),
-    Place(ShardId, PartitionId),
+/// One checkpoint file of one log directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct FileId {
+    kind: Kind,
+    log_dir: usize,
 }
 
 /// What shard 0 knows of all logs.
 #[derive(Default)]
 pub struct Checkpoints {
-    recovery_points: Checkpoint,
-    log_starts: Checkpoint,
-    cleaned: Checkpoint,
-    high_watermarks: Checkpoint,
+    all: [Checkpoint; 4],
     /// Whose directories the start of a member has found, until its first image: the files know names only.
     found: SortedMap<(usize, (Arc<str>, i32)), PartitionId>,
-    /// Installs and cuts that wait for the next write.
-    awaiting: Vec<Awaiting>,
-    /// Those that wait for the write under way.
-    written_for: Vec<Awaiting>,
+    waiters: Vec<Waiter>,
+    /// No file is due earlier.
     due_us: Option<u64>,
-    writing: bool,
-    /// The last write has failed, which has been said.
-    is_failing: bool,
     /// The clean stop writes the files from here on.
     stopped: bool,
 }
@@ -147,36 +130,42 @@ impl Checkpoints {
         high_watermarks: Checkpoint,
     ) -> Checkpoints {
         Checkpoints {
-            recovery_points,
-            log_starts,
-            cleaned,
-            high_watermarks,
+            all: [recovery_points, log_starts, cleaned, high_watermarks],
             ..Checkpoints::default()
         }
     }
 
-    fn all(&mut self) -> [&mut Checkpoint; 4] {
-        [
-            &mut self.recovery_points,
-            &mut self.log_starts,
-            &mut self.cleaned,
-            &mut self.high_watermarks,
-        ]
+    fn file(&mut self, id: FileId) -> &mut CheckpointFile {
+        &mut self.all[id.kind as usize].files[id.log_dir]
     }
 
-    /// Drops the entries that this does not hold for, and has the files written at once. Says whether there were any:
-    /// only then `awaiting` waits.
-    fn retain(
-        &mut self,
-        stays: impl Fn(usize, &(Arc<str>, i32)) -> bool,
-        awaiting: Awaiting,
-    ) -> bool {
-        let any = self.all().map(|it| it.retain(&stays)).contains(&true);
-        if any {
-            self.awaiting.push(awaiting);
-            self.is_due(0);
+    fn file_ids(&self) -> impl Iterator<Item = FileId> + use<> {
+        (0..self.all[0].files.len()).flat_map(|log_dir| Kind::ALL.map(|kind| kind.of(log_dir)))
+    }
+
+    /// Sets or removes an entry. A change is written at `due_us` at the latest.
+    fn set(&mut self, id: FileId, key: &Key, offset: Option<Offset>, due_us: u64) {
+        self.file(id).set(key, offset, due_us);
+        if let Some(due_us) = self.file(id).due_us() {
+            self.is_due(due_us);
         }
-        any
+    }
+
+    /// Lowers a log's entries to its new end. Returns the files that may have higher ones on disk.
+    fn lower(&mut self, log: &CutLog) -> Vec<FileId> {
+        let key = (log.topic.clone(), log.partition.index.0);
+        let files = Kind::ALL.into_iter().map(|kind| kind.of(log.log_dir));
+        files
+            .filter(|id| self.file(*id).lower(&key, log.at))
+            .collect()
+    }
+
+    /// Removes the entries that do not stay. Returns the files that may have such entries on disk.
+    fn retain(&mut self, stays: impl Fn(usize, &Key) -> bool) -> Vec<FileId> {
+        let files = self.file_ids();
+        files
+            .filter(|id| self.file(*id).retain(|key| stays(id.log_dir, key)))
+            .collect()
     }
 
     /// Something is to be written, then at the latest.
@@ -186,7 +175,7 @@ impl Checkpoints {
 
     /// When the files are to be written.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.due_us.filter(|_| !self.writing && !self.stopped)
+        self.due_us
     }
 
     /// The clean stop writes the files itself, from what the shards report.
@@ -199,6 +188,9 @@ impl Shard {
     /// A log of this shard is durable up to there, which shard 0 writes down.
     pub(super) fn durable(&mut self, slot: u32, recovery_point: Offset, out: &mut Outbox) {
         let partition = self.slot(slot);
+        if partition.has_lowered_checkpoints() {
+            return;
+        }
         let mail = Mail::Durable {
             log_dir: partition.log_dir,
             topic: partition.topic.clone(),
@@ -222,11 +214,12 @@ impl Shard {
         }
         let interval_us = u64::from(self.config.recovery_point_checkpoint_ms) * 1000;
         let key = (topic, partition.index.0);
-        let checkpoints = &mut self.checkpoints;
-        let points = &mut checkpoints.recovery_points;
-        if points.set(log_dir, key, Some(recovery_point)) {
-            checkpoints.is_due(now.monotonic_us + interval_us);
-        }
+        let (file, due_us) = (
+            Kind::RecoveryPoints.of(log_dir),
+            now.monotonic_us + interval_us,
+        );
+        self.checkpoints
+            .set(file, &key, Some(recovery_point), due_us);
     }
 
     /// A log begins there now; nothing where it begins with its first segment.
@@ -243,10 +236,8 @@ impl Shard {
         }
         let interval_us = u64::from(self.config.log_start_checkpoint_ms) * 1000;
         let key = (topic, partition.index.0);
-        let checkpoints = &mut self.checkpoints;
-        if checkpoints.log_starts.set(log_dir, key, log_start) {
-            checkpoints.is_due(now.monotonic_us + interval_us);
-        }
+        let (file, due_us) = (Kind::LogStarts.of(log_dir), now.monotonic_us + interval_us);
+        self.checkpoints.set(file, &key, log_start, due_us);
     }
 
     /// A log is compacted up to there: written at once, as in Kafka.
@@ -262,10 +253,12 @@ impl Shard {
             return;
         }
         let key = (topic, partition.index.0);
-        let checkpoints = &mut self.checkpoints;
-        if checkpoints.cleaned.set(log_dir, key, Some(cleaned)) {
-            checkpoints.is_due(now.monotonic_us);
-        }
+        self.checkpoints.set(
+            Kind::Cleaned.of(log_dir),
+            &key,
+            Some(cleaned),
+            now.monotonic_us,
+        );
     }
 
     /// The high watermarks of a shard's partitions with several replicas, as they are each
@@ -276,36 +269,16 @@ impl Shard {
                 continue;
             }
             let key = (mark.topic, mark.partition.index.0);
-            let checkpoints = &mut self.checkpoints;
-            if checkpoints
-                .high_watermarks
-                .set(mark.log_dir, key, Some(mark.offset))
-            {
-                checkpoints.is_due(now.monotonic_us);
-            }
+            let file = Kind::HighWatermarks.of(mark.log_dir);
+            self.checkpoints
+                .set(file, &key, Some(mark.offset), now.monotonic_us);
         }
     }
 
     /// A log is to be cut at that offset: its shard hears when no file says anything of what lies behind.
-    pub(super) fn note_cut(&mut self, now: Now, from: ShardId, cut: CutLog, out: &mut Outbox) {
-        let CutLog {
-            log_dir,
-            topic,
-            partition,
-            at,
-        } = cut;
-        let key = (topic, partition.index.0);
-        let checkpoints = &mut self.checkpoints;
-        let mut is_behind = checkpoints.writing;
-        for checkpoint in checkpoints.all() {
-            checkpoint.lower(log_dir, &key, at);
-            is_behind |= checkpoint.is_behind[log_dir];
-        }
-        if !is_behind {
-            return out.mail.push_back((from, Mail::CutNoted { partition }));
-        }
-        checkpoints.awaiting.push(Awaiting::Cut(from, partition));
-        checkpoints.is_due(now.monotonic_us);
+    pub(super) fn note_cut(&mut self, from: ShardId, cut: &CutLog, out: &mut Outbox) {
+        let files = self.checkpoints.lower(cut);
+        self.await_checkpoints(files, Awaiting::Cut(from, cut.partition), out);
     }
 
     /// A log is about to lie in another log directory: its shard hears when the files there know it.
@@ -326,30 +299,21 @@ impl Shard {
             return out.mail.push_back((from, mail));
         }
         let key = (topic, partition.index.0);
-        let checkpoints = &mut self.checkpoints;
         let some = |offset: Offset, least: Offset| Some(offset).filter(|it| *it > least);
-        for (checkpoint, offset) in [
+        for (kind, offset) in [
+            (Kind::RecoveryPoints, Some(remembered.recovery_point)),
+            (Kind::LogStarts, some(remembered.log_start, first_segment)),
+            (Kind::Cleaned, some(remembered.cleaned, Offset(0))),
             (
-                &mut checkpoints.recovery_points,
-                Some(remembered.recovery_point),
-            ),
-            (
-                &mut checkpoints.log_starts,
-                some(remembered.log_start, first_segment),
-            ),
-            (
-                &mut checkpoints.cleaned,
-                some(remembered.cleaned, Offset(0)),
-            ),
-            (
-                &mut checkpoints.high_watermarks,
+                Kind::HighWatermarks,
                 some(remembered.high_watermark, Offset(0)),
             ),
         ] {
-            checkpoint.set(log_dir, key.clone(), offset);
+            self.checkpoints
+                .set(kind.of(log_dir), &key, offset, now.monotonic_us);
         }
-        checkpoints.awaiting.push(Awaiting::Place(from, partition));
-        checkpoints.is_due(now.monotonic_us);
+        let files = Kind::ALL.map(|kind| kind.of(log_dir));
+        self.await_checkpoints(files.into(), Awaiting::Place(from, partition), out);
     }
 
     /// Partitions that a change takes from this broker go out of the files. Says whether the install has to wait for
@@ -375,11 +339,11 @@ impl Shard {
                 }
             }
         }
-        let awaiting = Awaiting::Install(install);
-        !departed.is_empty()
-            && self
-                .checkpoints
-                .retain(|_, key| !departed.contains(key), awaiting)
+        if departed.is_empty() {
+            return false;
+        }
+        let files = self.checkpoints.retain(|_, key| !departed.contains(key));
+        self.checkpoints.wait_for(files, Awaiting::Install(install))
     }
 
     /// The start of a member has found a partition's directory (shard 0).
@@ -396,85 +360,8 @@ impl Shard {
             let id = found.get(&(log_dir, key.clone()));
             id.is_some_and(|id| image.has_replica(*id, self.config.node_id))
         };
-        if !self.checkpoints.retain(stays, Awaiting::FirstImage(from)) {
-            out.answer(from, Answer::StraysForgotten);
-        }
-    }
-
-    pub(super) fn write_checkpoints(&mut self, now: Now, out: &mut Outbox) {
-        let checkpoints = &mut self.checkpoints;
-        if checkpoints.writing
-            || checkpoints.stopped
-            || checkpoints.due_us.is_none_or(|due| now.monotonic_us < due)
-        {
-            return;
-        }
-        checkpoints.due_us = None;
-        checkpoints.writing = true;
-        let mut files: Vec<(PathBuf, Vec<u8>)> = Vec::new();
-        for checkpoint in checkpoints.all() {
-            for log_dir in 0..checkpoint.known.len() {
-                let is_behind = std::mem::take(&mut checkpoint.is_behind[log_dir]);
-                if is_behind && !self.failed_dirs.contains(&log_dir) {
-                    let path = self.placement.log_dirs[log_dir].0.join(checkpoint.name);
-                    files.push((path, checkpoint.text(log_dir).into_bytes()));
-                }
-            }
-        }
-        checkpoints.written_for = std::mem::take(&mut checkpoints.awaiting);
-        let task = Task::Replace {
-            files,
-            unlink: Vec::new(),
-        };
-        self.submit_task(Waiting::Checkpoint, task, out);
-    }
-
-    pub(super) fn checkpoint_written(&mut self, now: Now, outcome: TaskOutcome, out: &mut Outbox) {
-        let checkpoints = &mut self.checkpoints;
-        checkpoints.writing = false;
-        let failed = match outcome {
-            TaskOutcome::Finished(Err(error)) => Some(error),
-            _ => None,
-        };
-        let is_written = failed.is_none();
-        let has_failed = std::mem::replace(&mut checkpoints.is_failing, !is_written);
-        match failed {
-            // Which of the files are old is not known.
-            Some(error) => {
-                for checkpoint in checkpoints.all() {
-                    checkpoint.is_behind.fill(true);
-                }
-                checkpoints.is_due(now.monotonic_us + WRITE_AGAIN_US);
-                if !has_failed {
-                    tracing::warn!(
-                        "{RECOVERY_POINTS}, {LOG_STARTS}, {CLEANED}, {HIGH_WATERMARKS}: {error}; until they can be \
-                         written a start may take longer, deleted records may come back, logs are compacted once more"
-                    );
-                }
-            }
-            None if has_failed => {
-                tracing::info!("{RECOVERY_POINTS} and the others are written again")
-            }
-            None => {}
-        }
-        for awaiting in std::mem::take(&mut self.checkpoints.written_for) {
-            match awaiting {
-                Awaiting::Install(install) => self.one_less(install, out),
-                Awaiting::FirstImage(to) => out.answer(to, Answer::StraysForgotten),
-                Awaiting::Cut(shard, partition) if is_written => {
-                    out.mail.push_back((shard, Mail::CutNoted { partition }));
-                }
-                Awaiting::Place(shard, partition) => {
-                    let mail = Mail::PlaceNoted {
-                        partition,
-                        is_written,
-                    };
-                    out.mail.push_back((shard, mail));
-                }
-                // What would be appended behind the cut would be taken for durable.
-                Awaiting::Cut(..) => self.checkpoints.awaiting.push(awaiting),
-            }
-        }
+        let files = self.checkpoints.retain(stays);
+        self.await_checkpoints(files, Awaiting::FirstImage(from), out);
     }
 }
 

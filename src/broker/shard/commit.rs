@@ -305,7 +305,8 @@ impl Shard {
         }
         self.high_watermarks_due_us = None;
         let partitions = self.slots.iter().flatten();
-        let partitions = partitions.filter(|it| it.leadership.is_shared());
+        let partitions =
+            partitions.filter(|it| it.leadership.is_shared() && !it.has_lowered_checkpoints());
         let marks = partitions.map(|partition| HighWatermark {
             log_dir: partition.log_dir,
             topic: partition.topic.clone(),

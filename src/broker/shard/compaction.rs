@@ -5,7 +5,11 @@
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
 //! what the tombstone had deleted.
+//!
+//! Tombstones and transaction markers are removed only while every assigned replica is in the ISR. Compaction stays
+//! below the high watermark, so all replicas have them then.
 
+use super::commit::Leadership;
 use super::{Life, Mail, Outbox, Partition, Shard};
 use crate::config::TopicConfig;
 use crate::limits::{
@@ -13,6 +17,7 @@ use crate::limits::{
     COMPACTION_STEP_BYTES_MIN,
 };
 use crate::log::CompactionRules;
+use crate::mutation::{Mutation, planted};
 use crate::store::CompactionMeans;
 use crate::types::{Now, Offset, PartitionId, ShardId};
 
@@ -87,9 +92,16 @@ impl Shard {
             due_us: AWAITED_US,
             begun_us: now.monotonic_us,
         };
+        let assigned = self.newest_image().partition(id.topic, id.index);
+        let is_isr_complete =
+            assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
         let partition = self.slot(slot);
+        // A leader learns of a smaller ISR before the image has it.
+        let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());
+        let is_replica_missing = !is_isr_complete || has_shrunk;
         let rules = rules(&partition.config);
         let store = &mut partition.store;
+        store.keep_tombstones(is_replica_missing && !planted(Mutation::TombstoneMissed));
         store.begin_compaction(&rules, &means, now, &mut out.operations);
     }
 

@@ -9,10 +9,10 @@ use super::checkpoints::CutLog;
 use super::commit::Leadership;
 use super::mail::Mail;
 use super::missing::MissingPartition;
-use super::{Life, Outbox, ReplicaNews, Shard, Waiting};
+use super::{Life, Outbox, Partition, ReplicaNews, Shard, Waiting};
 use crate::log::Cut;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
-use crate::types::{Now, PartitionId, ShardId};
+use crate::types::{Now, PartitionId, ShardId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
 
@@ -25,6 +25,25 @@ pub(super) enum Step {
     Closing(Cut),
     /// The checkpoints' being written.
     Noting(Cut),
+    /// Operations that began while the checkpoints were written, which ended at that time.
+    Noted(Cut, Timestamp),
+}
+
+impl Partition {
+    /// Whether its checkpoint entries are lowered for a truncation, and must not rise before that is done.
+    pub(super) fn has_lowered_checkpoints(&self) -> bool {
+        matches!(self.life, Life::Cutting(Step::Noting(_) | Step::Noted(..)))
+    }
+
+    /// Whether retention may delete segments. It goes on while a truncation waits for its checkpoints, which may need
+    /// the room, unless it could move the log start past the truncation.
+    pub(super) fn allows_retention(&self) -> bool {
+        match self.life {
+            Life::Serving => true,
+            Life::Cutting(Step::Noting(cut)) => cut.at() >= self.store.log().high_watermark(),
+            _ => false,
+        }
+    }
 }
 
 impl Shard {
@@ -44,7 +63,7 @@ impl Shard {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         partition.life = Life::Cutting(Step::Emptying(cut));
-        partition.store.shut();
+        partition.store.shut_for_truncation(partition.epoch);
         self.send_clients_away(slot, out);
         self.give_compaction_up(slot, out);
         self.slot_is_quiet(slot, out);
@@ -74,6 +93,7 @@ impl Shard {
             }
             Step::Emptying(cut) | Step::Closing(cut) => cut,
             Step::Noting(_) => return,
+            Step::Noted(cut, noted) => return self.reopen_truncated(noted, slot, cut, out),
         };
         partition.life = Life::Cutting(Step::Noting(cut));
         let log = CutLog {
@@ -95,6 +115,13 @@ impl Shard {
         let Life::Cutting(Step::Noting(cut)) = partition.life else {
             return;
         };
+        partition.life = Life::Cutting(Step::Noted(cut, now.wall));
+        self.slot_is_quiet(slot, out);
+    }
+
+    fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
+        let partition = self.slot(slot);
+        let id = partition.id;
         partition.is_being_opened = true;
         let load = LogToLoad {
             directory: partition.store.directory().to_owned(),
@@ -103,7 +130,7 @@ impl Shard {
             remembered: partition.store.remembered(),
             is_replicated: true,
             cut: Some(cut),
-            now: now.wall,
+            now,
         };
         let task = Task::Load(Box::new(load));
         self.submit_task(Waiting::Reopened(slot), task, out);
@@ -129,7 +156,7 @@ impl Shard {
             }
             Err(fault) => {
                 // Some of it may be gone.
-                let Life::Cutting(Step::Noting(cut)) = partition.life else {
+                let Life::Cutting(Step::Noted(cut, _)) = partition.life else {
                     unreachable!("its files were being cut")
                 };
                 let directory = partition.store.directory().to_owned();
@@ -153,7 +180,7 @@ impl Shard {
         let mut log = opened.log;
         log.begin_high_watermark(before.log().high_watermark());
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
-        store.succeed(before);
+        store.inherit(before, &mut out.operations);
         // After an unclean election other records take the place of committed ones.
         if let Leadership::Following { high_watermark } = &mut partition.leadership {
             *high_watermark = store.log().high_watermark();

@@ -1,13 +1,12 @@
 //! DeleteRecords.
 //!
-//! The start moves in memory at once, and the client is answered when the followers that are not fenced have moved
-//! theirs: any of them may lead next. `checkpoints` writes it down within
-//! `log.flush.start.offset.checkpoint.interval.ms`, as in Kafka: a crash before may bring the records back. Segments
-//! that lie before the start as a whole go at the next check of `retention`.
+//! The log start moves in memory at once. The response waits until it is durable here and the followers that are not
+//! fenced report it, which they do once it is durable there: any of them may lead next. Segments that lie wholly before
+//! the start go at the next check of `retention`.
 
 use super::commit::Leadership;
 use super::{Answer, Outbox, ReturnTo, Shard};
-use crate::types::{Now, Offset, PartitionId, ShardId};
+use crate::types::{Now, Offset, PartitionId};
 use crate::wire::ErrorCode;
 
 /// Kafka's name for the high watermark in the place of an offset.
@@ -27,6 +26,9 @@ pub struct DeletePart {
 /// How often requests that wait for followers are looked at, microseconds.
 const LOOK_US: u64 = 10_000;
 
+/// How long a request waits for this broker's own checkpoint, in microseconds. Its timeout applies only to followers.
+const CHECKPOINT_WAIT_US: u64 = 15_000_000;
+
 /// The requests that wait for followers.
 #[derive(Default)]
 pub(super) struct Deletions {
@@ -37,6 +39,7 @@ pub(super) struct Deletions {
 struct Deletion {
     from: ReturnTo,
     until_us: u64,
+    checkpoint_until_us: u64,
     /// Parts without a result, each with the offset at which all replicas are to begin at least.
     open: Vec<(DeletePart, Offset)>,
     results: Vec<(u32, Result<Offset, ErrorCode>)>,
@@ -61,6 +64,7 @@ impl Shard {
         let mut deletion = Deletion {
             from,
             until_us: now.monotonic_us + u64::try_from(timeout_ms).unwrap_or(0) * 1000,
+            checkpoint_until_us: now.monotonic_us + CHECKPOINT_WAIT_US,
             open: Vec::new(),
             results: Vec::with_capacity(parts.len()),
         };
@@ -88,7 +92,13 @@ impl Shard {
 
     fn answer_or_wait(&mut self, now: Now, mut deletion: Deletion, out: &mut Outbox) {
         deletion.open.retain(|(part, wanted)| {
+            let durable_start = self.lagging_durable_start(part.partition);
+            let is_durable = durable_start.is_none_or(|start| start >= *wanted);
             let result = match self.low_watermark(part.partition) {
+                Ok(_) if !is_durable && now.monotonic_us < deletion.checkpoint_until_us => {
+                    return true;
+                }
+                Ok(_) if !is_durable => Err(ErrorCode::KAFKA_STORAGE_ERROR),
                 Ok(low) if low >= *wanted => Ok(low),
                 Ok(_) if self.is_leaving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 Ok(_) if now.monotonic_us < deletion.until_us => return true,
@@ -107,6 +117,13 @@ impl Shard {
             .get_or_insert(now.monotonic_us + LOOK_US);
     }
 
+    /// Where a log would start after a crash, if that is before its present start.
+    pub(crate) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
+        let slot = self.partitions.get(id)?;
+        let store = &self.slots[slot as usize].as_ref()?.store;
+        Some(store.durable_log_start()).filter(|start| *start < store.log().log_start())
+    }
+
     /// Records before this offset are deleted on all replicas that are not fenced.
     fn low_watermark(&mut self, id: PartitionId) -> Result<Offset, ErrorCode> {
         let (_, partition) = self.leading(id)?;
@@ -119,7 +136,7 @@ impl Shard {
 
     /// Moves the start of the log here. Returns the offset that the part stands for.
     fn delete_before(&mut self, part: &DeletePart, out: &mut Outbox) -> Result<Offset, ErrorCode> {
-        let (_, partition) = self.leading(part.partition)?;
+        let (slot, partition) = self.leading(part.partition)?;
         let policy = &partition.config.cleanup_policy;
         if policy.compact && !policy.delete {
             return Err(ErrorCode::POLICY_VIOLATION);
@@ -131,13 +148,11 @@ impl Shard {
         if offset < Offset(0) {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
-        let moved = partition
+        partition
             .store
             .delete_records(offset, &mut out.operations)
             .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
-        if moved {
-            out.mail.push_back((ShardId(0), partition.log_start()));
-        }
+        self.checkpoint_log_start(slot, out);
         Ok(offset)
     }
 }

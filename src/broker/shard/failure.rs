@@ -9,7 +9,10 @@
 use super::mail::Mail;
 use super::{Outbox, ReplicaNews, Shard};
 use crate::config::Controllers;
-use crate::types::{ShardId, Uuid};
+use crate::io::File;
+use crate::store::is_of_the_disk;
+use crate::types::{PartitionId, ShardId, Uuid};
+use std::io;
 use std::sync::Arc;
 
 impl Shard {
@@ -70,7 +73,38 @@ impl Shard {
         }
     }
 
-    fn tell_of_log_dir(&self, log_dir: usize, why: &str, out: &mut Outbox) {
+    /// A task could not read a partition's log.
+    pub(super) fn read_failed(&mut self, id: PartitionId, error: &io::Error, out: &mut Outbox) {
+        if is_of_the_disk(error)
+            && let Some((_, partition)) = self.find(id)
+        {
+            let log_dir = partition.log_dir;
+            self.tell_of_log_dir(log_dir, &format!("a read: {error}"), out);
+        }
+    }
+
+    /// A connection could not read a segment for a response. Only the segment's shard knows its directory.
+    pub(crate) fn report_unreadable(&self, file: &File, error: &io::Error, out: &mut Outbox) {
+        if is_of_the_disk(error) {
+            let why: Arc<str> = format!("a read: {error}").into();
+            self.tell_all(
+                || Mail::Unreadable {
+                    file: file.clone(),
+                    why: why.clone(),
+                },
+                out,
+            );
+        }
+    }
+
+    pub(super) fn segment_unreadable(&self, file: &File, why: &str, out: &mut Outbox) {
+        let mut partitions = self.slots.iter().flatten();
+        if let Some(partition) = partitions.find(|partition| partition.store.has_open(file)) {
+            self.tell_of_log_dir(partition.log_dir, why, out);
+        }
+    }
+
+    pub(super) fn tell_of_log_dir(&self, log_dir: usize, why: &str, out: &mut Outbox) {
         let why: Arc<str> = why.into();
         let mail = || Mail::LogDirFailed {
             log_dir,

@@ -278,7 +278,10 @@ impl Shard {
                 lookup.emptied.get_or_insert(slice);
                 self.look_up(slot, lookup, out);
             }
-            Err(error) => self.storage_failed(slot, &lookup, &error.to_string(), out),
+            Err(error) => {
+                self.read_failed(id, &error, out);
+                self.storage_failed(slot, &lookup, &error.to_string(), out);
+            }
         }
     }
 
@@ -344,6 +347,10 @@ impl Shard {
             lookup.want.isolation,
             ErrorCode::KAFKA_STORAGE_ERROR,
         );
+        if partition.store.has_read_fault() {
+            let log_dir = partition.log_dir;
+            self.tell_of_log_dir(log_dir, &format!("a read: {why}"), out);
+        }
         self.read_done(lookup, failed, out);
     }
 
@@ -374,10 +381,17 @@ impl Shard {
         self.unwatch(from);
         let mut slots = Few::with_capacity(seen.len());
         let mut moved = false;
+        let follows_commits =
+            isolation == Isolation::Replica && self.config.replication.sends_to_racks;
         for (id, seen) in seen {
             match self.find(id) {
                 Some((slot, partition)) => {
-                    moved |= partition.store.log().bound(isolation) != seen;
+                    let log = partition.store.log();
+                    let mut progress = log.bound(isolation);
+                    if follows_commits {
+                        progress = replication_progress(progress, log.high_watermark());
+                    }
+                    moved |= progress != seen;
                     slots.push(slot);
                 }
                 None => moved = true,
@@ -394,6 +408,15 @@ impl Shard {
                 isolation,
                 seen,
             });
+            if follows_commits {
+                let isolation = Isolation::ReadUncommitted;
+                let seen = partition.store.log().read_end(isolation);
+                partition.watchers.push(Watcher {
+                    from,
+                    isolation,
+                    seen,
+                });
+            }
         }
         self.watches.insert(
             from,
@@ -455,6 +478,12 @@ impl Shard {
             }
         }
     }
+}
+
+/// What a follower's long poll watches where consumers read from followers. Neither offset decreases on a leader, so the
+/// sum changes whenever one of them does.
+pub(crate) fn replication_progress(log_end: Offset, high_watermark: Offset) -> Offset {
+    Offset(log_end.0.wrapping_add(high_watermark.0))
 }
 
 /// There is more to read.

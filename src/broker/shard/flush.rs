@@ -45,10 +45,11 @@ impl Shard {
             // The partition may be gone, and another one in its slot; after a stop all are.
             if let Some(Some(partition)) = self.slots.get_mut(slot as usize)
                 && partition.flush_due_us == Some(due_us)
-                && !partition.is_being_opened
             {
                 partition.flush_due_us = None;
-                partition.store.flush(&mut out.operations);
+                if !partition.is_being_opened {
+                    partition.store.flush(&mut out.operations);
+                }
             }
         }
     }

@@ -5,14 +5,14 @@
 //! from their target (`server::post`); no other mail ever waits, so two shards cannot block each other.
 
 use super::admin::{AdminAnswer, AdminAsk, Change};
-use super::checkpoints::{CutLog, HighWatermark};
+use super::checkpoints::{CheckpointMail, CutLog, HighWatermark};
 use super::delete_records::DeletePart;
 use super::inspect::{InspectAsk, Inspected};
 use super::moves::MovePart;
 use super::published::{LogAnswer, LogAsk, SnapshotPart};
 use super::quotas::{Debit, Way};
 use crate::group::{Call, Reply};
-use crate::io::{FileRange, Pieces, Socket};
+use crate::io::{File, FileRange, Pieces, Socket};
 use crate::log::{Aborted, Isolation};
 use crate::metadata::LogPosition;
 use crate::replica::{ChangeAnswer, IsrChange};
@@ -136,6 +136,15 @@ pub enum Mail {
     },
     /// How far partitions with several replicas are committed, sent to shard 0, which keeps the checkpoint.
     HighWatermarks(Vec<HighWatermark>),
+    /// A request or response about a checkpoint that must be on disk.
+    Checkpoint(Box<CheckpointMail>),
+    /// The disk has failed a read of a segment (to all shards).
+    Unreadable {
+        /// The segment's file.
+        file: File,
+        /// What happened.
+        why: Arc<str>,
+    },
     /// The disk under a log directory has failed: nothing in it is served any more.
     LogDirFailed {
         /// Its index.

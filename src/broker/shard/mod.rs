@@ -49,6 +49,7 @@ pub use checkpoints::{
 pub use controller::{Controller, ControllerSeed};
 pub use delete_records::DeletePart;
 pub use directories::by_directory;
+pub(crate) use fetch::replication_progress;
 pub use inspect::{EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, QuorumState, TimePart};
 pub use install::{FoundPartition, Placement, emptiest, log_config, topic_config};
 pub use mail::{
@@ -181,7 +182,7 @@ enum Waiting {
     MetadataSync,
     MetadataSnapshot(LogPosition, Timestamp),
     MetadataCut,
-    Checkpoint,
+    Checkpoint(checkpoints::FileId),
     Farewell,
 }
 
@@ -512,7 +513,9 @@ impl Shard {
             } => {
                 self.note_cleaned(now, log_dir, topic, partition, cleaned);
             }
-            Mail::Cut { from, log } => self.note_cut(now, from, log, out),
+            Mail::Cut { from, log } => self.note_cut(from, &log, out),
+            Mail::Checkpoint(mail) => self.handle_checkpoint_mail(now, *mail, out),
+            Mail::Unreadable { file, why } => self.segment_unreadable(&file, &why, out),
             Mail::CutNoted { partition } => self.cut_noted(now, partition, out),
             Mail::Place { from, log } => self.note_place(now, from, *log, out),
             Mail::PlaceNoted {
@@ -660,7 +663,7 @@ impl Shard {
                         self.metadata_snapshotted(now, (position, made), outcome, out);
                     }
                     Waiting::MetadataCut => self.metadata_cut(outcome),
-                    Waiting::Checkpoint => self.checkpoint_written(now, outcome, out),
+                    Waiting::Checkpoint(file) => self.checkpoint_written(now, file, outcome, out),
                     Waiting::Farewell => self.farewell_said(outcome, out),
                 }
                 self.report_closed(out);

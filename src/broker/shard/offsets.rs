@@ -137,6 +137,7 @@ impl Shard {
                 return self.offset(lookup.gather, lookup.part, lookup.isolation, out);
             }
             Err(error) => {
+                self.read_failed(lookup.part.partition, &error, out);
                 tracing::error!("look-up by time: {error}");
                 OffsetResult::refused(ErrorCode::KAFKA_STORAGE_ERROR)
             }

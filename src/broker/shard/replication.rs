@@ -6,7 +6,7 @@
 
 use super::commit::Leadership;
 use super::mail::{Elsewhere, ReadResult, ReplicaPart};
-use super::{Life, Outbox, Parts, ReturnTo, Shard, ShardId, fetch};
+use super::{Life, Outbox, Parts, ReturnTo, Shard, fetch};
 use crate::config::Address;
 use crate::io::Pieces;
 use crate::log::{Isolation, Misplaced};
@@ -466,6 +466,23 @@ impl Shard {
         }
     }
 
+    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
+    /// the leader has already removed.
+    pub(crate) fn may_miss_tombstones(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        records: &Pieces,
+    ) -> bool {
+        self.serving(id).is_ok_and(|(_, partition)| {
+            let retention_ms = partition.config.delete_retention_ms;
+            partition.config.cleanup_policy.compact
+                && partition
+                    .store
+                    .may_miss_tombstones(records, retention_ms, now)
+        })
+    }
+
     /// Whether this broker fetches only so much a second of that partition and others.
     pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
         let slot = self.partitions.get(id);
@@ -526,7 +543,7 @@ impl Shard {
                 .store
                 .delete_records(marks.log_start, &mut out.operations);
             if moved == Ok(true) {
-                out.mail.push_back((ShardId(0), partition.log_start()));
+                self.checkpoint_log_start(slot, out);
             }
         }
     }
@@ -567,13 +584,11 @@ pub fn address_of(image: &Image, broker: NodeId, listener: &str) -> Option<Addre
     })
 }
 
-/// Where a log stands, as a follower tells its leader. An empty one names no epoch: it has nothing that could diverge.
+/// Where a log stands, as a follower tells its leader.
 fn position(log: &crate::log::Log) -> Position {
-    let end = log.log_end();
-    let last = log.epochs().epoch_of(Offset(end.0 - 1));
     Position {
-        end,
-        last_epoch: last.unwrap_or(LeaderEpoch::UNKNOWN),
+        end: log.log_end(),
+        last_epoch: log.last_fetched_epoch(),
         log_start: log.log_start(),
         high_watermark: log.high_watermark(),
     }

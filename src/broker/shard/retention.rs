@@ -8,7 +8,7 @@
 //! A deleted segment's files are renamed at once and unlinked after `file.delete.delay.ms`, off the shard;
 //! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait.
 
-use super::{Life, Mail, Outbox, Partition, Shard, Waiting};
+use super::{Mail, Outbox, Partition, Shard, Waiting};
 use crate::config::{RetentionClock, TopicConfig};
 use crate::limits::{
     RETENTION_NEED_US, RETENTION_PARTITIONS_PER_TURN, RETENTION_RETRY_US, RETENTION_TURN_PAUSE_US,
@@ -91,6 +91,19 @@ impl Shard {
         self.unlink_deleted(now, out);
     }
 
+    /// A log directory has no room for its log starts: the segments before them are deleted without delay.
+    pub(super) fn free_deleted_segments(&mut self, now: Now, log_dir: usize) {
+        self.retention.make_room(now);
+        for (slot, partition) in (0..).zip(&self.slots) {
+            if let Some(partition) = partition
+                && partition.log_dir == log_dir
+                && partition.store.durable_log_start() < partition.store.log().log_start()
+            {
+                self.retention.look_again(slot);
+            }
+        }
+    }
+
     /// Looks at the next partitions of the round.
     fn go_on_retaining(&mut self, now: Now, out: &mut Outbox) {
         let retention = &mut self.retention;
@@ -118,14 +131,14 @@ impl Shard {
         let idle_ms = i64::try_from(self.config.retention_check_ms).unwrap_or(i64::MAX);
         let is_begun = self.retention.is_begun;
         let partition = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
-        let Some(partition) = partition.filter(|it| it.life == Life::Serving) else {
+        let Some(partition) = partition.filter(|partition| partition.allows_retention()) else {
             return;
         };
         let rules = rules(&partition.config, clock);
         let store = &mut partition.store;
         if !is_begun {
             // Settings may change before the first round, too, but only deleted records go.
-            store.remove_before_start(&mut out.operations);
+            store.trim(None, i64::MAX, now, &mut out.operations);
         } else if store.trim(rules.as_ref(), idle_ms, now, &mut out.operations) {
             out.mail.push_back((ShardId(0), partition.log_start()));
         }

@@ -29,9 +29,12 @@ mod compaction;
 mod epochs;
 mod fetched;
 pub mod files;
+mod full_disk;
 mod load;
 mod metadata_copy;
+mod read_faults;
 mod relocation;
+mod replica;
 mod task;
 mod trim;
 mod unsynced;
@@ -249,6 +252,8 @@ enum Lane {
         base: Offset,
     },
     Cutting,
+    /// Nothing is written until the log's checkpoints are lowered to its end.
+    Suspended,
 }
 
 /// What runs beside the lane.
@@ -336,6 +341,8 @@ pub struct Store {
     offline: bool,
     /// It takes nothing more: it is offline, or another store comes in its place.
     is_shut: bool,
+    has_read_fault: bool,
+    replica: replica::ReplicaState,
 }
 
 impl Store {
@@ -356,6 +363,10 @@ impl Store {
         let left_bytes = doubted.end - doubted.start;
         Store {
             unsynced: Stretches::new(&log, recovery_point, left_bytes),
+            replica: replica::ReplicaState::new(log.log_start()),
+            touched: log.lacks_derived_files(),
+            owes_epochs: log.lacks_derived_files(),
+            has_read_fault: false,
             slot,
             directory,
             log,
@@ -370,11 +381,9 @@ impl Store {
             reserved: 0,
             reserve_step: ALLOCATE_BYTES_MIN,
             appended_since_open: 0,
-            touched: false,
             unopened: None,
             unsealed: Vec::new(),
             unflushed: false,
-            owes_epochs: false,
             is_failing: false,
             durable_to: Vec::new(),
             named: None,
@@ -546,7 +555,7 @@ impl Store {
                         self.keep_open(base, file);
                         None
                     }
-                    Err(error) => Some(error.to_string()),
+                    Err(error) => Some(self.note_read_error(&error)),
                 };
                 Some(Event::Segment { base, failed })
             }
@@ -570,7 +579,9 @@ impl Store {
                 None
             }
             (Background::Headers { .. }, Outcome::Read { buffer, result }) => {
-                let bytes = result.map(|_| buffer).map_err(|error| error.to_string());
+                let bytes = result
+                    .map(|_| buffer)
+                    .map_err(|error| self.note_read_error(&error));
                 Some(Event::Headers { operation, bytes })
             }
             (Background::Flushing { .. }, Outcome::Done(TaskOutcome::Finished(_)))
@@ -1259,7 +1270,7 @@ impl Store {
 
 /// Whether an error speaks of the disk and not of this one operation: what it has of other files is
 /// not to be trusted either.
-fn is_of_the_disk(error: &io::Error) -> bool {
+pub(crate) fn is_of_the_disk(error: &io::Error) -> bool {
     let is_of_a_sync = error
         .get_ref()
         .is_some_and(|it| it.is::<files::NotSynced>());

@@ -78,6 +78,13 @@ pub enum Task {
         /// What goes afterwards.
         unlink: Vec<PathBuf>,
     },
+    /// Replaces a checkpoint file whose entries were lowered or removed, also on a full disk. -> `Finished`.
+    LowerCheckpoint {
+        /// The file.
+        path: PathBuf,
+        /// Its new content.
+        content: Vec<u8>,
+    },
     /// Writes a file whose content takes a while to make. It has its name when it is whole and durable.
     /// -> `Written`.
     Write {
@@ -270,6 +277,7 @@ impl io::Task for Task {
             Task::Seal(_)
             | Task::Allocate { .. }
             | Task::Replace { .. }
+            | Task::LowerCheckpoint { .. }
             | Task::Write { .. }
             | Task::Note { .. }
             | Task::Remove { .. }
@@ -317,6 +325,9 @@ impl io::Task for Task {
             Task::Truncate { file, length } => Finished(disk.truncate(&file, length)),
             Task::Allocate { file, length } => Finished(disk.allocate(&file, length)),
             Task::Replace { files, unlink } => Finished(files::replace_all(disk, &files, &unlink)),
+            Task::LowerCheckpoint { path, content } => {
+                Finished(super::full_disk::replace_checkpoint(disk, &path, &content))
+            }
             Task::Write { path, content } => {
                 let content = content.bytes();
                 let written = files::write_beside(disk, &path, ".part", &content);

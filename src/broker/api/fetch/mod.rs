@@ -27,7 +27,9 @@ use crate::log::Isolation;
 use crate::metadata::Image;
 use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
-use crate::shard::{Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas};
+use crate::shard::{
+    Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, replication_progress,
+};
 use crate::sorted::{Entry, SortedMap, SortedSet};
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
 use crate::wire::{
@@ -108,6 +110,16 @@ pub(super) fn begin(
         has_told: false,
     });
     context.session.is_follower = follower.is_some();
+    if follower.is_some()
+        && let Some(cluster_id) = &request.cluster_id
+        && **cluster_id != *context.identity.cluster_id
+    {
+        return Ok(refuse_all(
+            head,
+            &request,
+            ErrorCode::INCONSISTENT_CLUSTER_ID,
+        ));
+    }
     let isolation = match isolation(request.isolation_level) {
         _ if follower.is_some() => Isolation::Replica,
         Some(isolation) => isolation,
@@ -518,7 +530,13 @@ impl Fetch {
         // What lies in a closed segment goes out by itself: no more will come there.
         let sealed = self.parts.iter().any(FetchPart::is_sealed);
         let enough = sealed || bytes.min(self.bytes_max) >= self.bytes_min.min(self.bytes_max);
-        if self.is_late || has_failed || is_sent_away || enough || !is_any_known {
+        if self.is_late
+            || has_failed
+            || is_sent_away
+            || enough
+            || !is_any_known
+            || self.owes_high_watermark(context)
+        {
             return self.charge(context);
         }
         if self.moved {
@@ -529,13 +547,39 @@ impl Fetch {
         Progress::Wait(Pending::Fetch(self))
     }
 
+    /// Whether this is a follower's fetch and consumers read from followers, which serve only what they know to be
+    /// committed. Elsewhere the high watermark travels with the next records, which saves a round trip per produce.
+    fn follows_commits(&self, context: &Context<'_>) -> bool {
+        self.follower.is_some() && context.config.replication.sends_to_racks
+    }
+
+    /// Whether the follower's session has an outdated high watermark that it needs at once.
+    fn owes_high_watermark(&self, context: &Context<'_>) -> bool {
+        let session = context.session.fetch_session.as_ref();
+        self.follows_commits(context)
+            && session.is_some_and(|session| {
+                session.id() == self.session_id
+                    && self.parts.iter().any(|part| {
+                        !part.is_held_back
+                            && session.lacks_high_watermark(&part.key, part.state().high_watermark)
+                    })
+            })
+    }
+
     /// Asks to be told of `bytes` more. With several owners, at least one of them has its share of
     /// what is missing once all of it is there.
     fn watch(&mut self, context: &mut Context<'_>, bytes: u64) {
+        let follows_commits = self.follows_commits(context);
+        let bytes = if follows_commits { 1 } else { bytes };
         let seen = { self.parts.iter() }.filter(|part| !part.is_held_back);
         let seen = seen.filter_map(|part| {
             let partition = part.target.as_ref().ok()?.partition;
-            Some((partition, (partition, part.result.as_ref()?.readable_to)))
+            let result = part.result.as_ref()?;
+            let mut seen = result.readable_to;
+            if follows_commits {
+                seen = replication_progress(seen, result.high_watermark);
+            }
+            Some((partition, (partition, seen)))
         });
         let owners = by_owner(context, seen);
         let share = bytes.div_ceil(owners.len().max(1) as u64);

@@ -181,6 +181,12 @@ impl FetchSession {
             .map(|key| (key, self.entries[key].wanted))
     }
 
+    /// Whether the client has not been sent this high watermark of the partition yet.
+    pub(super) fn lacks_high_watermark(&self, key: &Key, high_watermark: Offset) -> bool {
+        let told = self.entries.get(key).and_then(|entry| entry.told);
+        high_watermark > told.map_or(Offset(0), |told| told.high_watermark)
+    }
+
     /// Notes what a partition's answer would say, and tells whether the client has to hear it.
     pub fn tell(
         &mut self,

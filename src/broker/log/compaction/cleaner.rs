@@ -27,6 +27,8 @@ pub struct Cleaner {
     delete_retention_ms: i64,
     /// Tombstones of the old formats, which have no delete horizon, stay from there on.
     legacy_tombstones_from: Offset,
+    /// No tombstone or marker is removed in this pass.
+    keeps_tombstones: bool,
 }
 
 /// What becomes of a batch.
@@ -54,6 +56,7 @@ impl Cleaner {
             now: plan.now,
             delete_retention_ms: plan.delete_retention_ms,
             legacy_tombstones_from: plan.legacy_tombstones_from(),
+            keeps_tombstones: plan.keeps_tombstones,
         }
     }
 
@@ -132,7 +135,7 @@ impl Cleaner {
             self.transactions.data(header)
         };
         let goes = match is_control {
-            true => stands_for_nothing && self.is_due(header),
+            true => stands_for_nothing && !self.keeps_tombstones && self.is_due(header),
             false => stands_for_nothing,
         };
         let keeps_header = self.is_last_of_producer(header) || header.next_offset() == self.upper;
@@ -196,7 +199,7 @@ impl Cleaner {
             true => offset < self.legacy_tombstones_from,
             false => self.is_due(header),
         };
-        is_newest && (record.value.is_some() || !is_due())
+        is_newest && (record.value.is_some() || self.keeps_tombstones || !is_due())
     }
 
     /// Whether tombstones in this batch, or the marker that it is, have waited long enough.

@@ -55,6 +55,7 @@ pub struct CompactionPlan {
     pub(super) producers: Vec<(ProducerId, LastRecord)>,
     pub(super) now: Timestamp,
     pub(super) delete_retention_ms: i64,
+    pub(super) keeps_tombstones: bool,
 }
 
 impl CompactionPlan {
@@ -143,6 +144,11 @@ impl Log {
         (is_overdue || ratio > rules.dirty_ratio_min).then_some(ratio)
     }
 
+    /// Sets whether passes planned from now on keep expired tombstones and transaction markers.
+    pub(crate) fn keep_tombstones(&mut self, keeps: bool) {
+        self.keeps_tombstones = keeps;
+    }
+
     /// What a pass would do now.
     pub fn plan_compaction(&self, rules: &CompactionRules, now: Timestamp) -> CompactionPlan {
         let parts = self.parts(rules, now);
@@ -165,6 +171,7 @@ impl Log {
             producers: self.producers.last_records(),
             now,
             delete_retention_ms: rules.delete_retention_ms,
+            keeps_tombstones: self.keeps_tombstones,
         }
     }
 

@@ -204,12 +204,18 @@ fn compare(live: &Log, loaded: &Log, at: &str) {
 
 /// Appends of a leader, of a follower behind gaps, transactions and their ends, in any order.
 fn random_log(draw: &mut Draw) -> Store {
+    random_replica(draw, true)
+}
+
+/// The same; nothing is committed unless the replica is alone.
+fn random_replica(draw: &mut Draw, is_alone: bool) -> Store {
     let config = LogConfig {
         segment_bytes: 1200 + draw.below(3000),
         index_interval_bytes: 50 + draw.below(500),
         ..config()
     };
     let mut store = Store::new(config);
+    store.is_alone = is_alone;
     let mut sequences = SortedMap::new();
     let mut epoch = LeaderEpoch(0);
     for _ in 0..draw.below(80) {
@@ -262,6 +268,35 @@ fn random_log(draw: &mut Draw) -> Store {
 fn a_log_equals_the_one_that_is_loaded_from_its_files() {
     for seed in 1..400 {
         same_from_its_files(random_log(&mut Draw(seed)), &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn the_last_stable_offset_survives_a_reload_with_a_lagging_high_watermark() {
+    for seed in 1..400 {
+        let mut draw = Draw(seed);
+        let store = random_replica(&mut draw, false);
+        let mut live = store.log.clone();
+        let end = live.log_end().0;
+        let checkpointed = draw.below(end as u64 + 1) as i64;
+        let disk = Disk {
+            high_watermark: Some(Offset(checkpointed)),
+            ..store.close()
+        };
+        let recovery_point = draw.below(end as u64 + 1) as i64;
+        let mut loaded = disk
+            .load(live.config().clone(), recovery_point, seed % 2 == 0)
+            .log;
+        loaded.begin_high_watermark(Offset(checkpointed));
+        for committed in (checkpointed..=end).map(Offset) {
+            live.set_high_watermark(committed);
+            loaded.set_high_watermark(committed);
+            compare(
+                &live,
+                &loaded,
+                &format!("seed {seed}, committed to {committed}"),
+            );
+        }
     }
 }
 

@@ -91,6 +91,8 @@ struct Disk {
     files: SortedMap<(Offset, FileKind), Vec<u8>>,
     epochs: Option<String>,
     is_replicated: bool,
+    /// As the checkpoint has it, where it lags.
+    high_watermark: Option<Offset>,
     /// When a segment was changed, where that is not now.
     modified: SortedMap<Offset, Timestamp>,
 }
@@ -298,7 +300,7 @@ impl Disk {
             is_replicated: self.is_replicated,
             cut,
         };
-        load(config, files, NOW)
+        load_replica(config, files, self.high_watermark, NOW)
     }
 
     /// Does what a load asks for, and goes on from there.

@@ -424,10 +424,11 @@ fn a_replica_is_cut_where_a_segment_has_lost_its_end() {
         disk.load(config, recovery_point, false).log.log_end().0
     };
     assert_eq!(end(&disk, false, 0), 6, "the segment was closed");
+    assert_eq!(end(&disk, true, 0), 6, "compaction has left the gap");
     disk.files.retain(|(_, kind), _| *kind == FileKind::Log);
     assert_eq!(end(&disk, false, 0), 2);
     assert_eq!(end(&disk, false, 3), 6, "the gap was durable");
-    assert_eq!(end(&disk, true, 0), 6, "it may be one of compaction");
+    assert_eq!(end(&disk, true, 0), 2, "only closed segments are compacted");
     disk.is_replicated = false;
     assert_eq!(end(&disk, false, 0), 6, "there is no other copy");
 }

@@ -1,0 +1,136 @@
+//! Requests of a partition's shard for checkpoints that must be on disk, and shard 0's responses.
+
+use super::writer::Awaiting;
+use super::{CutLog, Kind};
+use crate::shard::{Mail, Outbox, Shard};
+use crate::store::Remembered;
+use crate::types::{Now, Offset, PartitionId, ShardId};
+
+/// A message about checkpoints.
+#[derive(Debug)]
+pub enum CheckpointMail {
+    /// Write the log starts of a directory now. The response is `LogStartWritten`.
+    WriteLogStart {
+        from: ShardId,
+        log_dir: usize,
+        partition: PartitionId,
+        log_start: Offset,
+    },
+    /// This log start survives a crash.
+    LogStartWritten {
+        partition: PartitionId,
+        log_start: Offset,
+    },
+    /// The log starts of a directory cannot be written: free the segments before them.
+    MakeRoom { log_dir: usize },
+    /// Lower a log's entries to its end. The response is `Lowered`.
+    Lower {
+        from: ShardId,
+        slot: u32,
+        log: CutLog,
+    },
+    /// The entries are lowered on disk, or could not be.
+    Lowered { slot: u32, is_written: bool },
+}
+
+impl From<CheckpointMail> for Mail {
+    fn from(mail: CheckpointMail) -> Mail {
+        Mail::Checkpoint(Box::new(mail))
+    }
+}
+
+impl Shard {
+    /// Makes the start of a log durable without waiting for the checkpoint's interval.
+    pub(in crate::shard) fn checkpoint_log_start(&mut self, slot: u32, out: &mut Outbox) {
+        let from = self.id;
+        let partition = self.slot(slot);
+        let log_start = partition.store.log().log_start();
+        if partition.store.durable_log_start() < log_start {
+            let request = CheckpointMail::WriteLogStart {
+                from,
+                log_dir: partition.log_dir,
+                partition: partition.id,
+                log_start,
+            };
+            out.mail.push_back((ShardId(0), partition.log_start()));
+            out.mail.push_back((ShardId(0), request.into()));
+        }
+    }
+
+    /// Suspends appends to a log that was just opened while its checkpoints point beyond its end. After a crash, new
+    /// records at those offsets would be taken for synced, committed or compacted.
+    pub(in crate::shard) fn correct_checkpoints(
+        &mut self,
+        id: PartitionId,
+        remembered: Remembered,
+        out: &mut Outbox,
+    ) {
+        let from = self.id;
+        let (slot, partition) = self.find(id).expect("just adopted");
+        let end = partition.store.log().log_end();
+        let entries = [
+            remembered.recovery_point,
+            remembered.high_watermark,
+            remembered.cleaned,
+        ];
+        if entries.iter().any(|entry| *entry > end) {
+            partition.store.suspend_appends();
+            let log = CutLog {
+                log_dir: partition.log_dir,
+                topic: partition.topic.clone(),
+                partition: id,
+                at: end,
+            };
+            let request = CheckpointMail::Lower { from, slot, log };
+            out.mail.push_back((ShardId(0), request.into()));
+        }
+    }
+
+    pub(in crate::shard) fn handle_checkpoint_mail(
+        &mut self,
+        now: Now,
+        mail: CheckpointMail,
+        out: &mut Outbox,
+    ) {
+        match mail {
+            CheckpointMail::WriteLogStart {
+                from,
+                log_dir,
+                partition,
+                log_start,
+            } => {
+                let operation = Awaiting::LogStart(from, partition, log_start);
+                self.await_checkpoints(vec![Kind::LogStarts.of(log_dir)], operation, out);
+            }
+            CheckpointMail::LogStartWritten {
+                partition,
+                log_start,
+            } => {
+                if let Some((_, partition)) = self.find(partition) {
+                    partition.store.log_start_checkpointed(log_start);
+                }
+            }
+            CheckpointMail::MakeRoom { log_dir } => self.free_deleted_segments(now, log_dir),
+            CheckpointMail::Lower { from, slot, log } => {
+                let files = self.checkpoints.lower(&log);
+                self.await_checkpoints(files, Awaiting::Appends(from, slot), out);
+            }
+            CheckpointMail::Lowered { slot, is_written } => {
+                self.checkpoints_corrected(slot, is_written, out);
+            }
+        }
+    }
+
+    fn checkpoints_corrected(&mut self, slot: u32, is_written: bool, out: &mut Outbox) {
+        let store = &mut self.slot(slot).store;
+        store.resume_appends();
+        if !is_written && !store.is_offline() {
+            let why = "its checkpoints point beyond its end and cannot be written";
+            tracing::error!(directory = %store.directory().display(), "partition is offline: {why}");
+            store.take_offline();
+            self.partition_failed(slot, why, false, out);
+        }
+        self.note_drive(slot);
+        self.slot_is_quiet(slot, out);
+    }
+}

@@ -1,0 +1,120 @@
+//! What replication needs of a store besides appends: a log start that survives a crash, a leader epoch for an empty
+//! log, and tombstones that reach every replica.
+
+use super::{Lane, Store, Submissions};
+use crate::batch::{HEADER_BYTES, Header};
+use crate::io::Pieces;
+use crate::types::{LeaderEpoch, Now, Offset};
+
+/// State that is carried over when a log is closed and opened again by the same process.
+#[derive(Clone, Copy)]
+pub(super) struct ReplicaState {
+    /// The log start that `log-start-offset-checkpoint` is known to cover.
+    checkpointed_start: Offset,
+    /// The epoch of the leader for which the log is being truncated.
+    truncated_in: Option<LeaderEpoch>,
+}
+
+impl ReplicaState {
+    pub(super) fn new(checkpointed_start: Offset) -> ReplicaState {
+        ReplicaState {
+            checkpointed_start,
+            truncated_in: None,
+        }
+    }
+}
+
+impl Store {
+    /// Where the log would start after a crash.
+    pub(crate) fn durable_log_start(&self) -> Offset {
+        let start = self.log.log_start();
+        if self.replica.checkpointed_start >= start {
+            return start;
+        }
+        let durable = self.replica.checkpointed_start.max(self.first_segment());
+        durable.min(start)
+    }
+
+    /// The checkpoint on disk covers this log start.
+    pub(crate) fn log_start_checkpointed(&mut self, log_start: Offset) {
+        let start = self.replica.checkpointed_start.max(log_start);
+        self.replica.checkpointed_start = start.min(self.log.log_start());
+    }
+
+    /// Shuts the store, whose log is to be truncated to match the leader of that epoch.
+    pub(crate) fn shut_for_truncation(&mut self, epoch: LeaderEpoch) {
+        self.replica.truncated_in = Some(epoch).filter(|epoch| epoch.0 >= 0);
+        self.shut();
+    }
+
+    /// Takes over from the store that had the log before it was reopened. A log that a truncation has emptied notes the
+    /// epoch of the leader that it matches, so that a later leader can detect a divergence.
+    pub(crate) fn inherit(&mut self, before: &Store, out: &mut Submissions) {
+        self.succeed(before);
+        let start = self.log.log_start();
+        self.replica.checkpointed_start = before.durable_log_start().min(start);
+        if let Some(epoch) = before.replica.truncated_in
+            && start > Offset(0)
+            && start == self.log.log_end()
+        {
+            self.lead(epoch, out);
+        }
+    }
+
+    /// Queues appends without writing them until [`Store::resume_appends`]. The store must be new.
+    pub(crate) fn suspend_appends(&mut self) {
+        assert!(self.is_quiet(), "a new store has nothing in flight");
+        self.lane = Lane::Suspended;
+    }
+
+    /// Ends [`Store::suspend_appends`]. [`Store::drive`] comes next.
+    pub(crate) fn resume_appends(&mut self) {
+        assert!(matches!(self.lane, Lane::Suspended));
+        self.lane = Lane::Idle;
+        if self.is_shut {
+            self.forget_queued();
+        }
+    }
+
+    /// Sets whether the next compaction keeps expired tombstones and transaction markers.
+    pub(crate) fn keep_tombstones(&mut self, keeps: bool) {
+        self.log.keep_tombstones(keeps);
+    }
+
+    /// Whether the leader may have removed a tombstone or marker from `records` that applies to records in this log:
+    /// it has compacted them, and this log's newest record is older than `delete_retention_ms`.
+    pub(crate) fn may_miss_tombstones(
+        &self,
+        records: &Pieces,
+        delete_retention_ms: i64,
+        now: Now,
+    ) -> bool {
+        let newest = self.log.segments().rfind(|segment| segment.size > 0);
+        let is_outdated = newest.is_some_and(|segment| {
+            let written = segment.largest_timestamp().min(segment.modified);
+            now.wall.0.saturating_sub(written.0) >= delete_retention_ms
+        });
+        is_outdated
+            && self.log.log_start() < self.log.log_end()
+            && skips_offsets(records, self.log.next_offset())
+    }
+}
+
+/// Whether the batches lack a record for an offset from `next` on. Messages of the old formats do not tell.
+fn skips_offsets(records: &Pieces, mut next: Offset) -> bool {
+    let mut position = 0;
+    while position + HEADER_BYTES <= records.len() {
+        let mut bytes = [0; HEADER_BYTES];
+        records.copy_at(position, &mut bytes);
+        let Some(header) = Header::find(&bytes) else {
+            break;
+        };
+        let is_thinned = header.record_count <= header.last_offset_delta;
+        if !header.is_legacy() && (header.base_offset > next || is_thinned) {
+            return true;
+        }
+        next = Offset(header.last_offset().0.saturating_add(1));
+        position += header.size();
+    }
+    false
+}
