@@ -81,6 +81,7 @@ mod produce_checks;
 mod public_paths;
 mod records;
 mod released;
+mod released_cluster;
 mod replication;
 mod retention;
 mod scale;

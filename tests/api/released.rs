@@ -15,7 +15,7 @@ use std::fs;
 use std::path::Path;
 
 /// Nothing in it may age while years pass.
-const AGELESS: [&str; 4] = [
+pub const AGELESS: [&str; 4] = [
     "log.cleaner.enable=false",
     "log.retention.ms=-1",
     "offsets.retention.minutes=2147483647",
@@ -59,7 +59,7 @@ fn what_the_first_release_has_written_is_served() {
 }
 
 /// What was said then is there now; more may be said.
-fn still_says(then: &Value, now: &Value, place: &str) {
+pub fn still_says(then: &Value, now: &Value, place: &str) {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             for (key, then) in then {
@@ -78,7 +78,7 @@ fn still_says(then: &Value, now: &Value, place: &str) {
 }
 
 /// Unpacks a tar archive of short names (POSIX ustar).
-fn unpack(archive: &[u8], into: &Path) {
+pub fn unpack(archive: &[u8], into: &Path) {
     const BLOCK: usize = 512;
     let mut at = 0;
     while archive[at] != 0 {

@@ -17,9 +17,14 @@ pub struct Three {
 
 impl Three {
     pub fn start(settings: &[&'static str]) -> Three {
+        Three::start_on([(); 3].map(|()| Directory::new()), settings)
+    }
+
+    /// Starts the brokers on directories that may already hold data.
+    pub fn start_on(directories: [Directory; 3], settings: &[&'static str]) -> Three {
         let mut three = Three {
             brokers: [None, None, None],
-            directories: [(); 3].map(|()| Directory::new()),
+            directories,
             controller_port: free_port(),
             settings: settings.to_vec(),
         };

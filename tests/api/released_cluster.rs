@@ -1,0 +1,112 @@
+//! The directories of a three-node cluster written by release e0c0ccb open with everything in them.
+//!
+//! `released_cluster.tar.zst` holds the log directories `1/` (also the controller's), `2/` and `3/`, the
+//! output of that release's commands in `expected.json`, and the script that wrote them. There are
+//! replicated, compacted, trimmed and deleted topics, settings, offsets of both group protocols, idempotent
+//! producers and metadata snapshots. Node 3 was killed: it lacks the newest records and commits, and still
+//! holds a deleted topic whose name has been reused.
+
+use crate::broker::{Directory, Topic};
+use crate::members::until;
+use crate::records::sequenced;
+use crate::released::{AGELESS, still_says, unpack};
+use crate::three::{Three, partition};
+use millstream::wire::*;
+use serde_json::Value;
+use std::fs;
+
+/// The producer that wrote sequences 0 to 4 to the topic `idempotent`, in one batch.
+const PRODUCER_ID: i64 = 2003;
+/// Each of the three brokers had taken a block of a thousand producer ids.
+const FIRST_UNUSED_PRODUCER_ID: i64 = 3000;
+
+#[test]
+fn released_cluster_keeps_its_records_settings_and_offsets() {
+    let (mut three, expected) = start_released_cluster();
+    assert_serves(&three, &expected);
+    let orders = topic(&three, "orders");
+    assert!(!three.log(1, &orders).is_empty());
+    assert_eq!(three.log(3, &orders), three.log(1, &orders));
+
+    for id in [3, 2, 1] {
+        three.take(id).stop();
+    }
+    for id in 1..=3 {
+        three.start_broker(id);
+    }
+    wait_for_full_isr(&three);
+    assert_serves(&three, &expected);
+}
+
+#[test]
+fn released_cluster_keeps_its_producer_state() {
+    let (three, _) = start_released_cluster();
+    let topic = topic(&three, "idempotent");
+    let partition = partition(&mut three.client(1), &topic).expect("the topic exists");
+    three.wait_for_leader(&topic, partition.leader_id);
+    let mut leader = three.client(partition.leader_id as usize);
+    let retry = sequenced(PRODUCER_ID, 0, 0, 5);
+    assert_eq!(leader.append(&topic, 0, retry), 0);
+    let next = sequenced(PRODUCER_ID, 0, 5, 1);
+    assert_eq!(leader.append(&topic, 0, next), 5);
+
+    let response = until(
+        || leader.call(5, &InitProducerIdRequest::default()),
+        |response: &InitProducerIdResponse| response.error_code == ErrorCode::NONE,
+    );
+    assert!(response.producer_id >= FIRST_UNUSED_PRODUCER_ID);
+}
+
+/// The cluster once node 3 has caught up, and the expected output by command.
+fn start_released_cluster() -> (Three, Value) {
+    let unpacked = Directory::new();
+    let archive = zstd::decode_all(&include_bytes!("released_cluster.tar.zst")[..]);
+    unpack(&archive.expect("valid zstd"), unpacked.path());
+    let directories = ["1", "2", "3"].map(|node| {
+        let directory = Directory::new();
+        fs::rename(unpacked.path().join(node), directory.data()).expect("the node is archived");
+        directory
+    });
+    let three = Three::start_on(directories, &AGELESS);
+    wait_for_full_isr(&three);
+    let expected = fs::read(unpacked.path().join("expected.json")).expect("it is archived");
+    (three, serde_json::from_slice(&expected).expect("JSON"))
+}
+
+fn metadata(three: &Three, id: usize) -> MetadataResponse<'static> {
+    let request = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    three.client(id).call(12, &request)
+}
+
+fn topic(three: &Three, name: &str) -> Topic {
+    let mut topics = metadata(three, 1).topics.into_iter();
+    let found = topics.find(|topic| topic.name.as_deref() == Some(name));
+    Topic {
+        name: name.into(),
+        id: found.expect("the topic exists").topic_id,
+    }
+}
+
+fn wait_for_full_isr(three: &Three) {
+    let is_full = |response: &MetadataResponse<'_>| {
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        !response.topics.is_empty()
+            && partitions
+                .all(|partition| partition.isr_nodes.len() == partition.replica_nodes.len())
+    };
+    for id in 1..=3 {
+        until(|| metadata(three, id), is_full);
+    }
+}
+
+fn assert_serves(three: &Three, expected: &Value) {
+    for (command, expected) in expected.as_object().expect("output by command") {
+        let output = three.run(&format!("{command} --json"), "").ok();
+        let values = serde_json::Deserializer::from_str(&output).into_iter();
+        let values = values.map(|value| value.expect("JSON")).collect();
+        still_says(expected, &Value::Array(values), command);
+    }
+}
