@@ -1,11 +1,12 @@
 //! Writes a broker's copy of the metadata log: one snapshot, and one segment that starts where the snapshot ends.
 //!
-//! A crash at any step leaves a directory that Apache Kafka opens. Kafka rebuilds the indexes and the leader epochs.
+//! A crash at any step leaves a directory that Apache Kafka opens. Kafka adds the indexes, the leader epochs and
+//! `partition.metadata`. With that file, a release that keeps no copy would rename the directory as a stray partition.
 
 use super::{Content, files};
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind};
-use crate::types::{Offset, TopicId};
+use crate::types::Offset;
 use bytes::Bytes;
 use std::io::Result;
 use std::path::{Path, PathBuf};
@@ -62,7 +63,7 @@ impl MetadataReset {
     fn run(self, disk: &dyn Disk, directory: &Path) -> Result<()> {
         files::make_directory(disk, directory)?;
         let (quorum_file, quorum_state) = self.quorum_state;
-        let mut kept = vec![quorum_file.to_owned(), files::PARTITION_METADATA.to_owned()];
+        let mut kept = vec![quorum_file.to_owned()];
         if let Some((name, content)) = self.snapshot {
             files::write_beside(disk, &directory.join(&name), ".part", &content.bytes())?;
             kept.push(name);
@@ -74,15 +75,9 @@ impl MetadataReset {
         }
         // The quorum state declares all segments committed, so those of a Kafka broker must be gone first.
         disk.sync_directory(directory)?;
-        let topic_id = log::partition_metadata_text(TopicId::METADATA_TOPIC);
-        for (name, text) in [
-            (quorum_file, quorum_state),
-            (files::PARTITION_METADATA, topic_id),
-        ] {
-            let path = directory.join(name);
-            if files::read_if_there(disk, &path)?.as_deref() != Some(text.as_bytes()) {
-                files::replace(disk, &path, text.as_bytes())?;
-            }
+        let path = directory.join(quorum_file);
+        if files::read_if_there(disk, &path)?.as_deref() != Some(quorum_state.as_bytes()) {
+            files::replace(disk, &path, quorum_state.as_bytes())?;
         }
         Ok(())
     }
