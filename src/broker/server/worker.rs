@@ -177,7 +177,7 @@ impl Worker {
             shards,
             random: seed,
             entrance: Entrance::new(listeners, shards),
-            cluster: Cluster::new(&config),
+            cluster: Cluster::new(&config).with_cluster_id(&identity.cluster_id),
             joining: None,
             leave_until_us: None,
             connections: Places::default(),
@@ -923,7 +923,21 @@ impl Worker {
         let client = live.session.client_id.as_deref();
         // With that refusal a newer client learns which version to ask with (KIP-511).
         let negotiates = api == ApiKey::API_VERSIONS && code == ErrorCode::UNSUPPORTED_VERSION;
-        if negotiates || code.is_ordinary() || !self.complaints.is_news(now, client, api, code) {
+        // Brokers apply a metadata change at different times. A follower logs these errors itself if they persist.
+        let is_metadata_lag = live.session.is_follower
+            && matches!(
+                code,
+                ErrorCode::FENCED_LEADER_EPOCH
+                    | ErrorCode::UNKNOWN_LEADER_EPOCH
+                    | ErrorCode::UNKNOWN_TOPIC_ID
+                    | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                    | ErrorCode::INCONSISTENT_TOPIC_ID
+            );
+        if negotiates
+            || is_metadata_lag
+            || code.is_ordinary()
+            || !self.complaints.is_news(now, client, api, code)
+        {
             return;
         }
         if self.complaints.may_say(now) {
@@ -1087,6 +1101,9 @@ impl Worker {
         out.mail.push_back((ShardId(0), left));
         if let Some(why) = live.connection.disconnect() {
             let client = live.session.client_id.as_deref().unwrap_or("");
+            if let Some((file, error)) = why.unreadable_file() {
+                self.shard.report_unreadable(file, error, out);
+            }
             if why.is_ordinary() {
                 tracing::debug!(%peer, client, "connection ended: {why}");
             } else if self.complaints.may_say(now) {

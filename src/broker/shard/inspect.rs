@@ -143,7 +143,7 @@ impl Shard {
             }
             InspectAsk::Producers(parts) => {
                 let producers = parts.iter().map(|(index, id)| {
-                    let slot = self.check_leader(*id, LeaderEpoch::UNKNOWN);
+                    let slot = self.check_replica(*id, LeaderEpoch::UNKNOWN);
                     let states = slot.map(|slot| self.slot(slot).store.log().producer_states());
                     (*index, states)
                 });
