@@ -80,6 +80,7 @@ mod produce;
 mod produce_checks;
 mod public_paths;
 mod records;
+mod recover;
 mod released;
 mod released_cluster;
 mod replication;

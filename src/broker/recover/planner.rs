@@ -144,7 +144,9 @@ fn check_controller(node: NodeId, state: &State) -> Result<(), RecoverError> {
             "the controller of this cluster is node {other}, not {node}: use its server.properties"
         )));
     }
-    metadata::check_state(state, node, None, None)
+    // A static quorum's voters are not in the log, but each of them has registered.
+    let voters = (!registered.is_empty()).then_some(&registered[..]);
+    metadata::check_state(state, node, None, voters)
         .map_err(|refused| RecoverError::Refused(refused.to_string()))
 }
 
