@@ -94,8 +94,8 @@ impl fmt::Display for Refused {
             Refused::NoMetadata => write!(
                 f,
                 "there is a partition, but no metadata of a KRaft cluster: name its place in \
-                 metadata.log.dir, or restore {DIRECTORY}; if Kafka ran with ZooKeeper, migrate to \
-                 KRaft with Apache Kafka 3.9 first"
+                 metadata.log.dir, restore {DIRECTORY}, or run `millstream cluster recover`; if Kafka \
+                 ran with ZooKeeper, migrate to KRaft with Apache Kafka 3.9 first"
             ),
             Refused::NoIdentity => write!(
                 f,
