@@ -48,6 +48,8 @@ pub enum Mutation {
     CompactedGapKept,
     /// Tombstones are removed while a replica is away, and it does not notice when it returns.
     TombstoneMissed,
+    /// The topic id is not synced, and a directory that has lost it is adopted by its name.
+    AdoptedWithoutTopicId,
     /// The shutdown of the controller's own broker counts as clean whatever its log directories say.
     OwnShutdownAssumedClean,
     /// A replaced broker keeps running and fetches with its successor's broker epoch.

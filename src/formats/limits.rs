@@ -221,6 +221,24 @@ pub const RETENTION_RETRY_US: u64 = 100_000;
 /// How long after a log had no room the files of deleted segments are unlinked at once.
 pub const RETENTION_NEED_US: u64 = 60_000_000;
 
+/// How often the limits of a quarantine with entries are checked.
+pub const QUARANTINE_SWEEP_US: u64 = 2_000_000;
+
+/// How often `-stray` directories that never expire are counted, if there are no others.
+pub const QUARANTINE_IDLE_SWEEP_US: u64 = 60_000_000;
+
+/// The shortest pause between two sweeps of the quarantine: every failed append asks for one.
+pub const QUARANTINE_SWEEP_PAUSE_US: u64 = 200_000;
+
+/// The quarantine gives way while less than this share of its volume is free.
+pub const QUARANTINE_RESERVE_PERCENT: u64 = 5;
+
+/// The cap of that share on large volumes: about what a busy broker writes between two sweeps.
+pub const QUARANTINE_RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// The write that tells whether a log directory is full: about the largest batch of a topic with default settings.
+pub const QUARANTINE_PROBE_BYTES: u64 = 1 << 20;
+
 /// Messages that a shard takes from others before it turns to its own connections again.
 pub const MAIL_AT_ONCE: usize = 256;
 

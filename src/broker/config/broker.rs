@@ -6,6 +6,7 @@ use super::listeners::{self, Listener};
 use super::load::{ConfigError, Machine, Note, Settings};
 use super::property::list_elements;
 use super::providers::Outside;
+use super::quarantine::QuarantineConfig;
 use super::quorum::Controllers;
 use super::replication::Replication;
 use super::topic::TopicConfig;
@@ -113,6 +114,8 @@ pub struct BrokerConfig {
     pub retention_clock: RetentionClock,
     /// Compaction.
     pub cleaner: CleanerConfig,
+    /// `millstream.quarantine.*`.
+    pub quarantine: QuarantineConfig,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_ms: i64,
     /// `quota.window.num`, at least 1.
@@ -340,6 +343,7 @@ impl BrokerConfig {
             initial_task_delay_ms: settings.number("log.initial.task.delay.ms"),
             retention_clock: RetentionClock::of(settings.get(RetentionClock::NAME)),
             cleaner: cleaner(&settings, notes),
+            quarantine: QuarantineConfig::new(|name| settings.number(name)),
             high_watermark_checkpoint_ms: settings
                 .number("replica.high.watermark.checkpoint.interval.ms"),
             quota_samples: settings.number("quota.window.num"),

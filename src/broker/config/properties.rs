@@ -235,6 +235,10 @@ const MAIN: &[Property] = &[
         .doc("How often old segments are looked for."),
     string("millstream.retention.clock").default("records").one_of(&["records", "appends"]).cluster_wide()
         .doc("Millstream: from when on retention.ms counts: the largest timestamp of a segment's records as in Kafka, where one from the future keeps its segment, or (appends) the time of its last append."),
+    long("millstream.quarantine.retention.ms").default("604800000").at_least(-1)
+        .doc("Millstream: how long quarantined records are kept; -1 for no limit."),
+    long("millstream.quarantine.retention.bytes").default("-1").at_least(-1)
+        .doc("Millstream: the most that each log directory keeps in quarantine; -1 for as much as the disk has room for. The oldest entries are deleted first."),
     boolean("log.cleaner.enable").default("true")
         .doc("Whether logs are compacted."),
     int("log.cleaner.threads").default("1").at_least(0).cluster_wide().not_needed(CLEANERS)

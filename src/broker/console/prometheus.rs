@@ -26,8 +26,8 @@ use super::window::Recent;
 use super::{Said, Watched, retention};
 use crate::metadata::{Image, NO_LEADER};
 use crate::metrics::{
-    Class, ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, MemberReport, Replicated,
-    Report, Row, Snapshot, Traffic, Unsynced,
+    Class, ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, MemberReport,
+    QuarantineReport, Replicated, Report, Row, Snapshot, Traffic, Unsynced,
 };
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::InSyncChanges;
@@ -66,6 +66,7 @@ pub(super) fn text(
     throttled(&mut text, recent);
     let cluster = reports.iter().find_map(|report| report.cluster);
     if let Some(of_member) = reports.iter().find_map(|report| report.member) {
+        quarantine(&mut text, &of_member.quarantine);
         member(&mut text, &of_member, cluster.is_some());
     }
     if let Some(cluster) = cluster {
@@ -739,6 +740,37 @@ fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
         "Old segments that were deleted.",
         reports().map(|report| report.segments_deleted).sum::<u64>(),
     );
+}
+
+fn quarantine(text: &mut Text, report: &QuarantineReport) {
+    text.gauge(
+        "millstream_quarantine_entries",
+        "Logs and truncated parts of logs in quarantine.",
+        report.entries,
+    );
+    text.gauge(
+        "millstream_quarantine_bytes",
+        "Bytes of records in quarantine.",
+        report.bytes,
+    );
+    text.gauge(
+        "millstream_quarantine_permanent_bytes",
+        "Bytes of records in -stray directories that never expire.",
+        report.permanent_bytes,
+    );
+    const EVICTIONS: &str = "millstream_quarantine_evictions_total";
+    text.family(
+        EVICTIONS,
+        "counter",
+        "Quarantine entries that a limit deleted.",
+    );
+    for (limit, count) in [
+        ("age", report.evicted_by_age),
+        ("size", report.evicted_by_size),
+        ("disk", report.evicted_by_disk),
+    ] {
+        text.sample(EVICTIONS, &[("limit", limit)], count);
+    }
 }
 
 // -- kafka_exporter's

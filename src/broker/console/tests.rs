@@ -129,6 +129,7 @@ pub(super) fn report(shard: u16) -> Report {
         member: (shard == 0).then_some(MemberReport {
             state: 3,
             log_dirs_offline: 0,
+            quarantine: Default::default(),
         }),
         cluster: (shard == 0).then_some(ClusterReport {
             brokers_active: 1,

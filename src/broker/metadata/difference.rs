@@ -41,6 +41,12 @@ impl Image {
                 image.replay(&removal.into()).expect("the topic is there");
             }
         }
+        if let Some(image) = &mut cleared
+            && !newer.shares_lineage_with(self)
+        {
+            // No record has removed those topics, or any others that the newer image lacks.
+            image.lineage = Default::default();
+        }
         cleared
     }
 

@@ -45,6 +45,7 @@ pub struct Image {
     /// The image with the records of an open metadata transaction (KIP-868) on top: it replaces this
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
+    pub(super) lineage: super::lineage::Lineage,
 }
 
 /// The topics, by id and by name.

@@ -24,6 +24,7 @@ mod files;
 mod image;
 mod json;
 mod lifecycle;
+mod lineage;
 mod log;
 mod partition_change;
 mod placement;

@@ -34,6 +34,7 @@ mod requests;
 pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
 pub use report::{
-    ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, Report, Row, Unsynced,
+    ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
+    Row, Unsynced,
 };
 pub use requests::{Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};

@@ -166,6 +166,23 @@ impl AddAssign for Unsynced {
     }
 }
 
+/// The quarantine of all log directories, as the last sweep left it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct QuarantineReport {
+    /// Entries that will expire.
+    pub entries: usize,
+    /// The bytes of their segments.
+    pub bytes: u64,
+    /// The same of `-stray` directories that never expire.
+    pub permanent_bytes: u64,
+    /// Entries deleted for their age.
+    pub evicted_by_age: u64,
+    /// Entries deleted for the size limit.
+    pub evicted_by_size: u64,
+    /// Entries deleted because the disk was nearly full.
+    pub evicted_by_disk: u64,
+}
+
 /// This broker among others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemberReport {
@@ -173,6 +190,8 @@ pub struct MemberReport {
     pub state: u8,
     /// Log directories whose disk has failed.
     pub log_dirs_offline: usize,
+    /// Its quarantine.
+    pub quarantine: QuarantineReport,
 }
 
 /// The cluster, of which this broker is the controller.

@@ -4,10 +4,12 @@ use super::boot::{
     Directory, StartError, at, name_of_twin, parse_future_directory, parse_partition_directory,
 };
 use crate::io::Disk;
+use crate::metadata;
 use crate::shard::{FoundDirectory, Shard, owner_of};
 use crate::sorted::SortedMap;
 use crate::store::files;
-use crate::types::PartitionId;
+use crate::store::quarantine::EntryName;
+use crate::types::{PartitionId, Uuid};
 use std::path::PathBuf;
 
 /// Tells the shards which partitions have a directory.
@@ -17,15 +19,23 @@ pub(super) fn remember_partitions(
     shards: &mut [Shard],
 ) -> Result<(), StartError> {
     let count = shards.len() as u16;
-    let mut known: SortedMap<PartitionId, PathBuf> = SortedMap::new();
+    let mut known: SortedMap<(PartitionId, String), PathBuf> = SortedMap::new();
     let mut copies = Vec::new();
     for (log_dir, directory) in directories.iter().enumerate() {
         let path = &directory.path;
         for entry in disk.list(path).map_err(|error| at(path, &error))? {
+            if !entry.is_directory || entry.name == metadata::DIRECTORY {
+                continue;
+            }
+            if EntryName::parse(&entry.name).is_some() {
+                shards[0].note_quarantine_entry();
+                continue;
+            }
             let path = path.join(&entry.name);
-            if let Some((_, index)) = parse_future_directory(&entry.name) {
+            if let Some((name, index)) = parse_future_directory(&entry.name) {
                 let topic = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
-                copies.extend(topic.map(|topic| (PartitionId { topic, index }, log_dir, path)));
+                let key = topic.map(|topic| (PartitionId { topic, index }, name.to_owned()));
+                copies.extend(key.map(|key| (key, log_dir, path)));
                 continue;
             }
             if entry.name.ends_with("-delete") {
@@ -36,33 +46,38 @@ pub(super) fn remember_partitions(
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {
                 continue;
             };
-            if let Some(topic_id) =
-                files::topic_of(disk, &path).map_err(|error| at(&path, &error))?
-            {
-                let id = PartitionId {
-                    topic: topic_id,
-                    index,
-                };
-                if let Some(kept) = known.get(&id) {
+            let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
+            let id = PartitionId {
+                topic: stored.unwrap_or(Uuid::ZERO),
+                index,
+            };
+            if stored.is_some() {
+                let key = (id, topic.to_owned());
+                if let Some(kept) = known.get(&key) {
                     let renamed = name_of_twin(disk, id, kept, &path)?;
                     disk.rename(&path, &renamed)
                         .map_err(|error| at(&path, &error))?;
+                    shards[0].note_quarantine_entry();
                     continue;
                 }
-                known.insert(id, path);
-                let found = FoundDirectory {
-                    topic: topic.into(),
-                    log_dir,
-                    remembered: directory.remembered(topic, index),
-                };
-                shards[0].note_found(id, &found);
-                shards[owner_of(id, count).0 as usize].remember(id, found);
+                known.insert(key, path);
+            }
+            let found = FoundDirectory {
+                topic: topic.into(),
+                log_dir,
+                remembered: directory.remembered(topic, index),
+            };
+            // Without a topic id any shard may turn out to be the owner.
+            for shard in &mut *shards {
+                if stored.is_none() || shard.id().0 == 0 || shard.id() == owner_of(id, count) {
+                    shard.remember(id, found.clone());
+                }
             }
         }
     }
     // Partitions that were moving to another log directory go on.
-    for (id, log_dir, copy) in copies {
-        if known.contains_key(&id) {
+    for ((id, topic), log_dir, copy) in copies {
+        if known.contains_key(&(id, topic)) {
             shards[owner_of(id, count).0 as usize].resume_move(id, log_dir, Some(copy));
         }
     }

@@ -177,6 +177,9 @@ impl Shard {
     ) {
         let partition = self.slot(slot);
         let before = &partition.store;
+        if opened.has_quarantined {
+            super::QuarantineEvent::Admitted.send(out);
+        }
         let mut log = opened.log;
         log.begin_high_watermark(before.log().high_watermark());
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);

@@ -2,11 +2,16 @@
 //!
 //! The image is shown to clients only when the partitions that this shard owns in it are ready, so
 //! clients can use every topic that they see.
+//!
+//! Only a metadata record deletes a log. A log that is merely absent from an image that came from a snapshot is
+//! quarantined.
 
 use super::admin::Change;
 use super::commit::{Leadership, Waiters};
 use super::missing::MissingPartition;
+use super::quarantine::QuarantineEvent;
 use super::replication::ReplicaNews;
+use super::strays::{AfterQuarantine, Inventory};
 use super::{Answer, Life, Outbox, Partition, ReturnTo, Shard, Waiting};
 use crate::batch::TimeSampling;
 use crate::config::{BrokerConfig, TopicConfig};
@@ -15,8 +20,9 @@ use crate::log::LogConfig;
 use crate::metadata::{Image, NO_LEADER, Resource, Topic};
 use crate::metrics::Traffic;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::quarantine::{self, Reason};
 use crate::store::{LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, Uuid};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, Timestamp, Uuid};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -51,6 +57,8 @@ pub(super) struct Install {
     from: ReturnTo,
     change: Arc<Change>,
     missing: usize,
+    /// When it began, if the image does not follow from the previous one by records: logs that it lacks are quarantined.
+    inferred_at: Option<Timestamp>,
 }
 
 /// A partition being made, or opened.
@@ -156,31 +164,63 @@ impl Shard {
         let has_other_settings = self.take_settings(&change.image);
         self.tickets += 1;
         let install = self.tickets;
+        let is_replayed = change.image.shares_lineage_with(&self.image);
+        self.installs.insert(
+            install,
+            Install {
+                from,
+                change: change.clone(),
+                missing: 1,
+                inferred_at: (!is_replayed).then_some(now.wall),
+            },
+        );
         let mut missing = 0;
         for id in &change.touched {
             match change.image.topic_by_id(*id) {
                 Some(topic) => {
                     missing += self.install_topic(now, install, topic, &change.image, out);
+                    missing += self.remove_surplus_partitions(install, topic, out);
                 }
                 None => missing += self.remove_topic(install, *id, out),
             }
         }
         missing += usize::from(self.forget_departed(install, &change));
-        missing += self.set_strays_aside(install, &change.image, out);
+        self.found = Inventory::default();
         if has_other_settings || !change.image.shares_brokers_with(&self.image) {
             self.meet_brokers(now, &change.image, out);
         }
-        self.installs.insert(
-            install,
-            Install {
-                from,
-                change,
-                missing,
-            },
-        );
-        if missing == 0 {
-            self.in_force(install, out);
+        self.installs
+            .get_mut(&install)
+            .expect("just inserted")
+            .missing += missing;
+        self.one_less(install, out);
+    }
+
+    /// Removes the partitions that a topic no longer has, as after a recovery of older metadata; returns how many.
+    fn remove_surplus_partitions(
+        &mut self,
+        install: u64,
+        topic: &Topic,
+        out: &mut Outbox,
+    ) -> usize {
+        let before = self.image.topic_by_id(topic.id);
+        let Some(before) = before
+            .filter(|before| before.partitions.len() > topic.partitions.len())
+            .cloned()
+        else {
+            return 0;
+        };
+        let mut removed = 0;
+        for &index in before.partitions.keys() {
+            let id = PartitionId {
+                topic: topic.id,
+                index,
+            };
+            if !topic.partitions.contains_key(&index) && self.owner(id) == self.id {
+                removed += self.remove_partition(install, id, out);
+            }
         }
+        removed
     }
 
     /// Applies settings and epochs to the partitions that are there, makes those that are not;
@@ -222,7 +262,10 @@ impl Shard {
             let place = replicas.position(|id| *id == self.config.node_id);
             let assigned_to = place.and_then(|at| assigned.directories.get(at));
             let assigned_to = assigned_to.copied().unwrap_or_default();
-            let there = self.found.remove(&id);
+            let there = self
+                .found
+                .find(topic, id.index, self.config.node_id)
+                .cloned();
             let log_dir = { there.as_ref() }
                 .map(|it| it.log_dir)
                 .or_else(|| self.placement.find(assigned_to))
@@ -314,6 +357,9 @@ impl Shard {
         image: &Image,
         out: &mut Outbox,
     ) {
+        if opened.has_quarantined {
+            QuarantineEvent::Admitted.send(out);
+        }
         let config = topic_config(&self.config, image, &partition.topic);
         let id = partition.id;
         let assigned = image.partition(id.topic, id.index);
@@ -441,7 +487,7 @@ impl Shard {
         self.put_aside(install, directory, &partition.topic, partition.id, out);
     }
 
-    /// Has a deleted partition's directory renamed, then removed.
+    /// Has a deleted partition's directory renamed, then removed; or quarantined, if no record has deleted it.
     pub(super) fn put_aside(
         &mut self,
         install: u64,
@@ -450,6 +496,11 @@ impl Shard {
         id: PartitionId,
         out: &mut Outbox,
     ) {
+        if let Some(now) = self.installs[&install].inferred_at {
+            let logs = vec![(directory, Reason::Unassigned)];
+            let waiting = Waiting::Quarantined(AfterQuarantine::Install(install));
+            return self.submit_task(waiting, Task::Quarantine { logs, now }, out);
+        }
         let name = deleted_name(topic, id, self.tickets);
         let renamed = directory.with_file_name(name);
         let waiting = Waiting::SetAside {
@@ -553,7 +604,5 @@ pub fn log_config(broker: &BrokerConfig, topic: &TopicConfig, id: PartitionId) -
 pub(super) fn deleted_name(topic: &str, id: PartitionId, count: u64) -> String {
     let unique = u128::from_be_bytes(id.topic.0) ^ u128::from(count);
     let suffix = format!(".{unique:032x}-delete");
-    let mut name = format!("{topic}-{}", id.index);
-    name.truncate(limits::FILE_NAME_BYTES_MAX - suffix.len());
-    name + &suffix
+    quarantine::with_suffix(&format!("{topic}-{}", id.index), &suffix)
 }

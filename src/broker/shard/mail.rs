@@ -174,6 +174,8 @@ pub enum Mail {
     },
     /// The stop of the broker goes on to its next step.
     Stop(StopStep),
+    /// To shard 0: the quarantine is to be swept.
+    Quarantine(super::QuarantineEvent),
 }
 
 /// The steps of a clean stop. Shard 0 leads: it hears from every shard that a step is done before

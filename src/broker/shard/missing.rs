@@ -144,6 +144,9 @@ impl Shard {
         };
         let directory = partition.directory.display();
         tracing::error!(%directory, "the partition cannot be opened and is tried again: {why}");
+        // The attempt may have quarantined records before it failed.
+        super::QuarantineEvent::Admitted.send(out);
+        super::QuarantineEvent::WriteFailed.send(out);
         self.tell_of_missing(partition.id, true, out);
         self.note_directory(partition.id, None, image);
         self.missing.waiting.push_back(partition);

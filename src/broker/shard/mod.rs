@@ -28,6 +28,7 @@ mod moves;
 mod offsets;
 mod produce;
 mod published;
+mod quarantine;
 mod quorum;
 mod quotas;
 mod random;
@@ -60,6 +61,7 @@ pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
 pub(crate) use published::HISTORY_REJECTED;
 pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
+pub use quarantine::QuarantineEvent;
 pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;
@@ -175,7 +177,8 @@ enum Waiting {
     Copied,
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
-    StraySetAside { install: u64, renamed: PathBuf },
+    Quarantined(strays::AfterQuarantine),
+    QuarantineSwept,
     Removed,
     Unlinked,
     Space(ReturnTo),
@@ -216,7 +219,8 @@ pub struct Shard {
     moves: moves::Moves,
     deletions: delete_records::Deletions,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
-    found: SortedMap<PartitionId, strays::FoundDirectory>,
+    found: strays::Inventory,
+    sweeper: quarantine::Sweeper,
     /// When producers that have not been heard of are forgotten next.
     expire_us: u64,
     retention: retention::Retention,
@@ -312,7 +316,8 @@ impl Shard {
             missing: missing::Missing::default(),
             moves: moves::Moves::default(),
             deletions: delete_records::Deletions::default(),
-            found: SortedMap::new(),
+            found: strays::Inventory::default(),
+            sweeper: quarantine::Sweeper::default(),
             expire_us: 0,
             retention: retention::Retention::default(),
             compaction: compaction::Turn::default(),
@@ -378,6 +383,7 @@ impl Shard {
             self.missing.poll_timeout(),
             self.moves.poll_timeout(),
             self.deletions.poll_timeout(),
+            self.sweeper.poll_timeout(),
             self.flushes.first().map(|(due_us, _)| *due_us),
             self.late_acks.first().map(|(due_us, _)| *due_us),
             self.high_watermarks_due_us,
@@ -402,6 +408,7 @@ impl Shard {
         self.flush_what_is_due(now, out);
         self.give_late_acks_up(now, out);
         self.answer_deletions(now, out);
+        self.sweep_quarantine_if_due(now, out);
         self.control(now, out);
         if now.monotonic_us >= self.followers_due_us {
             self.look_after_followers(now, out);
@@ -485,7 +492,7 @@ impl Shard {
                     out.mail.push_back((self.id, Mail::Ask { from, ask }));
                 }
                 Ask::Admin(ask) => self.admin(now, from, ask, out),
-                Ask::ForgetStrays(change) => self.forget_strays(from, &change.image, out),
+                Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
                 Ask::Install(change) => self.install(now, from, change, out),
             },
             Mail::Watch {
@@ -494,6 +501,7 @@ impl Shard {
                 seen,
                 bytes,
             } => self.watch(from, isolation, seen, bytes, out),
+            Mail::Quarantine(event) => self.sweeper.handle_event(event),
             Mail::Unwatch { from } => self.unwatch(from),
             Mail::LogDirFailed { log_dir, why } => self.log_dir_failed(log_dir, &why, out),
             Mail::Stop(step) => self.stop_step(now, step, out),
@@ -652,9 +660,8 @@ impl Shard {
                     Waiting::SetAside { install, renamed } => {
                         self.set_aside(install, renamed, outcome, out);
                     }
-                    Waiting::StraySetAside { install, renamed } => {
-                        self.stray_set_aside(install, &renamed, outcome, out);
-                    }
+                    Waiting::Quarantined(next) => self.quarantined(next, outcome, out),
+                    Waiting::QuarantineSwept => self.sweeper.handle_swept(now, outcome),
                     Waiting::Removed => self.removed(outcome),
                     Waiting::Unlinked => self.unlinked(outcome),
                     Waiting::Space(from) => self.space_measured(from, outcome, out),
@@ -680,6 +687,7 @@ impl Shard {
             }
             store::Event::AppendsFailed { why } => {
                 self.retention.make_room(now);
+                QuarantineEvent::WriteFailed.send(out);
                 self.appends_failed(slot, &why, out);
                 self.follower_failed(slot);
                 self.hand_over(slot);

@@ -97,6 +97,7 @@ impl Shard {
                 Some(_) => RUNNING,
             },
             log_dirs_offline: self.failed_dirs.len(),
+            quarantine: self.sweeper.report(),
         }
     }
 

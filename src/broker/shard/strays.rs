@@ -1,13 +1,17 @@
-//! Directories of partitions that the start has found before any image says what they are.
+//! Partition directories that the start has found, until the first image says which are this broker's.
 //!
-//! The first image gives most of them to this broker again. The others are strays: their topics were deleted, or their
-//! partitions moved, while the broker was away. They are renamed, never removed.
+//! A directory belongs to a replica if its name and its topic id both match. Without an id the name suffices only for
+//! an only replica, whose id earlier releases did not sync. All other directories are strays. Shard 0 quarantines them
+//! before any shard gets the image, so their names are free for new partitions.
 
-use super::{Outbox, Shard, Waiting};
-use crate::metadata::Image;
-use crate::store::{Remembered, Task, TaskOutcome, files};
-use crate::types::PartitionId;
-use std::path::Path;
+use super::quarantine::QuarantineEvent;
+use super::{Change, Outbox, ReturnTo, Shard, Waiting};
+use crate::metadata::Topic;
+use crate::mutation::{Mutation, planted};
+use crate::sorted::SortedMap;
+use crate::store::quarantine::Reason;
+use crate::store::{Remembered, Task, TaskOutcome};
+use crate::types::{NodeId, Now, PartitionId, PartitionIndex, Uuid};
 use std::sync::Arc;
 
 /// A partition's directory.
@@ -21,58 +25,132 @@ pub struct FoundDirectory {
     pub remembered: Remembered,
 }
 
+/// The directories of one name, at most one in each log directory. A missing topic id is [`Uuid::ZERO`].
+type Candidates = Vec<(PartitionId, FoundDirectory)>;
+
+/// The directories that may be this shard's. Shard 0 knows all.
+#[derive(Default)]
+pub(super) struct Inventory {
+    by_name: SortedMap<(Arc<str>, PartitionIndex), Candidates>,
+}
+
+impl Inventory {
+    /// The directory of the replica that `node` has of a partition.
+    pub(super) fn find(
+        &self,
+        topic: &Topic,
+        index: PartitionIndex,
+        node: NodeId,
+    ) -> Option<&FoundDirectory> {
+        let candidates = self.by_name.get(&(topic.name.clone(), index))?;
+        let replicas = &topic.partitions.get(&index)?.replicas;
+        let with_id = |wanted| candidates.iter().find(|(id, _)| id.topic == wanted);
+        let name_suffices = replicas.len() == 1 || planted(Mutation::AdoptedWithoutTopicId);
+        let (_, found) =
+            with_id(topic.id).or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))?;
+        replicas.contains(&node).then_some(found)
+    }
+}
+
+impl IntoIterator for Inventory {
+    type Item = (PartitionId, FoundDirectory);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        let all = self
+            .by_name
+            .into_iter()
+            .flat_map(|(_, candidates)| candidates);
+        all.collect::<Vec<_>>().into_iter()
+    }
+}
+
+/// What waits for logs to enter the quarantine.
+pub(super) enum AfterQuarantine {
+    FirstImage(ReturnTo, Arc<Change>),
+    Install(u64),
+}
+
 impl Shard {
-    /// The start has found a partition's directory.
+    /// The start has found a partition's directory. Its topic id is [`Uuid::ZERO`] if it has none.
     pub fn remember(&mut self, id: PartitionId, found: FoundDirectory) {
-        self.found.insert(id, found);
+        let name = (found.topic.clone(), id.index);
+        self.found
+            .by_name
+            .entry(name)
+            .or_default()
+            .push((id, found));
     }
 
-    /// Renames the directories that the first image gives to nobody here; returns how many are on their way.
-    pub(super) fn set_strays_aside(
+    /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).
+    pub(super) fn quarantine_strays(
         &mut self,
-        install: u64,
-        image: &Image,
+        now: Now,
+        from: ReturnTo,
+        change: Arc<Change>,
         out: &mut Outbox,
-    ) -> usize {
-        let mut strays = 0;
-        for (id, found) in std::mem::take(&mut self.found) {
-            // A topic that has the name now needs the directory's: the shard that makes it renames the old one.
-            let heir = image.topic(&found.topic);
-            let heir = heir.and_then(|topic| topic.partitions.get(&id.index));
-            if heir.is_some_and(|it| it.replicas.contains(&self.config.node_id)) {
+    ) {
+        let inventory = std::mem::take(&mut self.found);
+        let mut logs = Vec::new();
+        for (stored, found) in inventory.by_name.values().flatten() {
+            let index = stored.index;
+            if let Some(topic) = change.image.topic(&found.topic)
+                && inventory.find(topic, index, self.config.node_id) == Some(found)
+            {
+                self.note_found(
+                    PartitionId {
+                        topic: topic.id,
+                        index,
+                    },
+                    found,
+                );
                 continue;
             }
-            let directory =
-                self.placement
-                    .partition_directory(found.log_dir, &found.topic, id.index);
-            let renamed = files::stray_path(&directory, u128::from_be_bytes(id.topic.0));
-            let waiting = Waiting::StraySetAside {
-                install,
-                renamed: renamed.clone(),
+            let reason = if stored.topic == Uuid::ZERO {
+                Reason::Unidentified
+            } else {
+                Reason::Unassigned
             };
-            self.submit_task(waiting, Task::SetAside { directory, renamed }, out);
-            strays += 1;
+            logs.push((
+                self.placement
+                    .partition_directory(found.log_dir, &found.topic, index),
+                reason,
+            ));
         }
-        strays
+        self.found = inventory;
+        if logs.is_empty() {
+            return self.forget_strays(from, &change.image, out);
+        }
+        let waiting = Waiting::Quarantined(AfterQuarantine::FirstImage(from, change));
+        self.submit_task(
+            waiting,
+            Task::Quarantine {
+                logs,
+                now: now.wall,
+            },
+            out,
+        );
     }
 
-    pub(super) fn stray_set_aside(
+    /// A log that could not be quarantined stays where it is. Opening a partition checks the topic id again, so it is
+    /// never served.
+    pub(super) fn quarantined(
         &mut self,
-        install: u64,
-        renamed: &Path,
+        next: AfterQuarantine,
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        let renamed = renamed.display();
-        match outcome {
-            TaskOutcome::Finished(Ok(())) => {
-                tracing::warn!("a partition that this broker has no longer: renamed to {renamed}");
-            }
-            TaskOutcome::Finished(Err(error)) => {
-                tracing::error!("{renamed}: a partition that is gone keeps its directory: {error}");
-            }
-            outcome => unreachable!("a renaming does not end with {outcome:?}"),
+        if let TaskOutcome::Finished(Err(error)) = outcome {
+            tracing::warn!(
+                "quarantining stray logs failed and is retried at the next start: {error}"
+            );
         }
-        self.one_less(install, out);
+        QuarantineEvent::Admitted.send(out);
+        match next {
+            AfterQuarantine::FirstImage(from, change) => {
+                self.forget_strays(from, &change.image, out)
+            }
+            AfterQuarantine::Install(install) => self.one_less(install, out),
+        }
     }
 }

@@ -4,7 +4,6 @@
 use super::HeldSegment;
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
-use crate::limits;
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
 use crate::types::{Offset, Timestamp, TopicId};
 use std::fmt;
@@ -57,9 +56,10 @@ pub fn topic_of(disk: &dyn Disk, directory: &Path) -> Result<Option<TopicId>> {
 pub fn stray_path(directory: &Path, unique: u128) -> PathBuf {
     let suffix = format!(".{unique:032x}-stray");
     let name = directory.file_name().unwrap_or_default();
-    let mut name = name.to_string_lossy().into_owned();
-    name.truncate(limits::FILE_NAME_BYTES_MAX - suffix.len());
-    directory.with_file_name(name + &suffix)
+    directory.with_file_name(super::quarantine::with_suffix(
+        &name.to_string_lossy(),
+        &suffix,
+    ))
 }
 
 /// Makes the file of the segment at `base`. One left by a crash at the same place holds nothing that

@@ -2,8 +2,10 @@
 //! with what it decided. Runs at start, off the shards.
 
 use super::files::{self, FileSource, LEADER_EPOCHS};
+use super::quarantine::{self, Reason};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage};
+use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{Offset, Timestamp, TopicId};
 use std::fmt;
@@ -22,6 +24,8 @@ pub struct OpenedLog {
     pub recovery_point: Offset,
     /// Bytes that were read to recover.
     pub scanned: u64,
+    /// Opening it may have added an entry to the quarantine.
+    pub has_quarantined: bool,
 }
 
 /// Why a partition cannot be opened. Nothing of it was deleted.
@@ -107,28 +111,19 @@ impl LogToLoad {
     ///
     /// # Errors
     /// The partition cannot be opened. Nothing of it was deleted but what was to be cut.
-    pub fn run(self, disk: &dyn Disk) -> Result<OpenedLog, LoadFault> {
-        let Remembered {
-            recovery_point,
-            log_start,
-            cleaned,
-            clean,
-            ..
-        } = self.remembered;
+    pub fn run(mut self, disk: &dyn Disk) -> Result<OpenedLog, LoadFault> {
         let mut names = match names_in(disk, &self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             names => Some(names?),
         };
-        // Of a partition that nothing is known of, the directory may be that of a topic that had the name before.
+        let mut has_quarantined = false;
         if names.is_some()
-            && self.is_likely_new()
-            && let Some(other) = files::topic_of(disk, &self.directory)?
-            && other != self.topic
+            && self.cut.is_none()
+            && let Some(reason) = self.check_topic_id(disk)?
         {
-            let aside = files::stray_path(&self.directory, u128::from_be_bytes(other.0));
-            let (from, to) = (self.directory.display(), aside.display());
-            tracing::warn!("{from} is of a topic that is gone: renamed to {to}");
-            disk.rename(&self.directory, &aside)?;
+            quarantine::admit_all(disk, &[(self.directory.clone(), reason)], self.now)?;
+            has_quarantined = true;
+            self.remembered = Remembered::default();
             names = None;
         }
         let is_segment = |name: &String| {
@@ -146,6 +141,7 @@ impl LogToLoad {
                     active,
                     recovery_point: Offset(0),
                     scanned: 0,
+                    has_quarantined,
                 });
             }
         }
@@ -154,17 +150,35 @@ impl LogToLoad {
             disk,
             &self.directory,
             self.config,
-            (recovery_point, log_start, clean),
+            self.remembered,
             self.is_replicated,
             self.cut,
             self.now,
         )?;
         let end = opened.log.log_end();
-        opened.log.set_cleaned(cleaned.min(end));
+        opened.log.set_cleaned(self.remembered.cleaned.min(end));
+        opened.has_quarantined |= has_quarantined;
         if is_compacted {
             opened.log.expect_emptied();
         }
         Ok(opened)
+    }
+
+    /// Why the existing directory is not this partition's, if it is not. An only replica gets a missing id back:
+    /// earlier releases did not sync it, and no other broker has the records.
+    fn check_topic_id(&self, disk: &dyn Disk) -> io::Result<Option<Reason>> {
+        match files::topic_of(disk, &self.directory)? {
+            Some(stored) => Ok((stored != self.topic).then_some(Reason::Unassigned)),
+            None if planted(Mutation::AdoptedWithoutTopicId) => Ok(None),
+            None if self.is_replicated => Ok(Some(Reason::Unidentified)),
+            None => {
+                let path = self.directory.join(files::PARTITION_METADATA);
+                let text = log::partition_metadata_text(self.topic);
+                files::write_whole(disk, &path, text.as_bytes())?;
+                disk.sync_directory(&self.directory)?;
+                Ok(None)
+            }
+        }
     }
 }
 
@@ -181,7 +195,12 @@ pub fn open_partition(
     clean: bool,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
-    let known = (recovery_point, log_start, clean);
+    let known = Remembered {
+        recovery_point,
+        log_start,
+        clean,
+        ..Remembered::default()
+    };
     open_cut(disk, directory, config, known, false, None, now)
 }
 
@@ -191,11 +210,17 @@ fn open_cut(
     disk: &dyn Disk,
     directory: &Path,
     config: LogConfig,
-    (recovery_point, log_start, clean): (Offset, Offset, bool),
+    remembered: Remembered,
     is_replicated: bool,
     cut: Option<Cut>,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
+    let Remembered {
+        recovery_point,
+        log_start,
+        clean,
+        ..
+    } = remembered;
     let mut sources: SortedMap<(Offset, FileKind), FileSource<'_>> = SortedMap::new();
     for name in tidy(disk, directory)? {
         if let Some((base, kind, Stage::Live)) = log::parse_file_name(&name) {
@@ -242,6 +267,8 @@ fn open_cut(
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
+    let has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
+        .is_some_and(|reason| quarantine::save_truncated(disk, directory, &loaded, reason, now));
     apply(disk, directory, &loaded)?;
     let active = match active {
         Some(it) if !loaded.drop_segments.contains(&active_base) => it.into_file(),
@@ -274,7 +301,19 @@ fn open_cut(
         log: loaded.log,
         active,
         scanned: loaded.scanned,
+        has_quarantined,
     })
+}
+
+/// Why a log that is about to end at `log_end` loses committed records, if it does. Records before its start offset
+/// were deleted on purpose.
+fn committed_loss(before: Remembered, cut: Option<Cut>, log_end: Offset) -> Option<Reason> {
+    let (lost_from, reason) = match cut {
+        Some(Cut::All(_)) => (before.log_start, Reason::Truncated),
+        Some(_) => (log_end.max(before.log_start), Reason::Truncated),
+        None => (log_end, Reason::Damaged),
+    };
+    (lost_from < before.high_watermark).then_some(reason)
 }
 
 /// Where in the active segment lies what is not before the recovery point: the bytes.

@@ -33,9 +33,11 @@ mod full_disk;
 mod load;
 mod metadata_copy;
 mod read_faults;
+pub mod quarantine;
 mod relocation;
 mod replica;
 mod task;
+mod topic_id;
 mod trim;
 mod unsynced;
 
@@ -254,6 +256,7 @@ enum Lane {
     Cutting,
     /// Nothing is written until the log's checkpoints are lowered to its end.
     Suspended,
+    SyncingTopicId,
 }
 
 /// What runs beside the lane.
@@ -325,6 +328,8 @@ pub struct Store {
     unflushed: bool,
     /// `leader-epoch-checkpoint` is to be written once more.
     owes_epochs: bool,
+    /// `partition.metadata` is to be synced before the first append.
+    owes_topic_id: bool,
     /// The last append has failed, which has been said.
     is_failing: bool,
     /// Ends of seals and flushes that are done while an earlier seal is not.
@@ -362,6 +367,7 @@ impl Store {
         };
         let left_bytes = doubted.end - doubted.start;
         Store {
+            owes_topic_id: log.size() == 0 && !planted(Mutation::AdoptedWithoutTopicId),
             unsynced: Stretches::new(&log, recovery_point, left_bytes),
             replica: replica::ReplicaState::new(log.log_start()),
             touched: log.lacks_derived_files(),
@@ -814,6 +820,10 @@ impl Store {
             self.open_next(base, out);
             return;
         }
+        if self.owes_topic_id {
+            self.sync_topic_id(out);
+            return;
+        }
         let position = first.staged.position;
         let mut pieces = Pieces::new();
         let mut batches = 0;
@@ -909,6 +919,9 @@ impl Store {
                 }
                 Err(error) => Some(self.appends_failed(&error.to_string())),
             },
+            (Lane::SyncingTopicId, Outcome::Done(TaskOutcome::Finished(result))) => {
+                self.topic_id_synced(result)
+            }
             (Lane::Cutting, Outcome::Done(TaskOutcome::Finished(result))) => match result {
                 Ok(()) => None,
                 Err(error) => {

@@ -7,7 +7,9 @@ use super::compaction::{self, Compaction, SegmentSwap};
 use super::files;
 use super::load::{LoadFault, LogToLoad, OpenedLog};
 use super::metadata_copy::MetadataWrite;
+use super::quarantine::{self, Reason, Sweep};
 use super::relocation::{CopyStep, Placed, Relocation, TakePlace};
+use super::topic_id;
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
 use crate::io::{self, Disk, File, FileRange, Pieces};
 use crate::log;
@@ -110,6 +112,20 @@ pub enum Task {
         /// Its new name: `<topic>-<partition>.<32 hex>-delete`.
         renamed: PathBuf,
     },
+    /// Makes a partition's topic id durable. -> `Finished`.
+    SyncTopicId {
+        /// The partition's directory.
+        directory: PathBuf,
+    },
+    /// Moves partitions' directories into the quarantine. -> `Finished`.
+    Quarantine {
+        /// Which, and why.
+        logs: Vec<(PathBuf, Reason)>,
+        /// Their age counts from this time.
+        now: Timestamp,
+    },
+    /// Enforces the quarantine's limits. -> `Swept`.
+    SweepQuarantine(Box<Sweep>),
     /// Removes a directory and its files. -> `Finished`.
     Remove {
         /// The directory.
@@ -246,6 +262,8 @@ pub enum TaskOutcome {
     Compacted(Box<Compacted>),
     /// What of a log is copied now, and how many bytes this step has copied.
     Copied(Box<(Relocation, Result<u64>)>),
+    /// What remains in the quarantine.
+    Swept(Box<Sweep>),
     /// Where a log lies now.
     Placed(Box<Placed>),
     /// When a record was written.
@@ -273,6 +291,8 @@ impl io::Task for Task {
             | Task::Convert(_)
             | Task::Sift(_)
             | Task::ReadBatches(_)
+            | Task::SyncTopicId { .. }
+            | Task::Quarantine { .. }
             | Task::SetAside { .. } => true,
             Task::Seal(_)
             | Task::Allocate { .. }
@@ -280,6 +300,7 @@ impl io::Task for Task {
             | Task::LowerCheckpoint { .. }
             | Task::Write { .. }
             | Task::Note { .. }
+            | Task::SweepQuarantine(_)
             | Task::Remove { .. }
             | Task::DeleteSegments { .. }
             | Task::UnlinkDeleted { .. }
@@ -337,6 +358,12 @@ impl io::Task for Task {
             Task::Note { path, content } => Finished(files::note(disk, &path, &content)),
             Task::SetAside { directory, renamed } => {
                 Finished(files::set_aside(disk, &directory, &renamed))
+            }
+            Task::SyncTopicId { directory } => Finished(topic_id::sync(disk, &directory)),
+            Task::Quarantine { logs, now } => Finished(quarantine::admit_all(disk, &logs, now)),
+            Task::SweepQuarantine(mut sweep) => {
+                sweep.run(disk);
+                Swept(sweep)
             }
             Task::Remove { directory } => {
                 Finished(files::remove_directory_with_files(disk, &directory))

@@ -1,12 +1,14 @@
 //! `millstream log`: looks at the files of a stopped (or running) broker without it.
 //!
-//! Nothing is written, nothing is locked: a log that is being appended to may end in half a batch at
+//! Only `quarantine purge` writes, and nothing is locked: a log that is being appended to may end in half a batch at
 //! the moment it is read.
 
 mod batches;
 mod describe;
 mod dump;
+mod export;
 mod places;
+mod quarantine;
 mod verify;
 
 use super::failure::Failure;
@@ -24,6 +26,7 @@ pub(super) struct LogFiles {
 enum Command {
     Dump(dump::Dump),
     Verify(verify::Verify),
+    Quarantine(quarantine::Quarantine),
 }
 
 impl LogFiles {
@@ -36,6 +39,7 @@ impl LogFiles {
         match self.command {
             Command::Dump(dump) => dump.print(writer),
             Command::Verify(verify) => verify.print(writer),
+            Command::Quarantine(quarantine) => quarantine.print(writer),
         }
     }
 }

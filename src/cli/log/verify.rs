@@ -16,6 +16,7 @@ use millstream::log::{
 };
 use millstream::metadata::{MetaProperties, State, parse_snapshot_name};
 use millstream::sorted::SortedMap;
+use millstream::store::quarantine::EntryName;
 use millstream::types::{LeaderEpoch, Offset, Timestamp};
 use millstream::wire::{MetadataRecord, Reader};
 use serde_json::{Value, json};
@@ -100,6 +101,13 @@ impl Findings {
         let mut ends = SortedMap::new();
         let mut found = false;
         for path in &directories {
+            let stray = path
+                .file_name()
+                .and_then(|name| EntryName::parse(name.to_str()?));
+            // A quarantine entry is not in service, and may be there because it is damaged.
+            if stray.is_some_and(|name| name.admitted.is_some()) {
+                continue;
+            }
             let (files, _) = entries(path)?;
             if !files
                 .iter()
@@ -109,7 +117,7 @@ impl Findings {
             }
             found = true;
             let end = self.partition(path, &files)?;
-            if let Some(partition) = partition_of(path) {
+            if let Some(partition) = partition_of(path).filter(|_| stray.is_none()) {
                 ends.insert(partition, end);
             }
         }

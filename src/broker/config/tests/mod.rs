@@ -941,6 +941,8 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.ignore.unsupported",
             "millstream.metrics.listener",
             "millstream.produce.validation",
+            "millstream.quarantine.retention.bytes",
+            "millstream.quarantine.retention.ms",
             "millstream.retention.clock",
             "node.id",
             "num.shards",

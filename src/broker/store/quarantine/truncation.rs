@@ -1,0 +1,152 @@
+//! Saves the records that a truncation is about to remove.
+//!
+//! Whole segments are renamed into the entry, so at most the tail of one segment is copied. They leave the log newest
+//! first, like in the truncation itself. No failure here stops the truncation.
+
+use super::{Reason, create_entry, length, reserve, warn};
+use crate::batch::{HEADER_BYTES, Header};
+use crate::io::{Disk, OpenMode};
+use crate::log::{self, FileKind, Loaded};
+use crate::store::files;
+use crate::types::Timestamp;
+use std::io::{ErrorKind, Result};
+use std::ops::Range;
+use std::path::Path;
+
+/// Bytes copied at once.
+const COPY_BYTES: u64 = 1 << 20;
+
+/// The bytes that a segment loses.
+struct Removed {
+    file_name: String,
+    bytes: Range<u64>,
+    /// The file itself leaves the log.
+    is_dropped: bool,
+}
+
+/// Quarantines what `loaded` removes from the log in `directory`. Returns whether there may be a new entry.
+pub(in crate::store) fn save_truncated(
+    disk: &dyn Disk,
+    directory: &Path,
+    loaded: &Loaded,
+    reason: Reason,
+    now: Timestamp,
+) -> bool {
+    let saved = removed_parts(disk, directory, loaded).and_then(|parts| {
+        if parts.is_empty() || reason == Reason::Damaged && is_torn_tail(disk, directory, &parts)? {
+            return Ok(false);
+        }
+        save(disk, directory, &parts, reason, now).map(|()| true)
+    });
+    saved.unwrap_or_else(|error| {
+        tracing::error!(
+            "truncating {} below its high watermark without a complete copy in quarantine: {error}",
+            directory.display()
+        );
+        true
+    })
+}
+
+/// Newest first.
+fn removed_parts(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<Vec<Removed>> {
+    let dropped = loaded.drop_segments.iter().map(|base| (*base, 0, true));
+    let shortened = loaded.cut.map(|(base, kept)| (base, kept, false));
+    let mut parts = Vec::new();
+    for (base, start, is_dropped) in dropped.chain(shortened) {
+        let file_name = log::file_name(base, FileKind::Log);
+        let bytes = start..length(disk, &directory.join(&file_name))?;
+        parts.push(Removed {
+            file_name,
+            bytes,
+            is_dropped,
+        });
+    }
+    if parts.iter().all(|part| part.bytes.is_empty()) {
+        parts.clear();
+    }
+    parts.sort_by(|a, b| b.file_name.cmp(&a.file_name));
+    Ok(parts)
+}
+
+/// Whether all that goes is an end without a whole batch at its start, as a power failure leaves it.
+fn is_torn_tail(disk: &dyn Disk, directory: &Path, parts: &[Removed]) -> Result<bool> {
+    let [part] = parts else {
+        return Ok(false);
+    };
+    let file = disk.open(&directory.join(&part.file_name), OpenMode::Read)?;
+    let mut header = [0; HEADER_BYTES];
+    let count = disk.read_at(&file, part.bytes.start, &mut header)?;
+    let header = Header::find(&header[..count]);
+    Ok(header.is_none_or(|header| part.bytes.start + header.size() as u64 > part.bytes.end))
+}
+
+fn save(
+    disk: &dyn Disk,
+    directory: &Path,
+    parts: &[Removed],
+    reason: Reason,
+    now: Timestamp,
+) -> Result<()> {
+    require_room(disk, directory, 0)?;
+    let entry = create_entry(directory, reason, now, |entry| disk.create_directory(entry))?;
+    let filled = fill(disk, directory, parts, &entry);
+    if filled.is_err() && super::segment_bytes(disk, &entry)? == 0 {
+        files::remove_directory_with_files(disk, &entry)?;
+        return filled;
+    }
+    warn(directory, &entry, reason);
+    filled.and(disk.sync_directory(&entry))
+}
+
+fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> Result<()> {
+    if let Some(id) = files::read_if_there(disk, &directory.join(files::PARTITION_METADATA))? {
+        files::replace(disk, &entry.join(files::PARTITION_METADATA), &id)?;
+    }
+    entry
+        .parent()
+        .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))?;
+    for part in parts {
+        let (from, to) = (directory.join(&part.file_name), entry.join(&part.file_name));
+        if part.is_dropped {
+            match disk.rename(&from, &to) {
+                Ok(()) => continue,
+                // The partition's directory is a mount point, or a link to another volume.
+                Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if !part.bytes.is_empty() {
+            require_room(disk, entry, part.bytes.end - part.bytes.start)?;
+            if let Err(error) = copy(disk, &from, part.bytes.clone(), &to) {
+                files::unlink_if_there(disk, &to)?;
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A new entry may use half of the reserve: the next sweep restores it at the cost of the oldest entries.
+fn require_room(disk: &dyn Disk, directory: &Path, bytes: u64) -> Result<()> {
+    let space = disk.space(directory)?;
+    if space.total > 0 && space.usable < bytes + reserve(space) / 2 {
+        return Err(ErrorKind::StorageFull.into());
+    }
+    Ok(())
+}
+
+fn copy(disk: &dyn Disk, from: &Path, bytes: Range<u64>, to: &Path) -> Result<()> {
+    let source = disk.open(from, OpenMode::Read)?;
+    let target = disk.open(to, OpenMode::CreateNew)?;
+    let mut buffer = vec![0; COPY_BYTES.min(bytes.end - bytes.start) as usize];
+    let mut position = bytes.start;
+    while position < bytes.end {
+        let count = disk.read_at(&source, position, &mut buffer)?;
+        if count == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        files::write_all_at(disk, &target, position - bytes.start, &buffer[..count])?;
+        position += count as u64;
+    }
+    disk.sync(&target)
+}

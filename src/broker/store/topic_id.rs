@@ -1,0 +1,44 @@
+//! A partition's topic id is durable before its first record is written.
+//!
+//! Creating a partition syncs nothing, so that thousands are created quickly. Instead the first append to an empty
+//! log waits for `partition.metadata`, as in Kafka. Records in a directory without an id are therefore not from a
+//! power failure under this release, and may belong to an earlier topic of the same name.
+
+use super::files::{self, PARTITION_METADATA};
+use super::{Event, Lane, Store, Submissions, Task, is_of_the_disk};
+use crate::io::{Disk, OpenMode, Operation};
+use std::io::{ErrorKind, Result};
+use std::path::Path;
+
+impl Store {
+    /// Occupies the lane until the topic id is durable.
+    #[cold]
+    pub(super) fn sync_topic_id(&mut self, out: &mut Submissions) {
+        self.lane = Lane::SyncingTopicId;
+        let directory = self.directory.clone();
+        self.submit_lane(Operation::Task(Task::SyncTopicId { directory }), out);
+    }
+
+    #[cold]
+    pub(super) fn topic_id_synced(&mut self, result: Result<()>) -> Option<Event> {
+        self.owes_topic_id = result.is_err();
+        let error = result.err()?;
+        Some(if is_of_the_disk(&error) {
+            self.fail_for_good("syncing the topic id", &error, true)
+        } else {
+            self.appends_failed(&error.to_string())
+        })
+    }
+}
+
+/// Makes the content and the name of `partition.metadata` durable. The directory's own name can wait: if it is lost,
+/// so are the records.
+pub(super) fn sync(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    match disk.open(&directory.join(PARTITION_METADATA), OpenMode::Write) {
+        Ok(file) => files::write_again(disk, &file, 0..disk.info(&file)?.length)?,
+        // The metadata log needs none.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error),
+    }
+    disk.sync_directory(directory)
+}

@@ -1,0 +1,222 @@
+//! `log quarantine`: lists, exports and deletes the entries of a broker's quarantine.
+
+use super::{export, places};
+use crate::failure::Failure;
+use crate::output::{Out, Table, or_none};
+use crate::time;
+use clap::{Args, Subcommand};
+use millstream::store::files;
+use millstream::store::quarantine::{EntryName, Reason, segment_bytes};
+use millstream::sys::Files;
+use millstream::types::Timestamp;
+use serde_json::{Value, json};
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+/// Shows, exports and deletes records that a broker has quarantined. The broker may be running.
+#[derive(Args)]
+pub(super) struct Quarantine {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Lists the entries, oldest first.
+    List(Selection),
+    /// Prints the records of the entries as JSON lines, which `millstream produce --input json` reads.
+    ///
+    /// Transaction markers and aborted records are left out. The entries must all be of one topic.
+    Export(Selection),
+    /// Deletes entries. Without --execute it only shows which.
+    ///
+    /// A `-stray` directory that never expires is deleted only if it is named itself.
+    Purge {
+        #[command(flatten)]
+        selection: Selection,
+
+        /// Deletes them.
+        #[arg(long)]
+        execute: bool,
+    },
+}
+
+#[derive(Args)]
+struct Selection {
+    /// Log directories, or single entries as `list` shows them.
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+
+    /// Only entries of this topic.
+    #[arg(short, long)]
+    topic: Option<String>,
+
+    /// JSON, for programs.
+    #[arg(long)]
+    json: bool,
+}
+
+/// A `-stray` directory.
+pub(super) struct Entry {
+    pub(super) path: PathBuf,
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    admitted: Option<(Timestamp, Reason)>,
+    bytes: u64,
+    /// The command line names the entry, not only its log directory.
+    is_named: bool,
+}
+
+impl Quarantine {
+    pub(super) fn print(self, writer: Box<dyn Write>) -> Result<(), Failure> {
+        let (Command::List(selection)
+        | Command::Export(selection)
+        | Command::Purge { selection, .. }) = &self.command;
+        let entries = selection.entries()?;
+        let mut out = Out::to(writer, selection.json);
+        let result = match self.command {
+            Command::List(_) => list(&entries, &mut out),
+            Command::Export(_) => export::print(&entries, &mut out),
+            Command::Purge { execute, .. } => purge(entries, execute, &mut out),
+        };
+        out.flush().and(result)
+    }
+}
+
+impl Selection {
+    fn entries(&self) -> Result<Vec<Entry>, Failure> {
+        let mut entries = Vec::new();
+        for given in &self.paths {
+            let path = fs::canonicalize(given).map_err(|error| failure(given, &error))?;
+            if let Some(entry) = Entry::read(&path, true)? {
+                entries.push(entry);
+                continue;
+            }
+            let before = entries.len();
+            for child in places::entries(&path)?.1 {
+                entries.extend(Entry::read(&child, false)?);
+            }
+            if entries.len() == before && !path.join("meta.properties").exists() {
+                let what = format!(
+                    "{} is neither a log directory nor a quarantine entry",
+                    given.display()
+                );
+                return Err(Failure::new(what).advise("name a directory of log.dirs"));
+            }
+        }
+        entries.retain(|entry| {
+            self.topic
+                .as_ref()
+                .is_none_or(|topic| *topic == entry.topic)
+        });
+        entries.sort_by_cached_key(|entry| (entry.since(), entry.path.clone(), !entry.is_named));
+        entries.dedup_by(|a, b| a.path == b.path);
+        Ok(entries)
+    }
+}
+
+impl Entry {
+    fn read(path: &Path, is_named: bool) -> Result<Option<Entry>, Failure> {
+        let name = path.file_name().and_then(|name| name.to_str());
+        let Some(name) = name.and_then(EntryName::parse) else {
+            return Ok(None);
+        };
+        match segment_bytes(&Files, path) {
+            Ok(bytes) => Ok(Some(Entry {
+                path: path.to_owned(),
+                topic: name.topic.to_owned(),
+                partition: name.partition.0,
+                admitted: name.admitted,
+                bytes,
+                is_named,
+            })),
+            // The broker has just deleted it.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(failure(path, &error)),
+        }
+    }
+
+    fn since(&self) -> Option<Timestamp> {
+        self.admitted.map(|(since, _)| since)
+    }
+
+    fn reason(&self) -> &'static str {
+        self.admitted.map_or("stray", |(_, reason)| reason.name())
+    }
+
+    fn json(&self) -> Result<Value, Failure> {
+        let topic_id =
+            files::topic_of(&Files, &self.path).map_err(|error| failure(&self.path, &error))?;
+        Ok(json!({
+            "path": self.path.to_string_lossy(),
+            "topic": self.topic,
+            "topic_id": topic_id.map(|id| id.to_string()),
+            "partition": self.partition,
+            "reason": self.reason(),
+            "since": self.since().map(|since| since.0),
+            "expires": self.admitted.is_some(),
+            "bytes": self.bytes,
+        }))
+    }
+}
+
+fn list(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
+    if out.json {
+        return out.document(&entries.iter().map(Entry::json).collect::<Result<_, _>>()?);
+    }
+    if entries.is_empty() {
+        return out.line("no quarantine entries");
+    }
+    let mut table = Table::new(&["TOPIC", ">PARTITION", "REASON", "SINCE", ">BYTES", "PATH"]);
+    for entry in entries {
+        table.row([
+            entry.topic.clone(),
+            entry.partition.to_string(),
+            entry.reason().to_owned(),
+            or_none(entry.since().map(time::format)),
+            entry.bytes.to_string(),
+            entry.path.display().to_string(),
+        ]);
+    }
+    out.table(&table)
+}
+
+fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failure> {
+    let (chosen, kept): (Vec<_>, Vec<_>) = entries
+        .into_iter()
+        .partition(|entry| entry.admitted.is_some() || entry.is_named);
+    let documents: Value = chosen.iter().map(Entry::json).collect::<Result<_, _>>()?;
+    if execute {
+        for entry in &chosen {
+            match fs::remove_dir_all(&entry.path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    return Err(failure(&entry.path, &error));
+                }
+                _ => {}
+            }
+        }
+    }
+    if out.json {
+        return out.document(&json!({ "executed": execute, "entries": documents }));
+    }
+    for entry in &kept {
+        out.line(format!(
+            "kept {}: name it to delete it",
+            entry.path.display()
+        ))?;
+    }
+    if chosen.is_empty() {
+        return out.line("nothing to delete");
+    }
+    list(&chosen, out)?;
+    out.line(if execute {
+        "deleted"
+    } else {
+        "nothing was deleted: add --execute"
+    })
+}
+
+pub(super) fn failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("{}: {error}", path.display()))
+}
