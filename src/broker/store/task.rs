@@ -309,11 +309,14 @@ impl io::Task for Task {
             | Task::RemoveCleaned { .. }
             | Task::CopyLog(_)
             | Task::MeasureSpace { .. }
-            // It takes many seconds where no name server answers.
             | Task::Resolve { .. }
             | Task::TellTime { .. }
             | Task::LookUpTime { .. } => false,
         }
+    }
+
+    fn is_name_lookup(&self) -> bool {
+        matches!(self, Task::Resolve { .. })
     }
 
     fn run(self, disk: &dyn Disk) -> TaskOutcome {
