@@ -55,6 +55,14 @@ groups:
           summary: "{{ $value }} partitions that {{ $labels.instance }} leads take no records with acks=all"
           description: Fewer replicas are in sync than min.insync.replicas. `millstream cluster` shows which broker is missing.
 
+      - alert: MillstreamQuarantine
+        expr: millstream_quarantine_bytes > 0 or increase(millstream_quarantine_evictions_total{limit!="age"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has quarantined records"
+          description: They may be the only copy, and they expire. The broker's log and `millstream log quarantine list` show them. Export or purge them.
+
       - alert: MillstreamDiskFullSoon
         expr: millstream_log_dir_full_timestamp_seconds - time() < 7 * 86400
         for: 1h

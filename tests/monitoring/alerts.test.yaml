@@ -12,6 +12,8 @@ tests:
       - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: 0x180}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: 0x180}
       - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: 0x180}
+      - {series: 'millstream_quarantine_bytes{instance="a"}', values: 0x180}
+      - {series: 'millstream_quarantine_evictions_total{instance="a", limit="age"}', values: 0+1x180}
       # Ten days from the start: at the end that is more than a week.
       - {series: 'millstream_log_dir_full_timestamp_seconds{instance="a", log_dir="/data"}', values: 864000x180}
       - {series: 'kafka_consumergroup_lag_seconds{instance="a", consumergroup="g", topic="t", partition="0"}', values: 299x180}
@@ -24,6 +26,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="millstream", instance="b"}', values: 0x180}
+      - {series: 'millstream_quarantine_bytes{instance="a"}', values: 70x180}
+      - {series: 'millstream_quarantine_evictions_total{instance="b", limit="disk"}', values: 0+1x180}
       # Another program's files are not ours.
       - {series: 'up{job="other", instance="c"}', values: 0x180}
       - {series: 'process_open_fds{job="other", instance="c"}', values: 1000x180}
@@ -49,6 +53,7 @@ tests:
           - {labels: '{alertname="MillstreamPartitionsOffline", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderReplicated", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderMinInSync", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamQuarantine", alertstate="firing"}', value: 2}
           - {labels: '{alertname="MillstreamDiskFullSoon", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
