@@ -67,6 +67,7 @@ mod list_partition_reassignments;
 mod log_files;
 mod members;
 mod metadata;
+mod metadata_history;
 mod metadata_log;
 mod metrics;
 mod missing_partitions;
