@@ -61,6 +61,9 @@ pub(super) fn parse(text: &str, groups: &[String]) -> Result<(Plan, Vec<String>)
             return Err(row.message("some lines name a group and others do not"));
         }
     }
+    if one.is_empty() && several.is_empty() {
+        warnings.push("no row has an offset".to_owned());
+    }
     let plan = if several.is_empty() {
         Plan::OfOne(one)
     } else {
@@ -161,9 +164,14 @@ impl<'a> Header<'a> {
             .into_iter()
             .chain([column("topic")?, column("partition")?, offset]);
         let columns: Vec<usize> = columns.collect();
-        // An unknown column may hold the groups, whose rows must not be taken for those of one group.
-        let named = names.iter().filter(|name| !name.is_empty()).count();
-        (group.is_some() || named == columns.len()).then_some(Header { row, columns })
+        // An unknown column before the topic may hold groups, whose rows must not be taken for those of one group.
+        let is_clear = group.is_some()
+            || names
+                .iter()
+                .enumerate()
+                .take(columns[0])
+                .all(|(index, name)| name.is_empty() || columns.contains(&index));
+        is_clear.then_some(Header { row, columns })
     }
 
     /// Selects nothing from a row that is wider than the header, as one with an unquoted `1,500` is.
@@ -274,6 +282,10 @@ mod tests {
                 "sep=;\r\n\r\nt;0;5\r\nt;1;1.000",
                 "line 4: that is no offset",
             ),
+            (
+                "app,topic,partition,offset\ng,t,0,1",
+                "line 1: that is no partition",
+            ),
             ("t;0;1,5E+11", "line 1: that is no offset"),
             ("topic,partition,offset\nt,0,1,500", "line 2: neither"),
         ] {
@@ -301,6 +313,7 @@ mod tests {
         let expected = Plan::OfOne([(part("orders", 0), Offset(1500))].into());
         for text in [
             "orders;0;1500",
+            "topic,partition,offset,remark\norders,0,1500,replay",
             "orders\t0\t1500\r",
             "orders,0,1500,",
             ",,\norders,0,1500\n,,\n",
