@@ -1,136 +1,123 @@
-//! The conversation of a broker with the controllers of its cluster, on shard 0.
+//! A node's dealings with its controller, on shard 0.
 //!
-//! Every committed state of the log that differs from the last one is installed on all shards, one at a time:
-//! what comes meanwhile goes together into the next.
+//! Every broker takes this path, wherever the controller runs ([`Link`]): it registers, follows the metadata log, opens
+//! the logs that the metadata assign to it, and is unfenced by a heartbeat. A node without the broker role only
+//! follows the log.
 
-use super::decisions::Decisions;
+use super::Question;
+use super::decisions::{Decisions, Wish};
 use super::directories::Directories;
 use super::in_sync::{InSyncSets, Proposal};
+use super::installer::Installer;
+use super::link::{self, Link, Request};
 use super::membership::{LogDirs, Membership, Phase, Said};
 use super::peers::{PeerContext, PeerId, Peers};
-use super::quorum_link::QuorumLink;
-use super::{Joining, Question};
-use crate::config::Replication;
+use super::unsupported::FeatureGate;
+use crate::config::BrokerConfig;
 use crate::io::Pieces;
-use crate::metadata::{Image, versions};
+use crate::metadata::versions;
 use crate::mutation::{Mutation, planted};
-use crate::shard::{Answer, Ask, Change, InspectAsk, Inspected, Mail};
-use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
-use crate::wire::{
-    BrokerHeartbeatResponse, BrokerRegistrationResponse, DecodeError, decode_response,
-};
-use std::sync::Arc;
-
-/// The versions in which controllers are asked: Apache Kafka 4.2 and later know them.
-const REGISTRATION: i16 = 4;
-const HEARTBEAT: i16 = 1;
-/// The first version that names cordoned log directories. Controllers know it where their metadata have words for
-/// them.
-const HEARTBEAT_WITH_CORDONED: i16 = 2;
+use crate::shard::{Answer, Ask, BrokerAnswer, InspectAsk, Inspected, Shard};
+use crate::types::{NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
+use crate::wire::{BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode};
 
 /// The pause after a refusal that another attempt may mend, in microseconds.
 pub(super) const AGAIN_US: u64 = 100_000;
 
-/// Where the answers to installations go: to this conversation.
-const INSTALLED: ReturnTo = Desk::Cluster.of(ShardId(0));
-
 /// A broker's controllers.
 pub struct Controllers {
-    shards: u16,
-    pub(super) link: QuorumLink,
-    membership: Membership,
+    node: NodeId,
+    pub(super) link: Link,
+    pub(super) installer: Installer,
+    /// `None` on a node without the broker role.
+    membership: Option<Membership>,
+    features: FeatureGate,
     in_sync: InSyncSets,
     decisions: Decisions,
     directories: Directories,
-    node: NodeId,
-    /// What all shards have.
-    installed: Image,
-    /// The offset of its last record; nothing before the first image.
-    installed_offset: Option<Offset>,
-    installing: Option<Installing>,
-    /// The logs are about to be closed: no image follows.
-    is_stopping: bool,
+    /// The error of the last heartbeat, which is logged once.
+    heartbeat_error: ErrorCode,
+    /// When [`Controllers::drive`] is next due, in microseconds.
+    due_us: Option<u64>,
     /// Why this broker can be no part of the cluster.
     failure: Option<String>,
 }
 
-/// An image on its way to the shards.
-struct Installing {
-    change: Arc<Change>,
-    missing: u16,
-}
-
 impl Controllers {
-    /// Begins the conversation.
     pub(super) fn new(
-        config: &Replication,
-        shards: u16,
-        joining: Joining,
-        peers: &mut Peers,
-        context: &mut PeerContext<'_>,
+        config: &BrokerConfig,
+        link: Link,
+        membership: Option<Membership>,
+        installer: Installer,
     ) -> Controllers {
-        let Joining {
-            servers,
-            cluster_id,
-            identity,
-            previous_epoch,
-            stored,
-        } = joining;
         Controllers {
-            shards,
-            link: QuorumLink::new(
-                config,
-                servers,
-                &identity,
-                &cluster_id,
-                stored,
-                peers,
-                context,
-            ),
+            node: config.node_id,
+            link,
+            installer,
+            membership,
+            features: FeatureGate::new(config),
             in_sync: InSyncSets::default(),
             decisions: Decisions::default(),
             directories: Directories::default(),
-            node: identity.node,
-            membership: Membership::new(
-                identity,
-                cluster_id,
-                previous_epoch,
-                config.heartbeat_interval_ms,
-                config.registration_timeout_ms,
-                context.now,
-            ),
-            installed: Image::new(),
-            installed_offset: None,
-            installing: None,
-            is_stopping: false,
+            heartbeat_error: ErrorCode::NONE,
+            due_us: None,
             failure: None,
         }
     }
 
     /// Why the broker has to end, if it does.
     pub(super) fn failure(&self) -> Option<&str> {
-        self.failure.as_deref().or(self.link.failure())
+        self.failure.as_deref()
     }
 
     /// How far the broker has come in its cluster.
-    pub(super) fn phase(&self) -> Phase {
-        self.membership.phase()
+    pub(super) fn phase(&self) -> Option<Phase> {
+        self.membership.as_ref().map(Membership::phase)
     }
 
-    /// The epoch of its registration.
+    /// Whether the node may accept connections. A broker waits until all shards list it as unfenced, because some
+    /// clients that are told of no brokers retry only after minutes.
+    pub(super) fn is_ready(&self) -> bool {
+        let own = self.installer.image().broker(self.node);
+        match self.phase() {
+            Some(phase) => phase == Phase::Serving && own.is_some_and(|broker| !broker.fenced),
+            None => self.installer.settled().is_some(),
+        }
+    }
+
+    /// The epoch of its registration, -1 without one.
     pub(super) fn broker_epoch(&self) -> i64 {
-        self.membership.epoch()
+        match &self.membership {
+            Some(membership) => membership.epoch(),
+            None => self
+                .installer
+                .image()
+                .broker(self.node)
+                .map_or(-1, |broker| broker.epoch),
+        }
     }
 
-    /// Has the controller move what this broker leads, so that it may stop.
+    /// The broker epoch for the clean-shutdown marker.
+    pub(super) fn shutdown_epoch(&self) -> i64 {
+        self.membership
+            .as_ref()
+            .map_or(self.broker_epoch(), Membership::shutdown_epoch)
+    }
+
+    /// Starts the controlled shutdown.
     pub(super) fn leave(&mut self, now: Now) {
-        self.membership.leave(now);
-    }
-
-    /// Installs no further image. Says whether the last one is in force on all shards.
-    pub(super) fn end_installs(&mut self) -> bool {
-        self.is_stopping = true;
-        self.installing.is_none()
+        let mut brokers = self.link.committed().0.brokers();
+        let has_successor = brokers.any(|broker| broker.id != self.node && broker.is_active());
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        if has_successor || self.link.remote().is_some() {
+            membership.leave(now);
+        } else {
+            // No broker can take over, so requests in flight are served first. The controller fences this broker
+            // when the logs are closed.
+            membership.leave_at_once();
+        }
     }
 
     /// A leader here wants another in-sync set.
@@ -149,8 +136,8 @@ impl Controllers {
         match ask {
             Ask::Forward { frame, client } => self.decisions.forward(now, from, frame, client),
             Ask::Admin(ask) => self.decisions.ask(now, from, ask, context.out),
-            Ask::Inspect(InspectAsk::CommittedMetadata) => {
-                let state = Box::new(self.link.state().clone());
+            Ask::Inspect(InspectAsk::CommittedMetadata) if let Some(link) = self.link.remote() => {
+                let state = Box::new(link.state().clone());
                 context
                     .out
                     .answer(from, Answer::Inspected(Inspected::CommittedMetadata(state)));
@@ -160,73 +147,151 @@ impl Controllers {
     }
 
     /// When [`Controllers::drive`] has something to do without news, microseconds.
-    pub(super) fn poll_timeout(&self, peers: &Peers) -> Option<u64> {
-        let can_tell = self.link.request_peer(peers).is_some();
-        let can_beat = self.link.heartbeat_peer(peers).is_some();
-        let beat = self.membership.poll_timeout().filter(|_| can_beat);
-        let log = self.link.poll_timeout(peers);
-        let decisions = self.decisions.poll_timeout();
-        let directories = self.directories.poll_timeout().filter(|_| can_tell);
-        let all = beat.into_iter().chain(log).chain(decisions);
-        all.chain(directories).min()
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
     }
 
-    /// Asks whatever can be asked now.
+    fn next_due_us(&self, peers: &Peers) -> Option<u64> {
+        let heartbeat = self.membership.as_ref().and_then(Membership::poll_timeout);
+        [
+            heartbeat.filter(|_| self.link.can_heartbeat(peers)),
+            self.link.remote().and_then(|link| link.poll_timeout(peers)),
+            self.decisions.poll_timeout(),
+            self.directories
+                .poll_timeout()
+                .filter(|_| self.link.can_request(peers)),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+
+    /// Applies committed metadata and sends the requests that are due. Runs after every event.
     pub(super) fn drive(
         &mut self,
-        mut log_dirs: LogDirs,
+        shard: &mut Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        let now = context.now;
-        if self.membership.is_overdue(now) && self.failure.is_none() {
-            let cause = self.link.rejection().unwrap_or(
-                "no controller has taken this broker: see above which of them cannot be reached, and \
-                 controller.quorum.bootstrap.servers",
-            );
-            self.failure = Some(cause.into());
-        }
-        self.link.drive(peers, context);
-        let unanswered = self.link.take_unanswered();
+        let unanswered = self.link.follow(shard, peers, context);
         self.forget(unanswered, context);
-        if let Some(beats) = self.link.heartbeat_peer(peers) {
-            let applied = self.link.applied();
-            self.membership.applied(now, applied);
-            if self.installed.metadata_version() < versions::CORDONED_DIRECTORIES {
-                log_dirs.cordoned = None;
-            }
-            match self.membership.next(now, applied, log_dirs) {
-                Some(Said::Register(request)) => {
-                    peers.ask(
-                        beats,
-                        REGISTRATION,
-                        &request,
-                        Question::Registration,
-                        context,
-                    );
-                }
-                Some(Said::Beat(request)) => {
-                    let version = match request.cordoned_log_dirs {
-                        Some(_) => HEARTBEAT_WITH_CORDONED,
-                        None => HEARTBEAT,
-                    };
-                    let question = Question::Heartbeat(version);
-                    peers.ask(beats, version, &request, question, context);
-                }
-                None => {}
-            }
+        if self.failure.is_none() {
+            self.failure = self.check(context.now).err();
         }
-        if let Some(active) = self.link.request_peer(peers) {
-            let own = (self.node, self.membership.epoch());
-            self.in_sync.ask(own, active, peers, context);
-            self.decisions.ask_controller(own, active, peers, context);
-            self.directories.tell(own, active, peers, context);
+        if self.failure.is_none() && self.is_caught_up() {
+            let (image, offset) = self.link.committed();
+            self.installer.install(image, offset, context.out);
         }
-        self.decisions.settle(now, &self.installed, context.out);
-        self.install(context);
+        if self.link.can_request(peers) {
+            let own = (self.node, self.broker_epoch());
+            self.in_sync.ask(own, &mut self.link, peers, context);
+            self.decisions
+                .ask_controller(own, &mut self.link, peers, context);
+            self.directories.tell(own, &mut self.link, peers, context);
+        }
+        let has_unsent_state = self.heartbeat(shard, peers, context);
+        self.decisions
+            .settle(context.now, self.installer.image(), context.out);
+        if self.failure.is_some() {
+            shard.release_admin_responses(Offset(i64::MAX), context.out);
+        } else if !has_unsent_state && let Some(offset) = self.installer.settled() {
+            shard.release_admin_responses(offset, context.out);
+        }
+        self.due_us = self.next_due_us(peers);
     }
 
-    /// Takes an answer; `frame` is the response.
+    /// Whether the committed image includes this process's registration, before which no role is its to take.
+    fn is_caught_up(&self) -> bool {
+        !matches!(self.phase(), Some(Phase::Registering | Phase::CatchingUp))
+    }
+
+    /// Checks that this node may stay in the cluster.
+    fn check(&mut self, now: Now) -> Result<(), String> {
+        if let Some(why) = self.link.remote().and_then(|link| link.failure()) {
+            return Err(why.to_owned());
+        }
+        let (image, _) = self.link.committed();
+        if self.is_caught_up() && self.installer.wants(image) {
+            self.features.check(image)?;
+        }
+        let Some(membership) = &self.membership else {
+            return Ok(());
+        };
+        if membership.is_overdue(now)
+            && let Some(link) = self.link.remote()
+        {
+            return Err(link.rejection().unwrap_or("no controller has taken this broker: see above which of them cannot be reached, and \
+                 controller.quorum.bootstrap.servers").into());
+        }
+        match membership.successor(image) {
+            Some(successor) if !planted(Mutation::BrokerEpochFromImage) => Err(format!(
+                "another process has registered as broker {} (broker epoch {}, this one has {}): if it replaces \
+                 this one, do not start this one again; otherwise give each a node.id of its own",
+                self.node,
+                successor.epoch,
+                membership.epoch()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends a registration or a heartbeat if one is due. Returns whether a change of the log directories is still
+    /// unsent.
+    fn heartbeat(
+        &mut self,
+        shard: &Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) -> bool {
+        let Some(membership) = &mut self.membership else {
+            return false;
+        };
+        let now = context.now;
+        // The controller elects leaders when it unfences the broker, and must know the replicas' directories by then.
+        if self.installer.settled().is_some()
+            && self.directories.is_idle()
+            && !shard.has_replica_news()
+        {
+            membership.opened(now);
+        }
+        let (image, applied) = self.link.committed();
+        membership.applied(now, applied);
+        if image
+            .brokers()
+            .any(|broker| broker.in_controlled_shutdown && !broker.fenced)
+        {
+            membership.report_offset(now, applied);
+        }
+        let can_cordon =
+            self.installer.image().metadata_version() >= versions::CORDONED_DIRECTORIES;
+        let log_dirs = LogDirs {
+            failed: shard.failed_directories(),
+            cordoned: can_cordon.then(|| shard.cordoned_directories()),
+        };
+        let has_changed = membership.has_unsent(&log_dirs);
+        if !self.link.can_heartbeat(peers) {
+            return has_changed;
+        }
+        let (question, request) = match membership.next(now, applied, log_dirs) {
+            Some(Said::Register(mut request)) => {
+                request
+                    .features
+                    .extend(crate::controller::open_files_feature(
+                        shard.open_files_max(),
+                    ));
+                (Question::Registration, Request::Register(request))
+            }
+            Some(Said::Beat(request)) => (
+                Question::Heartbeat(link::heartbeat_version(&request)),
+                Request::Heartbeat(request),
+            ),
+            None => return has_changed,
+        };
+        self.link.send(request, question, peers, context);
+        false
+    }
+
+    /// Handles the response of a remote controller.
     pub(super) fn answered(
         &mut self,
         question: Question,
@@ -234,59 +299,90 @@ impl Controllers {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        let taken = match question {
-            Question::MetadataLog => self.link.log_read(frame, peers, context),
-            Question::Snapshot => self.link.snapshot_read(frame, peers, context),
-            Question::Registration => self.registered(frame, context.now),
-            Question::Heartbeat(version) => self.beaten(version, frame, context.now),
-            Question::InSyncSets(proposals) => {
-                self.in_sync.answered(&proposals, frame, context.out)
-            }
-            Question::Decision(wish) => self.decisions.answered(wish, frame, context),
-            Question::Directories(told) => self.directories.answered(told, frame, context.now),
-            Question::Records | Question::LogStart(..) | Question::LogEnd(..) => {
-                unreachable!("leaders are asked for records")
-            }
+        let Some(remote) = self.link.remote_mut() else {
+            return;
         };
-        if let Err(error) = taken {
-            self.failure = Some(format!(
-                "a controller gives an answer that makes no sense: {error}"
-            ));
+        let decoded = match question {
+            Question::MetadataLog => remote.log_read(frame, peers, context),
+            Question::Snapshot => remote.snapshot_read(frame, peers, context),
+            Question::Decision(wish) => self.decisions.answered(wish, frame, context),
+            question => link::decode(&question, frame)
+                .map(|response| self.handle_response(question, &response, context)),
+        };
+        if let Err(error) = decoded {
+            self.failure = Some(format!("failed to decode a controller's response: {error}"));
         }
     }
 
-    fn registered(&mut self, frame: &Pieces, now: Now) -> Result<(), DecodeError> {
-        let (_, response) =
-            decode_response::<BrokerRegistrationResponse>(frame.chunks(), REGISTRATION)?;
-        match self.membership.registered(now, &response) {
-            Ok(()) if self.membership.epoch() >= 0 => {
-                let epoch = self.membership.epoch();
+    /// Handles the response of the controller in this process.
+    pub(super) fn answered_locally(
+        &mut self,
+        response: &BrokerAnswer,
+        context: &mut PeerContext<'_>,
+    ) {
+        let question = self.link.pop_in_flight().expect("a request is in flight");
+        self.handle_response(question, response, context);
+    }
+
+    fn handle_response(
+        &mut self,
+        question: Question,
+        response: &BrokerAnswer,
+        context: &mut PeerContext<'_>,
+    ) {
+        let (now, out) = (context.now, &mut *context.out);
+        match (question, response) {
+            (Question::Registration, BrokerAnswer::Registered(response)) => {
+                self.registered(response, now)
+            }
+            (Question::Heartbeat(_), BrokerAnswer::Beaten(response)) => {
+                self.heartbeat_answered(response, now)
+            }
+            (Question::InSyncSets(proposals), BrokerAnswer::Altered(response)) => {
+                self.in_sync.answered(&proposals, response, out)
+            }
+            (Question::Directories(sent), BrokerAnswer::Assigned(response)) => {
+                self.directories.answered(sent, response, now)
+            }
+            (Question::ProducerIds, BrokerAnswer::ProducerIds(response)) => {
+                self.decisions.producer_ids_allocated(now, response, out)
+            }
+            (question, response) => unreachable!("{response:?} is no response to {question:?}"),
+        }
+    }
+
+    fn registered(&mut self, response: &BrokerRegistrationResponse, now: Now) {
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        let cause = || describe(response.error_code);
+        match membership.registered(now, response) {
+            Ok(()) if membership.epoch() >= 0 => {
+                let epoch = membership.epoch();
                 tracing::info!("registered with the controller, broker epoch {epoch}");
             }
-            Ok(()) => {
-                let error = response.error_code;
-                tracing::warn!(
-                    "the controller does not take this broker yet: {}",
-                    error.message()
-                );
-            }
-            Err(error) => {
-                self.failure = Some(format!(
-                    "the controller refuses this broker: {}: {}",
-                    error.name(),
-                    error.message()
-                ));
+            Ok(()) => tracing::warn!("the controller does not take this broker yet: {}", cause()),
+            Err(_) => {
+                self.failure = Some(format!("the controller refuses this broker: {}", cause()))
             }
         }
-        Ok(())
     }
 
-    fn beaten(&mut self, version: i16, frame: &Pieces, now: Now) -> Result<(), DecodeError> {
-        let (_, response) = decode_response::<BrokerHeartbeatResponse>(frame.chunks(), version)?;
-        if self.membership.beaten(now, &response) && self.membership.phase() == Phase::Serving {
+    fn heartbeat_answered(&mut self, response: &BrokerHeartbeatResponse, now: Now) {
+        let Some(membership) = &mut self.membership else {
+            return;
+        };
+        let error = response.error_code;
+        let is_new = std::mem::replace(&mut self.heartbeat_error, error) != error;
+        if is_new && !matches!(error, ErrorCode::NONE | ErrorCode::NOT_CONTROLLER) {
+            tracing::warn!(
+                "the controller refuses this broker's heartbeats: {}",
+                describe(error)
+            );
+        }
+        if membership.beaten(now, response) && membership.phase() == Phase::Serving {
             tracing::info!("this broker serves in its cluster");
         }
-        Ok(())
     }
 
     /// A connection is gone, and with it the answers to these questions.
@@ -298,7 +394,9 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         self.forget(questions, context);
-        self.link.lost(peer, peers, context);
+        if let Some(link) = self.link.remote_mut() {
+            link.lost(peer, peers, context);
+        }
     }
 
     /// These questions have no answer.
@@ -306,89 +404,51 @@ impl Controllers {
         for question in questions {
             match question {
                 Question::Registration | Question::Heartbeat(_) => {
-                    self.membership.failed(context.now, AGAIN_US);
+                    if let Some(membership) = &mut self.membership {
+                        membership.failed(context.now, AGAIN_US);
+                    }
                 }
                 Question::InSyncSets(proposals) => self.in_sync.lost(&proposals, context.out),
                 Question::Decision(wish) => self.decisions.refuse(wish, context.out),
+                Question::ProducerIds => self.decisions.refuse(Wish::ProducerIds, context.out),
                 Question::Directories(told) => self.directories.lost(told, context.now),
                 _ => {}
             }
         }
     }
 
-    /// Hands the newest committed image to the shards, unless they have it or are taking one over.
-    fn install(&mut self, context: &mut PeerContext<'_>) {
-        // Its successor's roles are not this process's to take.
-        if let Some(successor) = self.membership.successor(self.link.image())
-            && !planted(Mutation::BrokerEpochFromImage)
-        {
-            self.failure = Some(format!(
-                "another process has registered as broker {} (broker epoch {}, this one has {}): if it replaces \
-                 this one, do not start this one again; otherwise give each a node.id of its own",
-                self.node,
-                successor.epoch,
-                self.membership.epoch()
-            ));
-            return;
-        }
-        let is_wanted = !matches!(self.phase(), Phase::Registering | Phase::CatchingUp);
-        if !is_wanted || self.is_stopping || self.installing.is_some() {
-            return;
-        }
-        let image = self.link.image();
-        if image.shares_all_with(&self.installed) {
-            return;
-        }
-        // Topics of one name share the paths of their directories: the old one is gone from all shards before the new
-        // one is made on any.
-        let cleared = self.installed.without_topics_replaced_in(image);
-        let (image, offset) = cleared
-            .zip(self.installed_offset)
-            .unwrap_or_else(|| (image.clone(), self.link.applied()));
-        let change = Arc::new(Change {
-            touched: image.topics_changed_since(&self.installed),
-            image: Arc::new(image),
-            offset,
-        });
-        self.installing = Some(Installing {
-            change: change.clone(),
-            missing: self.shards,
-        });
-        if self.installed_offset.is_some() {
-            return self.send_image(context);
-        }
-        let (from, ask) = (INSTALLED, Ask::ForgetStrays(change));
-        context
-            .out
-            .mail
-            .push_back((ShardId(0), Mail::Ask { from, ask }));
-    }
-
-    /// Sends the image that is being installed to all shards.
-    pub(super) fn send_image(&self, context: &mut PeerContext<'_>) {
-        let installing = self.installing.as_ref().expect("an image is on its way");
-        installing.change.send(INSTALLED, self.shards, context.out);
-    }
-
     /// One more shard has the image.
-    pub(super) fn installed(&mut self, context: &mut PeerContext<'_>) {
-        let installing = self.installing.as_mut().expect("an image is on its way");
-        installing.missing -= 1;
-        if installing.missing > 0 {
+    pub(super) fn installed(&mut self, now: Now) {
+        let Some((before, change)) = self.installer.acknowledged() else {
             return;
+        };
+        let image = self.installer.image();
+        self.directories
+            .repeat_for_leaderless(self.node, &before, image, &change.touched);
+        let names_none = image
+            .broker(self.node)
+            .is_some_and(|broker| broker.log_dirs.is_empty());
+        if let Some(membership) = &mut self.membership
+            && names_none
+            && image.metadata_version() >= versions::DIRECTORIES
+        {
+            membership.register_again(now);
         }
-        let done = self.installing.take().expect("just seen");
-        self.installed = (*done.change.image).clone();
-        self.installed_offset = Some(done.change.offset);
-        if self.is_stopping {
-            return;
-        }
-        self.membership.opened(context.now);
-        let own = self.installed.broker(self.node);
-        let names_none = own.is_some_and(|broker| broker.log_dirs.is_empty());
-        if names_none && self.installed.metadata_version() >= versions::DIRECTORIES {
-            self.membership.register_again(context.now);
-        }
-        self.install(context);
     }
+}
+
+/// A controller's error with its likely cause, since these responses carry no message.
+fn describe(error: ErrorCode) -> String {
+    let cause = match error {
+        ErrorCode::INVALID_REGISTRATION => {
+            " (usually another broker has registered the same directory.id, because a log directory was cloned: \
+             start this broker on empty directories)"
+        }
+        ErrorCode::STALE_BROKER_EPOCH => {
+            " (the broker was unregistered, or another process has its node.id)"
+        }
+        ErrorCode::KAFKA_STORAGE_ERROR => " (the controller cannot write the metadata log)",
+        _ => "",
+    };
+    format!("{}: {}{cause}", error.name(), error.message())
 }

@@ -3,7 +3,8 @@
 
 use super::Question;
 use super::controllers::AGAIN_US;
-use super::peers::{PeerContext, PeerId, Peers};
+use super::link::{Link, Request};
+use super::peers::{PeerContext, Peers};
 use crate::io::Pieces;
 use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
 use crate::shard::{AdminAnswer, AdminAsk, Answer, Outbox};
@@ -21,7 +22,6 @@ use std::ops::Range;
 
 const CREATE_TOPICS: i16 = 7;
 const ENVELOPE: i16 = 0;
-const ALLOCATE_PRODUCER_IDS: i16 = 0;
 
 /// How long a client waits for a controller, in microseconds.
 const PATIENCE_US: u64 = 30_000_000;
@@ -155,7 +155,7 @@ impl Decisions {
     pub(super) fn ask_controller(
         &mut self,
         (node, broker_epoch): (NodeId, i64),
-        controller: PeerId,
+        link: &mut Link,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
@@ -166,8 +166,8 @@ impl Decisions {
             return;
         }
         for (_, wish) in std::mem::take(&mut self.waiting) {
-            match &wish {
-                Wish::Request { frame, client, .. } => {
+            match (&wish, link.request_peer(peers)) {
+                (Wish::Request { frame, client, .. }, Some(controller)) => {
                     let address = match client.to_canonical() {
                         IpAddr::V4(address) => address.octets().to_vec(),
                         IpAddr::V6(address) => address.octets().to_vec(),
@@ -180,19 +180,24 @@ impl Decisions {
                     let frame = peers.frame(controller, ENVELOPE, &request);
                     peers.send(controller, frame, Question::Decision(wish), context);
                 }
-                Wish::Topics { topics, .. } => {
+                (Wish::Topics { topics, .. }, Some(controller)) => {
                     let request = creation(topics);
                     let frame = peers.frame(controller, CREATE_TOPICS, &request);
                     peers.send(controller, frame, Question::Decision(wish), context);
                 }
-                Wish::ProducerIds => {
+                (Wish::ProducerIds, _) => {
                     let request = AllocateProducerIdsRequest {
                         broker_id: node.0,
                         broker_epoch,
                     };
-                    let frame = peers.frame(controller, ALLOCATE_PRODUCER_IDS, &request);
-                    peers.send(controller, frame, Question::Decision(wish), context);
+                    link.send(
+                        Request::AllocateProducerIds(request),
+                        Question::ProducerIds,
+                        peers,
+                        context,
+                    );
                 }
+                (_, None) => self.refuse(wish, context.out),
             }
         }
     }
@@ -227,23 +232,25 @@ impl Decisions {
                 let answer = AdminAnswer::Created(created(&response));
                 self.made.push((now.monotonic_us + KNOWN_US, from, answer));
             }
-            Wish::ProducerIds => {
-                let (_, response) = decode_response::<AllocateProducerIdsResponse>(
-                    frame.chunks(),
-                    ALLOCATE_PRODUCER_IDS,
-                )?;
-                self.is_asked_for_ids = false;
-                if response.error_code == ErrorCode::NONE {
-                    let first = response.producer_id_start;
-                    self.producer_ids =
-                        first..first.saturating_add(response.producer_id_len.into());
-                    self.give_ids(now, out);
-                } else {
-                    self.refuse(Wish::ProducerIds, out);
-                }
-            }
+            Wish::ProducerIds => unreachable!("producer ids are requested through the link"),
         }
         Ok(())
+    }
+
+    /// Handles the response to AllocateProducerIds.
+    pub(super) fn producer_ids_allocated(
+        &mut self,
+        now: Now,
+        response: &AllocateProducerIdsResponse,
+        out: &mut Outbox,
+    ) {
+        if response.error_code != ErrorCode::NONE {
+            return self.refuse(Wish::ProducerIds, out);
+        }
+        self.is_asked_for_ids = false;
+        let first = response.producer_id_start;
+        self.producer_ids = first..first.saturating_add(response.producer_id_len.into());
+        self.give_ids(now, out);
     }
 
     /// There is no answer to be had.

@@ -2,17 +2,14 @@
 //! under way at a time; what it does not settle is told again.
 
 use super::Question;
-use super::peers::{PeerContext, PeerId, Peers};
-use crate::io::Pieces;
+use super::link::{Link, Request};
+use super::peers::{PeerContext, Peers};
+use crate::metadata::{Image, NO_LEADER, Partition};
 use crate::shard::by_directory;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, PartitionId, Uuid};
-use crate::wire::{
-    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, DecodeError, ErrorCode,
-    decode_response,
-};
+use crate::types::{NodeId, Now, PartitionId, TopicId, Uuid};
+use crate::wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode};
 
-const ASSIGN_REPLICAS: i16 = 0;
 /// Replicas of one request, as in Kafka.
 const REPLICAS_MAX: usize = 2250;
 /// The pause after an answer that settles nothing.
@@ -35,6 +32,48 @@ impl Directories {
         self.waiting.insert(id, directory);
     }
 
+    /// Whether the controller has acknowledged every assignment.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_asked && self.waiting.is_empty()
+    }
+
+    /// Repeats assignments that left their partition without a leader. Apache Kafka's controller elects by the
+    /// directory that a replica had before the assignment, so only the second one makes it a candidate.
+    pub(super) fn repeat_for_leaderless(
+        &mut self,
+        node: NodeId,
+        before: &Image,
+        image: &Image,
+        touched: &[TopicId],
+    ) {
+        if image.broker(node).is_none_or(|broker| !broker.is_active()) {
+            return;
+        }
+        for topic in touched.iter().filter_map(|id| image.topic_by_id(*id)) {
+            for (index, partition) in &topic.partitions {
+                let previous = || {
+                    before
+                        .partition(topic.id, *index)
+                        .map(|(_, previous)| previous)
+                };
+                if partition.leader == NO_LEADER
+                    && let Some(directory) = directory_of(partition, node)
+                    && previous()
+                        .is_some_and(|previous| directory_of(previous, node) != Some(directory))
+                    && image
+                        .broker(node)
+                        .is_some_and(|broker| broker.log_dirs.contains(&directory))
+                {
+                    let id = PartitionId {
+                        topic: topic.id,
+                        index: *index,
+                    };
+                    self.waiting.entry(id).or_insert(directory);
+                }
+            }
+        }
+    }
+
     /// When [`Directories::tell`] has something to do, microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         (!self.is_asked && !self.waiting.is_empty()).then_some(self.again_us)
@@ -44,7 +83,7 @@ impl Directories {
     pub(super) fn tell(
         &mut self,
         (node, broker_epoch): (NodeId, i64),
-        controller: PeerId,
+        link: &mut Link,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
@@ -67,11 +106,10 @@ impl Directories {
             directories: by_directory(told.iter().map(|(id, it)| (*id, *it))),
         };
         self.is_asked = true;
-        peers.ask(
-            controller,
-            ASSIGN_REPLICAS,
-            &request,
+        link.send(
+            Request::AssignReplicas(request),
             Question::Directories(told),
+            peers,
             context,
         );
     }
@@ -80,11 +118,9 @@ impl Directories {
     pub(super) fn answered(
         &mut self,
         told: Places,
-        frame: &Pieces,
+        response: &AssignReplicasToDirsResponse,
         now: Now,
-    ) -> Result<(), DecodeError> {
-        let (_, response) =
-            decode_response::<AssignReplicasToDirsResponse>(frame.chunks(), ASSIGN_REPLICAS)?;
+    ) {
         match response.error_code {
             ErrorCode::NONE => self.is_asked = false,
             // Controllers before KIP-858 do not note directories.
@@ -94,7 +130,6 @@ impl Directories {
             }
             _ => self.lost(told, now),
         }
-        Ok(())
     }
 
     /// The controller has not answered, or does not decide now.
@@ -106,6 +141,11 @@ impl Directories {
             self.waiting.entry(id).or_insert(directory);
         }
     }
+}
+
+fn directory_of(partition: &Partition, node: NodeId) -> Option<Uuid> {
+    let position = partition.replicas.iter().position(|id| *id == node)?;
+    partition.directories.get(position).copied()
 }
 
 #[cfg(test)]

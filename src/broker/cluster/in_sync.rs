@@ -2,17 +2,12 @@
 //! way at a time; what comes meanwhile goes together into the next.
 
 use super::Question;
-use super::peers::{PeerContext, PeerId, Peers};
-use crate::io::Pieces;
+use super::link::{Link, Request};
+use super::peers::{PeerContext, Peers};
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::shard::{Answer, Outbox, alteration, alteration_answered};
 use crate::types::{NodeId, PartitionId, ReturnTo};
-use crate::wire::{
-    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic, DecodeError,
-    decode_response,
-};
-
-const ALTER_PARTITION: i16 = 3;
+use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic};
 
 /// A change that a leader wants.
 #[derive(Debug)]
@@ -54,7 +49,7 @@ impl InSyncSets {
     pub(super) fn ask(
         &mut self,
         (node, broker_epoch): (NodeId, i64),
-        controller: PeerId,
+        link: &mut Link,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
@@ -81,24 +76,21 @@ impl InSyncSets {
         };
         self.is_asked = true;
         let question = Question::InSyncSets(proposals);
-        peers.ask(controller, ALTER_PARTITION, &request, question, context);
+        link.send(Request::AlterPartition(request), question, peers, context);
     }
 
     /// The controller has answered.
     pub(super) fn answered(
         &mut self,
         proposals: &[Proposal],
-        frame: &Pieces,
+        response: &AlterPartitionResponse,
         out: &mut Outbox,
-    ) -> Result<(), DecodeError> {
+    ) {
         self.is_asked = false;
-        let (_, response) =
-            decode_response::<AlterPartitionResponse>(frame.chunks(), ALTER_PARTITION)?;
         for proposal in proposals {
-            let answer = alteration_answered(proposal.id, &response);
+            let answer = alteration_answered(proposal.id, response);
             proposal.answer(answer, out);
         }
-        Ok(())
     }
 
     /// The controller has not answered.

@@ -139,15 +139,42 @@ impl Membership {
         }
     }
 
+    /// Reports a new metadata offset at once: another broker's controlled shutdown waits for it.
+    pub fn report_offset(&mut self, now: Now, offset: Offset) {
+        if self.phase == Phase::Serving && self.told_applied < offset {
+            self.due_us = now.monotonic_us;
+        }
+    }
+
+    /// Whether the log directories have changed since the last heartbeat.
+    pub fn has_unsent(&self, log_dirs: &LogDirs) -> bool {
+        self.phase == Phase::Serving && self.told != *log_dirs
+    }
+
+    /// The epoch for the clean-shutdown marker. A process that never registered has not touched the logs.
+    pub fn shutdown_epoch(&self) -> i64 {
+        if self.epoch < 0 {
+            self.previous_epoch
+        } else {
+            self.epoch
+        }
+    }
+
+    /// Stops without a controlled shutdown.
+    pub fn leave_at_once(&mut self) {
+        self.phase = Phase::Gone;
+    }
+
     /// What to tell the controller now, if anything. `applied` is the last metadata record that is in
     /// force. News of log directories do not wait for the next heartbeat.
     pub fn next(&mut self, now: Now, applied: Offset, log_dirs: LogDirs) -> Option<Said<'_>> {
         let is_due = self.poll_timeout()? <= now.monotonic_us;
-        let has_news = self.phase == Phase::Serving && self.told != log_dirs;
-        if !is_due && !has_news {
+        if !is_due && !self.has_unsent(&log_dirs) {
             return None;
         }
         self.asks = true;
+        // An event before the response brings the next request forward.
+        self.due_us = u64::MAX;
         if self.phase == Phase::Registering || self.registers_again {
             return Some(Said::Register(self.registration()));
         }
@@ -234,8 +261,16 @@ impl Membership {
     /// The controller has answered a heartbeat. Says whether the phase is another one now.
     pub fn beaten(&mut self, now: Now, response: &BrokerHeartbeatResponse) -> bool {
         self.asks = false;
-        self.due_us = now.monotonic_us + self.interval_us;
+        self.due_us = self.due_us.min(now.monotonic_us + self.interval_us);
         if response.error_code != ErrorCode::NONE {
+            let is_final = matches!(
+                response.error_code,
+                ErrorCode::STALE_BROKER_EPOCH | ErrorCode::KAFKA_STORAGE_ERROR
+            );
+            if self.phase == Phase::Leaving && is_final {
+                self.phase = Phase::Gone;
+                return true;
+            }
             return false;
         }
         let next = match self.phase {

@@ -18,12 +18,15 @@ mod directories;
 mod fetch_errors;
 mod followers;
 mod in_sync;
+mod installer;
 mod lineage;
+mod link;
 mod membership;
 mod observer;
 mod peers;
 mod quorum_link;
 mod stored_metadata;
+mod unsupported;
 mod watch;
 
 pub use controllers::Controllers;
@@ -31,16 +34,20 @@ pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use peers::PeerContext;
 pub use stored_metadata::StoredMetadata;
+pub(crate) use unsupported::FeatureGate;
 
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
-use crate::metadata::Identity;
-use crate::shard::{AdminAnswer, Answer, Ask, BrokerAnswer, Mail, ReplicaNews, Shard};
+use crate::metadata::{Identity, Image};
+use crate::shard::{AdminAnswer, Answer, Ask, Mail, ReplicaNews, Shard};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
-use membership::LogDirs;
+use installer::Installer;
+use link::Link;
+use membership::Membership;
 use peers::{News, PeerId, Peers};
+use quorum_link::QuorumLink;
 use watch::Watch;
 
 /// The node that leads the metadata quorum.
@@ -85,6 +92,8 @@ enum Question {
     InSyncSets(Vec<Proposal>),
     /// To note where replicas lie.
     Directories(directories::Places),
+    /// A block of producer ids.
+    ProducerIds,
     /// Records for followers here.
     Records,
     /// Where the log of a partition's leader begins, in that epoch.
@@ -95,7 +104,7 @@ enum Question {
 
 /// A run of a broker that is about to join a cluster.
 pub struct Joining {
-    /// Where a controller is found.
+    /// Where a controller is found; empty if it runs in this process.
     pub servers: Vec<Address>,
     /// The cluster's id.
     pub cluster_id: String,
@@ -103,15 +112,13 @@ pub struct Joining {
     pub identity: Identity,
     /// The epoch of the run before, if that one ended in order, else -1.
     pub previous_epoch: i64,
-    /// The broker's copy of the metadata log.
-    pub stored: StoredMetadata,
 }
 
 /// One shard's part in the cluster.
 pub struct Cluster {
     peers: Peers,
-    /// On shard 0 of a broker whose controllers are other nodes.
-    controllers: Option<Controllers>,
+    /// On shard 0.
+    controllers: Option<Box<Controllers>>,
     followers: Followers,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
@@ -140,9 +147,84 @@ impl Cluster {
 
     /// Begins to talk with the controllers (shard 0).
     pub fn join(&mut self, config: &BrokerConfig, joining: Joining, context: &mut PeerContext<'_>) {
-        let (replication, shards) = (&config.replication, config.shards);
-        let controllers = Controllers::new(replication, shards, joining, &mut self.peers, context);
-        self.controllers = Some(controllers);
+        self.join_from(config, joining, None, context);
+    }
+
+    /// Like [`Cluster::join`], starting from the broker's copy of the metadata log.
+    pub(crate) fn join_from(
+        &mut self,
+        config: &BrokerConfig,
+        joining: Joining,
+        stored: Option<StoredMetadata>,
+        context: &mut PeerContext<'_>,
+    ) {
+        let replication = &config.replication;
+        let link = if joining.servers.is_empty() {
+            Link::local()
+        } else {
+            Link::Remote(Box::new(QuorumLink::new(
+                replication,
+                joining.servers,
+                &joining.identity,
+                &joining.cluster_id,
+                stored.unwrap_or_else(|| StoredMetadata::empty(config)),
+                &mut self.peers,
+                context,
+            )))
+        };
+        let membership = Membership::new(
+            joining.identity,
+            joining.cluster_id,
+            joining.previous_epoch,
+            replication.heartbeat_interval_ms,
+            replication.registration_timeout_ms,
+            context.now,
+        );
+        let installer = Installer::new(config, Image::new(), Offset(-1));
+        self.controllers = Some(Box::new(Controllers::new(
+            config,
+            link,
+            Some(membership),
+            installer,
+        )));
+    }
+
+    /// Follows the metadata log of the controller on this shard without registering as a broker.
+    pub(crate) fn observe(&mut self, shard: &Shard) {
+        let config = shard.config();
+        let installer = Installer::new(config, (**shard.image()).clone(), shard.image_offset());
+        self.controllers = Some(Box::new(Controllers::new(
+            config,
+            Link::local(),
+            None,
+            installer,
+        )));
+    }
+
+    /// Whether the node may accept connections (shard 0).
+    pub(crate) fn is_ready(&self) -> bool {
+        self.controllers
+            .as_ref()
+            .is_some_and(|controllers| controllers.is_ready())
+    }
+
+    /// The broker epoch for the clean-shutdown marker (shard 0).
+    pub(crate) fn shutdown_epoch(&self) -> Option<i64> {
+        Some(self.controllers.as_ref()?.shutdown_epoch())
+    }
+
+    /// A replica on any shard has gone offline or come back (shard 0).
+    pub(crate) fn set_offline(
+        &mut self,
+        id: PartitionId,
+        is_offline: bool,
+        shard: &mut Shard,
+        context: &mut PeerContext<'_>,
+    ) {
+        if let Some(controllers) = &mut self.controllers {
+            controllers.installer.set_offline(id, is_offline);
+        }
+        self.go_on(shard, context);
     }
 
     /// Why the broker has to end, if it does.
@@ -150,9 +232,9 @@ impl Cluster {
         self.controllers.as_ref()?.failure()
     }
 
-    /// How far the broker has come in a cluster with other controllers.
+    /// How far the broker has come in its cluster.
     pub fn phase(&self) -> Option<Phase> {
-        Some(self.controllers.as_ref()?.phase())
+        self.controllers.as_ref()?.phase()
     }
 
     /// The epoch of the broker's registration with them.
@@ -172,13 +254,13 @@ impl Cluster {
     pub fn end_installs(&mut self) -> bool {
         self.controllers
             .as_mut()
-            .is_none_or(Controllers::end_installs)
+            .is_none_or(|controllers| controllers.installer.stop())
     }
 
     /// When [`Cluster::handle_timeout`] is next due, microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
         let controllers = self.controllers.as_ref();
-        let controllers = controllers.and_then(|it| it.poll_timeout(&self.peers));
+        let controllers = controllers.and_then(|it| it.poll_timeout());
         let followers = self.followers.poll_timeout(&self.peers);
         let peers = self.peers.poll_timeout().into_iter();
         peers.chain(controllers).chain(followers).min()
@@ -198,9 +280,13 @@ impl Cluster {
         shard: &mut Shard,
         context: &mut PeerContext<'_>,
     ) {
-        match &mut self.controllers {
-            Some(controllers) if token == quorum_link::COPY_TOKEN => {
-                controllers.link.copy_written(context.now, outcome)
+        match self
+            .controllers
+            .as_mut()
+            .and_then(|controllers| controllers.link.remote_mut())
+        {
+            Some(link) if token == quorum_link::COPY_TOKEN => {
+                link.copy_written(context.now, outcome)
             }
             _ => self.peers.handle(token, outcome, context),
         }
@@ -210,8 +296,8 @@ impl Cluster {
     /// Takes the answer of a shard.
     pub fn answered(&mut self, answer: Answer, shard: &mut Shard, context: &mut PeerContext<'_>) {
         match (answer, &mut self.controllers) {
-            (Answer::Installed, Some(controllers)) => controllers.installed(context),
-            (Answer::StraysForgotten, Some(controllers)) => controllers.send_image(context),
+            (Answer::Installed, Some(controllers)) => controllers.installed(context.now),
+            (Answer::StraysForgotten, Some(controllers)) => controllers.installer.send(context.out),
             (
                 Answer::InSyncSet {
                     id,
@@ -220,13 +306,10 @@ impl Cluster {
                 },
                 _,
             ) => shard.change_answered(context.now, id, partition_epoch, answer, context.out),
-            (
-                Answer::Admin(AdminAnswer::Broker(BrokerAnswer::OwnInSyncSet(id, epoch, answer))),
-                _,
-            ) => shard.change_answered(context.now, id, epoch, answer, context.out),
+            (Answer::Admin(AdminAnswer::Broker(response)), Some(controllers)) => {
+                controllers.answered_locally(&response, context)
+            }
             (Answer::Charged { held_ms }, _) => self.followers.counted(context.now, held_ms, shard),
-            // The own controller has noted where a replica lies.
-            (Answer::Admin(AdminAnswer::Broker(BrokerAnswer::Assigned(_))), _) => {}
             (answer, _) => unreachable!("nobody has asked for {answer:?}"),
         }
         self.go_on(shard, context);
@@ -261,7 +344,9 @@ impl Cluster {
 
     /// Whether other nodes are this broker's controllers (shard 0).
     pub fn has_controllers(&self) -> bool {
-        self.controllers.is_some()
+        self.controllers
+            .as_ref()
+            .is_some_and(|controllers| controllers.link.remote().is_some())
     }
 
     /// A client's request, or a wish of this broker's own, is the controller's to decide (shard 0).
@@ -326,11 +411,7 @@ impl Cluster {
         }
         let peers = &mut self.peers;
         if let Some(controllers) = &mut self.controllers {
-            let log_dirs = LogDirs {
-                failed: shard.failed_directories(),
-                cordoned: Some(shard.cordoned_directories()),
-            };
-            controllers.drive(log_dirs, peers, context);
+            controllers.drive(shard, peers, context);
         }
         // An image in which another process has this broker's id is never installed, so this is the epoch of this
         // process's registration.

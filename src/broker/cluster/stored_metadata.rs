@@ -37,10 +37,22 @@ impl StoredMetadata {
             Replay::from(State::new())
         });
         StoredMetadata {
-            directory,
-            segment_bytes_max: config.metadata_bytes_between_snapshots,
             state: replay.state,
             last_batch: replay.last_batch,
+            ..StoredMetadata::empty(config)
+        }
+    }
+
+    pub(crate) fn image(&self) -> &metadata::Image {
+        &self.state.image
+    }
+
+    pub(super) fn empty(config: &BrokerConfig) -> StoredMetadata {
+        StoredMetadata {
+            directory: config.metadata_log_dir.join(metadata::DIRECTORY),
+            segment_bytes_max: config.metadata_bytes_between_snapshots,
+            state: State::new(),
+            last_batch: None,
         }
     }
 }

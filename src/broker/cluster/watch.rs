@@ -26,7 +26,7 @@ struct Watched {
 impl Watch {
     /// Turns to the brokers that the image has now.
     pub(super) fn turn(&mut self, shard: &Shard, peers: &mut Peers, context: &mut PeerContext<'_>) {
-        let (image, config) = (shard.image(), shard.config());
+        let (image, config) = (shard.committed_image(), shard.config());
         let is_there = |id: NodeId, epoch: i64| {
             let broker = image.broker(id);
             broker.is_some_and(|it| !it.fenced && it.epoch == epoch)

@@ -19,15 +19,18 @@
 //! Records of one decision may be more than a batch takes: [`crate::metadata::put_batches`] cuts them.
 
 mod assign;
+mod capacity;
 mod elect;
 mod heartbeat;
 mod in_sync;
+mod offsets_topic;
 mod reassign;
 mod register;
 mod sessions;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use capacity::open_files_feature;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
 pub use reassign::Reassignment;
 pub use register::Registration;

@@ -133,10 +133,15 @@ impl Cluster<'_> {
                 ),
             ));
         }
-        if let Some(known) = self.image.broker(broker.id)
-            && known.incarnation != broker.incarnation
-            && (sessions.is_live(broker.id, known.epoch, now) || broker.id == self.rules.node)
-        {
+        let is_duplicate = if broker.id == self.rules.node {
+            sessions.own_incarnation != Some(broker.incarnation)
+        } else {
+            self.image.broker(broker.id).is_some_and(|known| {
+                known.incarnation != broker.incarnation
+                    && sessions.is_live(broker.id, known.epoch, now)
+            })
+        };
+        if is_duplicate {
             return Err(Refusal::new(
                 ErrorCode::DUPLICATE_BROKER_REGISTRATION,
                 format!(

@@ -3,7 +3,7 @@
 
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, Offset};
+use crate::types::{NodeId, Now, Offset, Uuid};
 
 /// How often the controller looks within `broker.session.timeout.ms`.
 const LOOKS_IN_A_SESSION: u64 = 8;
@@ -15,6 +15,10 @@ pub struct Sessions {
     /// When [`Sessions::look`] is next due.
     look_us: u64,
     brokers: SortedMap<NodeId, Session>,
+    /// The controller's node. The session of its broker never expires: they are one process.
+    own: NodeId,
+    /// The incarnation of that broker, the only one that may register with this id.
+    pub(super) own_incarnation: Option<Uuid>,
 }
 
 /// A broker that follows the metadata log.
@@ -46,18 +50,29 @@ pub(super) struct Session {
 
 impl Sessions {
     /// A controller takes over: each broker that is not fenced has a session from now on, of
-    /// `broker.session.timeout.ms`. The controller's own broker, `own`, has none: it lives as long as the
-    /// controller does, and has every image first.
+    /// `broker.session.timeout.ms`. The controller's own broker, `own`, has none until it registers
+    /// again: its previous process has ended.
     pub fn new(timeout_ms: u64, image: &Image, own: NodeId, now: Now) -> Sessions {
         let mut sessions = Sessions {
             timeout_us: timeout_ms.saturating_mul(1000),
             look_us: now.monotonic_us,
             brokers: SortedMap::new(),
+            own,
+            own_incarnation: None,
         };
         for broker in image.brokers().filter(|it| !it.fenced && it.id != own) {
             sessions.begin(broker.id, broker.epoch, broker.epoch, now);
         }
         sessions
+    }
+
+    /// Lets the broker of this process register.
+    pub(crate) fn admit_own_broker(&mut self, incarnation: Uuid) {
+        self.own_incarnation = Some(incarnation);
+    }
+
+    fn remote(&self) -> impl Iterator<Item = (&NodeId, &Session)> {
+        self.brokers.iter().filter(|(id, _)| **id != self.own)
     }
 
     /// `broker.session.timeout.ms` has changed.
@@ -68,12 +83,12 @@ impl Sessions {
     /// When the next session ends if its broker stays silent, microseconds on the monotonic clock. Then
     /// [`super::Cluster::fence_silent`] has something to do.
     pub fn poll_timeout(&self) -> Option<u64> {
-        self.brokers.values().map(|it| self.end_us(it)).min()
+        self.remote().map(|(_, session)| self.end_us(session)).min()
     }
 
     /// When [`Sessions::look`] is next due, microseconds on the monotonic clock.
     pub fn look_timeout(&self) -> Option<u64> {
-        (!self.brokers.is_empty()).then_some(self.look_us)
+        self.remote().next().map(|_| self.look_us)
     }
 
     /// The controller runs. If it comes later than it should, it stood still, and could hear nobody meanwhile: that
@@ -89,7 +104,7 @@ impl Sessions {
 
     /// The brokers of which something was heard.
     pub fn observers(&self) -> impl Iterator<Item = Observer> {
-        self.brokers.iter().map(|(id, session)| Observer {
+        self.remote().map(|(id, session)| Observer {
             id: *id,
             log_end: Offset(session.offset + 1),
             heard_us: session.heard_us,
@@ -141,7 +156,7 @@ impl Sessions {
 
     /// Takes out the brokers that have been silent for too long.
     pub(super) fn take_silent(&mut self, now: Now) -> Vec<(NodeId, i64)> {
-        let silent = self.brokers.iter();
+        let silent = self.remote();
         let silent = silent.filter(|(_, it)| now.monotonic_us >= self.end_us(it));
         let silent: Vec<_> = silent.map(|(id, it)| (*id, it.epoch)).collect();
         for (id, _) in &silent {

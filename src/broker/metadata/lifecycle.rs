@@ -96,9 +96,32 @@ pub fn bootstrap_features() -> Vec<MetadataRecord<'static>> {
         .collect()
 }
 
+/// What a controller writes when it starts, one vector per batch.
+pub(crate) fn start_controller(
+    image: &Image,
+    identity: &Identity,
+) -> Vec<Vec<MetadataRecord<'static>>> {
+    let mut batches = Vec::new();
+    if image.in_transaction() {
+        batches.push(vec![abort_transaction()]);
+    }
+    if image.metadata_version() >= CONTROLLER_REGISTRATION {
+        batches.push(vec![register_controller(&Controller {
+            id: identity.node,
+            incarnation: identity.incarnation,
+            zk_migration_ready: false,
+            endpoints: identity.controller_endpoints.clone(),
+            features: supported_features(),
+        })]);
+    }
+    batches
+}
+
 /// What a start writes, one vector per batch, to be appended in order and at once: nothing else may
 /// come between, because the broker's epoch is the offset of its registration. The log must hold its
 /// features already ([`bootstrap`]).
+///
+/// For tools that build a log offline; a running broker registers through its controller.
 ///
 /// What only we hold gets us as its leader, in a new epoch, whether the last stop was clean or not. Where
 /// other brokers have replicas in sync, a stop that was not clean costs us the lead.
@@ -111,19 +134,7 @@ pub fn start(state: &State, identity: &Identity) -> Vec<Vec<MetadataRecord<'stat
         version >= CONTROLLED_SHUTDOWN,
         "a start needs a log with its features"
     );
-    let mut batches = Vec::new();
-    if image.in_transaction() {
-        batches.push(vec![abort_transaction()]);
-    }
-    if version >= CONTROLLER_REGISTRATION {
-        batches.push(vec![register_controller(&Controller {
-            id: identity.node,
-            incarnation: identity.incarnation,
-            zk_migration_ready: false,
-            endpoints: identity.controller_endpoints.clone(),
-            features: supported_features(),
-        })]);
-    }
+    let mut batches = start_controller(image, identity);
     let before: usize = batches.iter().map(Vec::len).sum();
     let broker = Broker {
         id: identity.node,

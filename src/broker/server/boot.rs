@@ -1,30 +1,21 @@
-//! From log directories to workers: lock, identity, metadata, then every partition's log.
+//! The log directories at start-up, and the start of a node that runs the controller.
 //!
-//! First everything is looked at that could keep this broker from serving what is there, and nothing is
-//! changed: a directory that is refused is left as it was. Then the order is Kafka's: the clean-shutdown
-//! marker is removed before logs are opened, so that a crash from here on is a crash. The metadata log is
-//! written last. A partition's directory is believed only if its topic id is the image's: others are set
-//! aside as `-stray`, never deleted. Where no metadata says what the partitions are, nothing is set aside:
-//! the start is refused.
+//! Everything that could prevent the start is checked first, so a directory that is refused is left as it was. Where
+//! no metadata say what the partitions are, the start is refused. The broker then starts like any other
+//! ([`super::member`]).
 
+use super::member::Node;
 use super::metadata_log::{MetadataLog, has_segments};
-use super::recent_metadata::recent_batches;
-use crate::api::{Endpoint, Identity};
-use crate::config::{self, BrokerConfig, TopicConfig};
-use crate::controller::Rules;
+use crate::api::Endpoint;
+use crate::config::{self, BrokerConfig};
 use crate::io::{Disk, Socket};
-use crate::limits;
 use crate::log::{self, OffsetCheckpoint};
-use crate::metadata::{self, CleanShutdown, Image, MetaProperties, Refused};
+use crate::metadata::{self, CleanShutdown, MetaProperties, Refused};
 use crate::server::{Progress, Worker};
-use crate::shard::{
-    CLEANED, Checkpoint, Checkpoints, Controller, ControllerSeed, EMFILE, FoundPartition,
-    HIGH_WATERMARKS, Known, LOCK, LOG_STARTS, MissingPartition, Placement, RECOVERY_POINTS, Random,
-    Shard, advice, emptiest, is_for_want_of_room, log_config, owner_of, topic_config,
-};
-use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{LoadFault, LogToLoad, Remembered, files, is_same_log};
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, ShardId, TopicId, Uuid};
+use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS, Random};
+use crate::sorted::SortedMap;
+use crate::store::{Remembered, files, is_same_log};
+use crate::types::{Now, Offset, PartitionId, PartitionIndex, Uuid};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -50,159 +41,37 @@ pub struct Listening {
     pub advertised: Endpoint,
 }
 
-/// Opens the log directories and makes the workers. As many logs are loaded at once as is configured,
-/// but no more than `threads_max`; `seed` is all the randomness of the broker; `progress` is kept up
-/// to date.
+/// Opens the log directories and the metadata log, and makes the workers. They open the partitions' logs once they
+/// run, so the number of threads and the progress are unused. `seed` is all the randomness of the node.
 ///
 /// # Errors
-/// Whatever keeps the broker from serving what is there.
+/// Whatever keeps the node from serving what is there.
 pub fn boot(
     config: &Arc<BrokerConfig>,
     disk: &dyn Disk,
-    threads_max: usize,
+    _threads_max: usize,
     listeners: Vec<Listening>,
     seed: u64,
     now: Now,
-    progress: &Progress,
+    _progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
-    let mut random = Random::new(seed);
-    let advertised: Vec<Endpoint> = listeners.iter().map(|it| it.advertised.clone()).collect();
     let mut traces = Traces::default();
-    let surveyed = survey(config, disk, &advertised, &mut random, now, &mut traces);
-    let Survey {
-        mut directories,
-        home,
-        metadata,
-        inventory,
-    } = surveyed.inspect_err(|_| traces.remove(disk))?;
-    let placement = Placement {
-        log_dirs: directories
-            .iter()
-            .map(|it| (it.path.clone(), it.id))
-            .collect(),
-    };
-    let image = Arc::new(metadata.image().clone());
-    let image_offset = metadata.last_offset();
+    let surveyed =
+        Node::survey(config, disk, None, listeners, seed, &mut traces).and_then(|node| {
+            let metadata = MetadataLog::read(config, disk, node.home.id, &node.identity, now)?;
+            check_against_metadata(config, disk, &node, &metadata)?;
+            Ok((node, metadata))
+        });
+    let (node, metadata) = surveyed.inspect_err(|_| traces.remove(disk))?;
+    let image = metadata.image();
     let configured = image
         .configs()
         .map(|(of, set)| (of.kind, &*of.name, &**set));
     let ignored = config::leftovers(configured).into_iter();
-    for line in ignored.chain(metadata::leftover_quotas(&image)) {
+    for line in ignored.chain(metadata::leftover_quotas(image)) {
         tracing::warn!("{line}");
     }
-    let start_config = config;
-    let config = &crate::shard::effective(config, &image);
-    let markers = take_markers(disk, &mut directories)?;
-    let opener = Opener {
-        config,
-        disk,
-        placement: &placement,
-        directories: &directories,
-        image: &image,
-        now,
-        progress,
-    };
-    let threads = config.recovery_threads_per_dir as usize * directories.len();
-    let threads = threads.min(threads_max);
-    let open = || {
-        inventory.make_way(disk)?;
-        let opened = opener.open_partitions(&inventory.found, threads)?;
-        tracing::info!(
-            partitions = opened.found.len(),
-            threads,
-            "the logs are loaded"
-        );
-        write_identities(config, disk, &directories, &home)?;
-        Ok((opened, metadata.open(start_config, disk, now)?))
-    };
-    // Nothing was appended to a log: those that were closed in order still are.
-    let (opened, mut metadata) = open().inspect_err(|_| put_back(disk, &markers))?;
-    let Opened {
-        found,
-        mut missing,
-        beyond,
-    } = opened;
-    let tried = missing.len();
-    missing.extend(beyond);
-    metadata.missing = missing.iter().map(|it| it.id).collect();
-    let image = match missing.is_empty() {
-        true => image,
-        false => Arc::new(
-            (*image)
-                .clone()
-                .without_leaders(config.node_id, &metadata.missing),
-        ),
-    };
-    inventory.clean_up(disk)?;
-    let checkpoints = checkpoints(disk, &directories, &found, &missing)?;
-
-    let identity = Arc::new(Identity {
-        node: config.node_id,
-        cluster_id: Arc::from(directories[0].cluster_id.as_str()),
-        advertised,
-        controller_epoch: metadata.epoch,
-    });
-    let mut metadata = Some(metadata);
-    let mut checkpoints = Some(checkpoints);
-    let mut sockets = Some(
-        listeners
-            .into_iter()
-            .map(|it| it.socket)
-            .collect::<Vec<_>>(),
-    );
-    let mut shards: Vec<(Shard, u64)> = (0..config.shards)
-        .map(|id| {
-            let controller = metadata.take().map(|metadata| {
-                let rules = Rules {
-                    cluster_id: identity.cluster_id.to_string(),
-                    ..metadata.rules
-                };
-                let seed = random.draw();
-                let recent = recent_batches(disk, &metadata.store);
-                Controller::new(ControllerSeed {
-                    seed,
-                    rules,
-                    ..metadata
-                })
-                .with_recent_batches(recent)
-            });
-            let shard = Shard::new(
-                ShardId(id),
-                config.clone(),
-                (image.clone(), image_offset),
-                placement.clone(),
-                controller,
-                checkpoints.take().unwrap_or_default(),
-                random.draw(),
-            );
-            (shard, random.draw())
-        })
-        .collect();
-    for partition in found {
-        let owner = owner_of(partition.id, config.shards);
-        shards[owner.0 as usize].0.adopt(partition);
-    }
-    for (at, partition) in missing.into_iter().enumerate() {
-        if at == tried {
-            let shards = shards.iter_mut();
-            shards.for_each(|(shard, _)| shard.limit_partitions());
-        }
-        let owner = owner_of(partition.id, config.shards);
-        shards[owner.0 as usize].0.miss(partition);
-    }
-    for (id, log_dir, copy) in inventory.moves(&image) {
-        let owner = owner_of(id, config.shards);
-        shards[owner.0 as usize]
-            .0
-            .resume_move(id, log_dir, Some(copy));
-    }
-    Ok(shards
-        .into_iter()
-        .map(|(shard, seed)| {
-            let sockets = sockets.take().unwrap_or_default();
-            Worker::new(shard, config.clone(), identity.clone(), sockets, seed)
-        })
-        .collect())
+    node.start(config, disk, Vec::new(), Some(metadata))
 }
 
 // -- log directories
@@ -216,6 +85,8 @@ pub(super) struct Directory {
     is_formatted: bool,
     /// `meta.properties` says who it is.
     is_identified: bool,
+    /// It cannot be written, and stays offline until the next start.
+    pub(super) is_failed: bool,
     /// The last stop was a clean one.
     pub(super) clean: bool,
     /// What its checkpoint files say, by their names.
@@ -261,14 +132,6 @@ impl Traces {
     }
 }
 
-/// What this broker is to serve.
-struct Survey {
-    directories: Vec<Directory>,
-    home: MetadataHome,
-    metadata: MetadataLog,
-    inventory: Inventory,
-}
-
 /// The directory that holds the metadata log, which may be none of the log directories.
 pub(super) struct MetadataHome {
     id: Uuid,
@@ -278,46 +141,80 @@ pub(super) struct MetadataHome {
     is_known: bool,
 }
 
-/// Looks at everything that could keep this broker from serving what is there.
-fn survey(
-    config: &Arc<BrokerConfig>,
+/// Checks that the log directories and the metadata log belong together.
+fn check_against_metadata(
+    config: &BrokerConfig,
     disk: &dyn Disk,
-    advertised: &[Endpoint],
-    random: &mut Random,
-    now: Now,
-    traces: &mut Traces,
-) -> Result<Survey, StartError> {
-    let (directories, home) = look_at_directories(config, disk, None, random, traces)?;
-    let identity = metadata::Identity {
-        node: config.node_id,
-        incarnation: Uuid::from_random(random.bytes()),
-        endpoints: endpoints(config, advertised),
-        controller_endpoints: controller_endpoints(config, advertised),
-        rack: config.rack.clone(),
-        log_dirs: directories.iter().map(|it| it.id).collect(),
-        cordoned_log_dirs: Vec::new(),
-    };
-    let metadata = MetadataLog::read(config, disk, home.id, identity, now)?;
-    if !metadata.is_new() && !home.is_known {
+    node: &Node,
+    metadata: &MetadataLog,
+) -> Result<(), StartError> {
+    if !metadata.is_new() && !node.home.is_known {
         let path = config.metadata_log_dir.display();
         return Err(StartError(format!("{path}: {}", Refused::NoIdentity)));
     }
-    let mut inventory = Inventory::default();
-    for (log_dir, directory) in directories.iter().enumerate() {
+    let (id, mut partitions) = (config.node_id, metadata.image().partitions());
+    if !config.is_broker()
+        && let Some((topic, index, _)) =
+            partitions.find(|(.., partition)| partition.replicas.contains(&id))
+    {
+        return Err(StartError(format!(
+            "node {id} has a replica of {}-{index}: keep process.roles=broker,controller until its replicas have \
+             moved to other brokers",
+            topic.name
+        )));
+    }
+    for directory in node
+        .directories
+        .iter()
+        .filter(|directory| !directory.is_failed)
+    {
         let path = &directory.path;
         for entry in disk.list(path).map_err(|error| at(path, &error))? {
             if entry.is_directory && entry.name != metadata::DIRECTORY {
-                let name = (log_dir, entry.name.as_str());
-                inventory.judge(disk, &directories, &metadata, name, now)?;
+                check_subdirectory(disk, directory, &entry.name, metadata)?;
             }
         }
     }
-    Ok(Survey {
-        directories,
-        home,
-        metadata,
-        inventory,
-    })
+    Ok(())
+}
+
+/// Refuses a directory that is no partition's, and a log that may belong to another cluster.
+fn check_subdirectory(
+    disk: &dyn Disk,
+    directory: &Directory,
+    name: &str,
+    metadata: &MetadataLog,
+) -> Result<(), StartError> {
+    let path = directory.path.join(name);
+    let Some((topic, index)) = parse_partition_directory(name) else {
+        let is_kafkas = ["-delete", "-stray", "-future"]
+            .iter()
+            .any(|suffix| name.ends_with(suffix));
+        // What file systems keep at the root of a volume: lost+found, .snapshot, .Trash-0.
+        if is_kafkas || name == "lost+found" || name.starts_with('.') {
+            return Ok(());
+        }
+        return Err(StartError(format!(
+            "{} is not a partition's directory: move it out of log.dirs, which is for logs only, or \
+             set log.dirs to a new directory below this one",
+            path.display()
+        )));
+    };
+    let refused = if metadata.is_new() {
+        Refused::NoMetadata
+    } else if !directory.is_formatted {
+        Refused::Unformatted
+    } else {
+        return Ok(());
+    };
+    let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
+    let is_known = metadata.image().topic(topic).is_some_and(|topic| {
+        stored.is_none_or(|id| id == topic.id) && topic.partitions.contains_key(&index)
+    });
+    if !is_known && has_segments(disk, &path).map_err(|error| at(&path, &error))? {
+        return Err(StartError(format!("{}: {refused}", path.display())));
+    }
+    Ok(())
 }
 
 /// Takes the log directories and reads what they say of themselves. Directories that no broker has used yet
@@ -330,11 +227,27 @@ pub(super) fn look_at_directories(
     traces: &mut Traces,
 ) -> Result<(Vec<Directory>, MetadataHome), StartError> {
     let mut metas = Vec::new();
+    let mut failed = Vec::new();
     for path in &config.log_dirs {
-        make_directories(disk, path, &mut traces.directories).map_err(|error| at(path, &error))?;
-        let is_alone = config.log_dirs.len() == 1;
-        lock(disk, path, is_alone, &mut traces.locks)?;
-        metas.push(read_identity(disk, path)?);
+        let locked = make_directories(disk, path, &mut traces.directories)
+            .and_then(|()| lock(disk, path, &mut traces.locks));
+        let is_needed = failed.len() + 1 == config.log_dirs.len()
+            || *path == config.metadata_log_dir && config.controllers == config::Controllers::Own;
+        match locked {
+            Ok(()) => metas.push(read_identity(disk, path)?),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                return Err(in_use(config, path));
+            }
+            Err(error) if is_needed => return Err(at(path, &error)),
+            Err(error) => {
+                tracing::error!(
+                    "log directory {} is offline until the next start: {error}",
+                    path.display()
+                );
+                failed.push(path);
+                metas.push(None);
+            }
+        }
     }
     let home = &config.metadata_log_dir;
     let apart = match config.log_dirs.contains(home) {
@@ -352,9 +265,15 @@ pub(super) fn look_at_directories(
     let mut directories = Vec::new();
     for (path, meta) in config.log_dirs.iter().zip(metas) {
         let id = meta.as_ref().and_then(|meta| meta.directory_id);
+        let is_failed = failed.contains(&path);
         let mut checkpoints = SortedMap::new();
         for name in [RECOVERY_POINTS, LOG_STARTS, CLEANED, HIGH_WATERMARKS] {
-            checkpoints.insert(name, read_checkpoint(disk, &path.join(name))?);
+            let offsets = if is_failed {
+                OffsetCheckpoint::new()
+            } else {
+                read_checkpoint(disk, &path.join(name))?
+            };
+            checkpoints.insert(name, offsets);
         }
         directories.push(Directory {
             id: id.unwrap_or_else(|| Uuid::from_random(random.bytes())),
@@ -362,6 +281,7 @@ pub(super) fn look_at_directories(
             is_formatted: meta.is_some(),
             is_identified: id.is_some(),
             checkpoints,
+            is_failed,
             clean: false,
             path: path.clone(),
         });
@@ -418,7 +338,10 @@ pub(super) fn write_identities(
         )
         .map_err(|error| at(path, &error))
     };
-    for directory in directories.iter().filter(|it| !it.is_identified) {
+    for directory in directories
+        .iter()
+        .filter(|it| !it.is_identified && !it.is_failed)
+    {
         write(&directory.path, directory.id)?;
     }
     if home.is_to_be_identified {
@@ -453,34 +376,27 @@ pub(super) fn make_directories(
 
 /// Takes the lock, which stays taken as long as the process lives: the file is never closed. Notes the
 /// file if it was not there.
-fn lock(
-    disk: &dyn Disk,
-    path: &Path,
-    is_alone: bool,
-    made: &mut Vec<PathBuf>,
-) -> Result<(), StartError> {
-    let or_twice = match is_alone {
-        true => "",
-        false => ", or log.dirs names it twice",
-    };
-    let entries = disk.list(path).map_err(|error| at(path, &error))?;
-    let is_there = entries.iter().any(|entry| entry.name == LOCK);
+fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()> {
+    let is_there = disk.list(path)?.iter().any(|entry| entry.name == LOCK);
     let file = path.join(LOCK);
-    match disk.lock(&file) {
-        Ok(held) => {
-            std::mem::forget(held);
-            if !is_there {
-                made.push(file);
-            }
-            Ok(())
-        }
-        Err(error) if error.kind() == ErrorKind::WouldBlock => Err(StartError(format!(
-            "{} is in use by another broker{or_twice} (its .lock is held): stop that one, or set log.dirs to \
-             another directory",
-            path.display()
-        ))),
-        Err(error) => Err(at(path, &error)),
+    std::mem::forget(disk.lock(&file)?);
+    if !is_there {
+        made.push(file);
     }
+    Ok(())
+}
+
+fn in_use(config: &BrokerConfig, path: &Path) -> StartError {
+    let or_twice = if config.log_dirs.len() == 1 {
+        ""
+    } else {
+        ", or log.dirs names it twice"
+    };
+    StartError(format!(
+        "{} is in use by another broker{or_twice} (its .lock is held): stop that one, or set log.dirs to \
+         another directory",
+        path.display()
+    ))
 }
 
 /// Notes where the last stop was clean. The markers go: from here on, only a clean stop makes them anew.
@@ -490,7 +406,10 @@ pub(super) fn take_markers(
     directories: &mut [Directory],
 ) -> Result<Vec<(PathBuf, Vec<u8>)>, StartError> {
     let mut markers = Vec::new();
-    for directory in directories {
+    for directory in directories
+        .iter_mut()
+        .filter(|directory| !directory.is_failed)
+    {
         let fault = |error: io::Error| at(&directory.path, &error);
         let path = directory.path.join(CleanShutdown::NAME);
         if let Some(text) = files::read_if_there(disk, &path).map_err(fault)? {
@@ -504,7 +423,7 @@ pub(super) fn take_markers(
 }
 
 /// The broker does not start after all.
-fn put_back(disk: &dyn Disk, markers: &[(PathBuf, Vec<u8>)]) {
+pub(super) fn put_back(disk: &dyn Disk, markers: &[(PathBuf, Vec<u8>)]) {
     for (path, text) in markers {
         if let Err(error) = files::replace(disk, path, text) {
             tracing::warn!("{}: {error}", path.display());
@@ -536,7 +455,10 @@ pub(super) fn endpoints(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<m
 
 /// Where the controller listens, or would: Kafka wants to know an address of every voter, and keeps the one in the
 /// log when it takes the directory over.
-fn controller_endpoints(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<metadata::Endpoint> {
+pub(super) fn controller_endpoints(
+    config: &BrokerConfig,
+    advertised: &[Endpoint],
+) -> Vec<metadata::Endpoint> {
     let opened = advertised.iter().skip(config.listeners.len());
     let named = config.advertised_controller_listeners.iter();
     let mut all: Vec<_> = named
@@ -563,366 +485,6 @@ fn endpoint(name: &str, host: &str, port: u16) -> metadata::Endpoint {
 }
 
 // -- partitions
-
-/// A partition that is there, or is not for want of room.
-type Tried = Result<FoundPartition, MissingPartition>;
-
-struct Opener<'a> {
-    config: &'a BrokerConfig,
-    disk: &'a dyn Disk,
-    placement: &'a Placement,
-    directories: &'a [Directory],
-    image: &'a Image,
-    now: Now,
-    progress: &'a Progress,
-}
-
-/// A partition to be opened.
-struct ToOpen {
-    id: PartitionId,
-    topic: Arc<str>,
-    config: Arc<TopicConfig>,
-    log_dir: usize,
-    path: PathBuf,
-    epoch: LeaderEpoch,
-    replicas: usize,
-    /// This broker leads it.
-    is_led: bool,
-    /// It has a directory.
-    is_there: bool,
-}
-
-/// What the directories in the log directories are, and what is to be done about them.
-#[derive(Default)]
-struct Inventory {
-    /// Which partition lies in which log directory.
-    found: SortedMap<PartitionId, usize>,
-    /// Directories of topics that are gone, and their new names.
-    strays: Vec<(PathBuf, PathBuf)>,
-    /// Directories that a crash has left without their topic's id.
-    unnamed: Vec<(PathBuf, TopicId)>,
-    /// Directories that were being deleted.
-    deleted: Vec<PathBuf>,
-    /// Copies that were being made in that log directory, of topics by their names.
-    copies: Vec<(String, PartitionIndex, usize, PathBuf)>,
-}
-
-impl Inventory {
-    /// Judges one directory, by its log directory and name, and its topic id.
-    fn judge(
-        &mut self,
-        disk: &dyn Disk,
-        directories: &[Directory],
-        metadata: &MetadataLog,
-        (log_dir, name): (usize, &str),
-        now: Now,
-    ) -> Result<(), StartError> {
-        let path = directories[log_dir].path.join(name);
-        if name.ends_with("-delete") {
-            self.deleted.push(path);
-            return Ok(());
-        }
-        if let Some((topic, index)) = parse_future_directory(name) {
-            self.copies.push((topic.into(), index, log_dir, path));
-            return Ok(());
-        }
-        if name.ends_with("-stray") || name.ends_with("-future") {
-            return Ok(());
-        }
-        let Some((topic, index)) = parse_partition_directory(name) else {
-            // What file systems keep at the root of a volume: lost+found, .snapshot, .Trash-0.
-            if name == "lost+found" || name.starts_with('.') {
-                return Ok(());
-            }
-            return Err(StartError(format!(
-                "{} is not a partition's directory: move it out of log.dirs, which is for logs only, or \
-                 set log.dirs to a new directory below this one",
-                path.display()
-            )));
-        };
-        let text = files::read_if_there(disk, &path.join(files::PARTITION_METADATA));
-        let text = text.map_err(|error| at(&path, &error))?.unwrap_or_default();
-        // A new partition is in use before its id is on disk, so a power loss may leave a directory without
-        // one. It belongs to the topic of that name: the directory of a deleted topic is renamed, durably,
-        // before another topic can have the name.
-        let image = metadata.image();
-        let by_name = || image.topic(topic).map(|topic| topic.id);
-        let stored = log::parse_partition_metadata(&String::from_utf8_lossy(&text));
-        let id = stored.or_else(by_name);
-        let known = id.and_then(|id| image.partition(id, index));
-        match (id, known) {
-            (Some(id), Some((known, _))) if *known.name == *topic => {
-                if stored.is_none() {
-                    self.unnamed.push((path.clone(), id));
-                }
-                let id = PartitionId { topic: id, index };
-                match self.found.insert(id, log_dir) {
-                    None => Ok(()),
-                    Some(other) => {
-                        let kept = directories[other].path.join(name);
-                        let renamed = name_of_twin(disk, id, &kept, &path)?;
-                        self.found.insert(id, other);
-                        self.strays.push((path, renamed));
-                        Ok(())
-                    }
-                }
-            }
-            _ => {
-                let refused = if metadata.is_new() {
-                    Some(Refused::NoMetadata)
-                } else if !directories[log_dir].is_formatted {
-                    Some(Refused::Unformatted)
-                } else {
-                    None
-                };
-                if let Some(refused) = refused
-                    && has_segments(disk, &path).map_err(|error| at(&path, &error))?
-                {
-                    return Err(StartError(format!("{}: {refused}", path.display())));
-                }
-                let unique = Random::new(now.wall.0 as u64 ^ hash(name)).bytes();
-                let renamed = files::stray_path(&path, u128::from_be_bytes(unique));
-                self.strays.push((path, renamed));
-                Ok(())
-            }
-        }
-    }
-
-    /// Brings the directories into order that others may take the names of.
-    fn make_way(&self, disk: &dyn Disk) -> Result<(), StartError> {
-        for (path, id) in &self.unnamed {
-            let text = log::partition_metadata_text(*id);
-            files::note(disk, &path.join(files::PARTITION_METADATA), text.as_bytes())
-                .map_err(|error| at(path, &error))?;
-        }
-        for (path, renamed) in &self.strays {
-            let to = renamed.file_name().unwrap_or_default().display();
-            tracing::warn!("{} belongs to no topic: renamed to {to}", path.display());
-            disk.rename(path, renamed)
-                .map_err(|error| at(path, &error))?;
-        }
-        Ok(())
-    }
-
-    /// Removes what was being deleted.
-    fn clean_up(&self, disk: &dyn Disk) -> Result<(), StartError> {
-        for path in &self.deleted {
-            files::remove_directory_with_files(disk, path).map_err(|error| at(path, &error))?;
-        }
-        Ok(())
-    }
-
-    /// The partitions that were moving to another log directory, with its index and the copy there.
-    fn moves(self, image: &Image) -> impl Iterator<Item = (PartitionId, usize, PathBuf)> {
-        let copies = self.copies.into_iter();
-        copies.filter_map(move |(topic, index, log_dir, path)| {
-            let topic = image.topic(&topic)?.id;
-            let id = PartitionId { topic, index };
-            self.found.contains_key(&id).then_some((id, log_dir, path))
-        })
-    }
-}
-
-/// What became of the partitions.
-struct Opened {
-    found: Vec<FoundPartition>,
-    /// Those that the disk had no room for, or the process no file: the shards go on trying.
-    missing: Vec<MissingPartition>,
-    /// Those beyond the files that the process may open.
-    beyond: Vec<MissingPartition>,
-}
-
-impl Opener<'_> {
-    /// Opens every partition that the image gives this broker; makes those that are not there.
-    fn open_partitions(
-        &self,
-        found: &SortedMap<PartitionId, usize>,
-        threads: usize,
-    ) -> Result<Opened, StartError> {
-        let mut all: Vec<ToOpen> = Vec::new();
-        let mut crowds = vec![0; self.directories.len()];
-        found.values().for_each(|log_dir| crowds[*log_dir] += 1);
-        for (topic, index, partition) in self.image.partitions() {
-            let me = self.config.node_id;
-            let Some(place) = partition.replicas.iter().position(|id| *id == me) else {
-                continue;
-            };
-            let id = PartitionId {
-                topic: topic.id,
-                index,
-            };
-            let log_dir = found.get(&id).copied().unwrap_or_else(|| {
-                let assigned = partition.directories.get(place).copied();
-                // In place of a log directory that has failed there may be a new one.
-                let log_dir = { self.placement.find(assigned.unwrap_or_default()) }
-                    .unwrap_or_else(|| emptiest(&crowds, self.config, &SortedSet::new()));
-                crowds[log_dir] += 1;
-                log_dir
-            });
-            let path = self
-                .placement
-                .partition_directory(log_dir, &topic.name, index);
-            let config = match all.last() {
-                Some(before) if before.id.topic == topic.id => before.config.clone(),
-                _ => Arc::new(topic_config(self.config, self.image, &topic.name)),
-            };
-            all.push(ToOpen {
-                id,
-                topic: topic.name.clone(),
-                config,
-                log_dir,
-                path,
-                epoch: partition.leader_epoch,
-                replicas: partition.replicas.len(),
-                is_led: partition.leader == me,
-                is_there: found.contains_key(&id),
-            });
-        }
-        self.progress.expect(all.len());
-        let files = self.disk.open_files_max();
-        let others = limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.config.shards);
-        let rest = match files.saturating_sub(others) {
-            enough if all.len() <= enough => Vec::new(),
-            max => {
-                tracing::error!(
-                    "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
-                     open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",
-                    all.len(),
-                    all.len() - max
-                );
-                // Without their coordinators groups would stand still.
-                all.sort_by_key(|it| !it.topic.starts_with("__"));
-                all.split_off(max)
-            }
-        };
-        let mut led = Vec::new();
-        let mut opened = Opened {
-            found: Vec::with_capacity(all.len()),
-            missing: Vec::new(),
-            beyond: Vec::new(),
-        };
-        for (one, tried) in all
-            .iter()
-            .zip(side_by_side(&all, threads, |it| self.open_one(it))?)
-        {
-            match tried {
-                Ok(mut found) => {
-                    let log = &mut found.opened.log;
-                    if one.is_led && log.lead(one.epoch) {
-                        let path = one.path.join(files::LEADER_EPOCHS);
-                        led.push((path, log.epochs().text()));
-                    }
-                    opened.found.push(found);
-                }
-                Err(missing) => opened.missing.push(missing),
-            }
-        }
-        // Not before all logs are there: a start that ends here leaves them as they were.
-        side_by_side(&led, threads, |(path, text)| {
-            match files::note(self.disk, path, text.as_bytes()) {
-                Err(error) if !is_for_want_of_room(&error) => Err(at(path, &error)),
-                _ => Ok(()),
-            }
-        })?;
-        let why = io::Error::from_raw_os_error(EMFILE);
-        let rest = rest.iter().map(|one| self.missing(one, &why));
-        opened.beyond.extend(rest);
-        Ok(opened)
-    }
-
-    /// A partition that is not there, and what the checkpoints say of it.
-    fn missing(&self, one: &ToOpen, why: &io::Error) -> MissingPartition {
-        let known = self.remembered(one);
-        MissingPartition {
-            id: one.id,
-            topic: one.topic.clone(),
-            log_dir: one.log_dir,
-            directory: one.path.clone(),
-            remembered: Remembered {
-                // One that never was keeps no stop from being a clean one.
-                clean: known.clean || !one.is_there,
-                ..known
-            },
-            why: why.to_string(),
-        }
-    }
-
-    fn remembered(&self, one: &ToOpen) -> Remembered {
-        self.directories[one.log_dir].remembered(&one.topic, one.id.index)
-    }
-
-    /// Opens a partition's log; one that there is no room for does not keep the others from being served.
-    fn open_one(&self, one: &ToOpen) -> Result<Tried, StartError> {
-        let fault = match self.open_log(one) {
-            Ok(found) => {
-                self.progress.opened();
-                return Ok(Ok(found));
-            }
-            Err(fault) => fault,
-        };
-        match fault {
-            LoadFault::Io(error) if is_for_want_of_room(&error) => {
-                let advice = advice(&error);
-                tracing::error!("{} is offline: {advice}", one.path.display());
-                Ok(Err(self.missing(one, &error)))
-            }
-            LoadFault::Io(error) => Err(at(&one.path, &error)),
-            fault => Err(StartError(format!("{}: {fault}", one.path.display()))),
-        }
-    }
-
-    fn open_log(&self, one: &ToOpen) -> Result<FoundPartition, LoadFault> {
-        let known = self.remembered(one);
-        let remembered = Remembered {
-            clean: known.clean && one.is_there,
-            ..known
-        };
-        let load = LogToLoad {
-            directory: one.path.clone(),
-            topic: one.id.topic,
-            config: log_config(self.config, &one.config, one.id),
-            remembered,
-            is_replicated: one.replicas > 1,
-            cut: None,
-            now: self.now.wall,
-        };
-        Ok(FoundPartition {
-            id: one.id,
-            topic: one.topic.clone(),
-            config: one.config.clone(),
-            log_dir: one.log_dir,
-            directory: one.path.clone(),
-            opened: load.run(self.disk)?,
-            high_watermark: remembered.high_watermark,
-            epoch: one.epoch,
-            replicas: one.replicas,
-        })
-    }
-}
-
-/// Does the same with all of them, on so many threads at once.
-fn side_by_side<T: Sync, R: Send>(
-    all: &[T],
-    threads: usize,
-    each: impl Fn(&T) -> Result<R, StartError> + Sync,
-) -> Result<Vec<R>, StartError> {
-    if threads <= 1 || all.len() <= 1 {
-        return all.iter().map(&each).collect();
-    }
-    let share = all.len().div_ceil(threads);
-    std::thread::scope(|scope| {
-        let each = &each;
-        let parts: Vec<_> = all
-            .chunks(share)
-            .map(|part| scope.spawn(move || part.iter().map(each).collect::<Result<Vec<_>, _>>()))
-            .collect();
-        let mut done = Vec::with_capacity(all.len());
-        for part in parts {
-            done.extend(part.join().expect("loading does not panic")?);
-        }
-        Ok(done)
-    })
-}
 
 /// Two directories are of one partition. Where it was about to move from one to the other they hold the same log, and
 /// one is set aside under that name.
@@ -959,90 +521,6 @@ pub(super) fn parse_partition_directory(name: &str) -> Option<(&str, PartitionIn
         .then(|| index.parse().ok())
         .flatten()
         .map(|index| (topic, PartitionIndex(index)))
-}
-
-/// What the checkpoints are to say from now on. A file that says more of a log than holds is corrected now, and so
-/// is one that speaks of a topic that is gone: what is appended from here on would be taken for durable, and a topic
-/// of that name that is made next would lose what lies before its start.
-fn checkpoints(
-    disk: &dyn Disk,
-    directories: &[Directory],
-    found: &[FoundPartition],
-    missing: &[MissingPartition],
-) -> Result<Checkpoints, StartError> {
-    type Found = fn(&FoundPartition) -> Option<Offset>;
-    let checkpoint = |name, of_found: Found, of_missing: fn(&Remembered) -> Offset| {
-        let mut known = vec![Known::new(); directories.len()];
-        let there = found.iter();
-        let there = there.map(|it| (it.log_dir, &it.topic, it.id.index, of_found(it)));
-        let not_there = missing.iter().map(|it| {
-            let offset = some(of_missing(&it.remembered));
-            (it.log_dir, &it.topic, it.id.index, offset)
-        });
-        for (log_dir, topic, index, offset) in there.chain(not_there) {
-            if let Some(offset) = offset {
-                known[log_dir].insert((topic.clone(), index.0), offset);
-            }
-        }
-        let checkpoint = Checkpoint::new(name, known);
-        correct(disk, directories, &checkpoint)?;
-        Ok(checkpoint)
-    };
-    Ok(Checkpoints::new(
-        checkpoint(
-            RECOVERY_POINTS,
-            |it| Some(it.opened.recovery_point),
-            |it| it.recovery_point,
-        )?,
-        checkpoint(LOG_STARTS, start_behind_segment, |it| it.log_start)?,
-        checkpoint(CLEANED, |it| some(it.opened.log.cleaned()), |it| it.cleaned)?,
-        checkpoint(
-            HIGH_WATERMARKS,
-            |it| some(it.high_watermark.min(it.opened.log.log_end())),
-            |it| it.high_watermark,
-        )?,
-    ))
-}
-
-/// An offset that says something.
-fn some(offset: Offset) -> Option<Offset> {
-    (offset > Offset(0)).then_some(offset)
-}
-
-/// Where a log begins, if that is not where its first segment does.
-fn start_behind_segment(partition: &FoundPartition) -> Option<Offset> {
-    let log = &partition.opened.log;
-    let first = log.segments().next().expect("a log has a segment");
-    (log.log_start() > first.base).then(|| log.log_start())
-}
-
-fn correct(
-    disk: &dyn Disk,
-    directories: &[Directory],
-    checkpoint: &Checkpoint,
-) -> Result<(), StartError> {
-    for (log_dir, directory) in directories.iter().enumerate() {
-        let mut on_disk = directory.checkpoints[checkpoint.name()].iter();
-        let is_wrong = on_disk.any(|((topic, index), offset)| {
-            let known = checkpoint
-                .known(log_dir)
-                .get(&(topic.as_str().into(), *index));
-            *offset > known.copied().unwrap_or(Offset(0))
-        });
-        if is_wrong {
-            let path = directory.path.join(checkpoint.name());
-            files::replace(disk, &path, checkpoint.text(log_dir).as_bytes())
-                .map_err(|error| at(&path, &error))?;
-        }
-    }
-    Ok(())
-}
-
-/// FNV-1a, to tell names apart.
-fn hash(name: &str) -> u64 {
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
 }
 
 pub(super) fn at(path: &Path, error: &io::Error) -> StartError {

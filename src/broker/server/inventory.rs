@@ -22,6 +22,9 @@ pub(super) fn remember_partitions(
     let mut known: SortedMap<(PartitionId, String), PathBuf> = SortedMap::new();
     let mut copies = Vec::new();
     for (log_dir, directory) in directories.iter().enumerate() {
+        if directory.is_failed {
+            continue;
+        }
         let path = &directory.path;
         for entry in disk.list(path).map_err(|error| at(path, &error))? {
             if !entry.is_directory || entry.name == metadata::DIRECTORY {

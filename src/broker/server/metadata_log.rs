@@ -5,6 +5,7 @@
 //! start has to say; only [`MetadataLog::open`] touches the files.
 
 use super::boot::{StartError, at, make_directories};
+use super::recent_metadata::recent_batches;
 use crate::batch;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::controller::Rules;
@@ -14,11 +15,11 @@ use crate::log::{self, FileKind, LogConfig, Stage};
 use crate::metadata::{
     self, Identity, Image, LogPosition, Quorum, QuorumState, Snapshot, Snapshots, State, VoterNode,
 };
-use crate::shard::{Controller, ControllerSeed, effective, log_config};
+use crate::shard::{Controller, ControllerSeed, Reserve, log_config};
 use crate::sorted::SortedSet;
 use crate::store::{self, Store, files};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
-use crate::wire::MetadataRecord;
+use crate::wire::{MetadataRecord, UnregisterBrokerRecord};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -40,6 +41,7 @@ pub(super) struct MetadataLog {
     quorum_state: QuorumState,
     /// Whole snapshots and what lies behind the newest.
     snapshots: Snapshots,
+    now: Now,
 }
 
 impl MetadataLog {
@@ -52,7 +54,7 @@ impl MetadataLog {
         config: &Arc<BrokerConfig>,
         disk: &dyn Disk,
         directory: Uuid,
-        mut identity: Identity,
+        identity: &Identity,
         now: Now,
     ) -> Result<MetadataLog, StartError> {
         let root = &config.metadata_log_dir;
@@ -79,12 +81,13 @@ impl MetadataLog {
         if !is_new {
             check(&state, voters)?;
         }
-        let cordoned = effective(config, &state.image);
-        let cordoned = cordoned.cordoned_log_dirs.iter();
-        identity.cordoned_log_dirs = cordoned.map(|at| identity.log_dirs[*at]).collect();
         let epoch = state.next_epoch(quorum_state.as_ref());
-        let kraft_version_1 =
-            is_new && state.quorum.voters.is_none() || state.quorum.kraft_version > 0;
+        let file = files::read_if_there(disk, &root.join(metadata::BOOTSTRAP_FILE))
+            .map_err(|error| fault(&error))?;
+        // A directory that Kafka has formatted without initial controllers has a static quorum.
+        let is_formatted = file.is_some() || found.bootstrap.is_some();
+        let founds_quorum = is_new && !is_formatted && state.quorum.voters.is_none();
+        let kraft_version_1 = founds_quorum || state.quorum.kraft_version > 0;
         let quorum_state = QuorumState {
             leader: Some(node),
             epoch: epoch.0,
@@ -98,10 +101,8 @@ impl MetadataLog {
             epoch,
             now,
         };
-        opening.open_epoch(is_new, directory, &identity);
+        opening.open_epoch(founds_quorum, directory, identity);
         if is_new {
-            let file = files::read_if_there(disk, &root.join(metadata::BOOTSTRAP_FILE))
-                .map_err(|error| fault(&error))?;
             let from = match (&file, &found.bootstrap) {
                 (Some(bytes), _) | (None, Some(bytes)) => {
                     metadata::read_bootstrap(bytes).map_err(|error| fault(&error))?
@@ -117,8 +118,17 @@ impl MetadataLog {
             opening.append(&metadata::bootstrap_for(&from, minimum));
             check(&opening.state, None)?;
         }
-        for batch in metadata::start(&opening.state, &identity) {
+        for batch in metadata::start_controller(&opening.state.image, identity) {
             opening.append(&batch);
+        }
+        if !config.is_broker()
+            && let Some(former) = opening.state.image.broker(node)
+        {
+            let record = UnregisterBrokerRecord {
+                broker_id: node.0,
+                broker_epoch: former.epoch,
+            };
+            opening.append(&[MetadataRecord::UnregisterBroker(record)]);
         }
         let behind = found.behind_snapshot + opening.bytes.len() as u64;
         Ok(MetadataLog {
@@ -131,6 +141,7 @@ impl MetadataLog {
             end,
             epoch,
             quorum_state,
+            now,
         })
     }
 
@@ -144,9 +155,9 @@ impl MetadataLog {
         &self.state.image
     }
 
-    /// The offset of the last record.
-    pub(super) fn last_offset(&self) -> Offset {
-        Offset(self.state.position.end.0 - 1)
+    /// The epoch that this start opens.
+    pub(super) fn epoch(&self) -> LeaderEpoch {
+        self.epoch
     }
 
     /// Brings the files into order and writes what this start adds.
@@ -157,13 +168,15 @@ impl MetadataLog {
         self,
         config: &BrokerConfig,
         disk: &dyn Disk,
-        now: Now,
-    ) -> Result<ControllerSeed, StartError> {
-        let path = self.path;
+        cluster_id: &str,
+        seed: u64,
+    ) -> Result<Controller, StartError> {
+        let (path, now) = (self.path, self.now);
         let root = &config.metadata_log_dir;
         let fault = |error: &dyn fmt::Display| StartError(format!("{}: {error}", path.display()));
         make_directories(disk, root, &mut Vec::new()).map_err(|error| at(root, &error))?;
         make_partition(disk, &path).map_err(|error| fault(&error))?;
+        let reserve = Reserve::release(disk, &path);
         let settings = metadata_log_config(config);
         let open = |recovery_point: Offset, start: Offset| {
             store::open_partition(
@@ -225,7 +238,8 @@ impl MetadataLog {
             opened.active,
             self.state.position.end,
         );
-        Ok(ControllerSeed {
+        let recent = recent_batches(disk, &store);
+        let mut controller = Controller::new(ControllerSeed {
             node: self.node,
             epoch: self.epoch,
             store,
@@ -233,16 +247,18 @@ impl MetadataLog {
             snapshots: self.snapshots,
             missing: SortedSet::new(),
             files_max: disk.open_files_max(),
-            seed: 0,
+            seed,
             rules: Rules {
-                cluster_id: String::new(),
+                cluster_id: cluster_id.to_owned(),
                 node: self.node,
                 unclean_leader_election: config.replication.elects_uncleanly,
             },
             session_timeout_ms: config.replication.session_timeout_ms,
             balance_interval_ms: config.replication.balance_interval_ms,
             now,
-        })
+        });
+        controller.keep_reserve(reserve);
+        Ok(controller.with_recent_batches(recent))
     }
 }
 
@@ -278,10 +294,10 @@ struct Opening {
 
 impl Opening {
     /// The control records with which an epoch opens; a new log says who votes, too.
-    fn open_epoch(&mut self, is_new: bool, directory: Uuid, identity: &Identity) {
+    fn open_epoch(&mut self, founds_quorum: bool, directory: Uuid, identity: &Identity) {
         let mut records = vec![metadata::leader_change(identity.node)];
         let quorum = &self.state.quorum;
-        if is_new && quorum.voters.is_none() {
+        if founds_quorum {
             let endpoints = identity.controller_endpoints.iter();
             let voter = VoterNode {
                 id: identity.node,

@@ -14,6 +14,7 @@ mod member;
 mod metadata_log;
 pub mod notify;
 mod post;
+mod preflight;
 mod progress;
 mod recent_metadata;
 mod serve;

@@ -13,7 +13,7 @@ use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
 use crate::io::{Completion, Outcome, Socket};
 use crate::limits;
-use crate::shard::Outbox;
+use crate::shard::{Outbox, effective};
 use crate::store::{Task, TaskOutcome};
 use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
 use crate::types::{Now, ShardId};
@@ -26,6 +26,8 @@ use std::time::Duration;
 
 /// Threads of each kind for what blocks. Renames, syncs and scans wait for the disk, not for a core.
 const TASK_THREADS: usize = 4;
+/// The most that `num.recovery.threads.per.data.dir` raises this to.
+const TASK_THREADS_MAX: usize = 256;
 
 type Inbox = Receiver<(ShardId, Event)>;
 type Senders = Vec<Sender<(ShardId, Event)>>;
@@ -36,6 +38,7 @@ type Senders = Vec<Sender<(ShardId, Event)>>;
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
 pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
+    super::preflight::check(&config)?;
     let seat = find_cluster(&config)?;
     sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
     raise_descriptors();
@@ -51,8 +54,11 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
     let config = Arc::new(config);
     let files = Arc::new(Files);
     let seed = u64::from_ne_bytes(sys::random_bytes());
-    let tasks = TaskThreads::start(TASK_THREADS, files.clone())
-        .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
+    let start_threads = |count: usize| {
+        TaskThreads::start(count, files.clone())
+            .map_err(|error| StartError(format!("cannot start threads: {error}")))
+    };
+    let mut tasks = start_threads(TASK_THREADS)?;
     // A kernel that cannot be had is said before the data directory is touched: a start that fails
     // later has eaten the marker of the last clean stop.
     let _: Kernel<Task> = Kernel::new(kernel_config(&config, true), &tasks)
@@ -74,6 +80,13 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
             ),
         }
     })?;
+    let per_directory = effective(&config, workers[0].stored_image()).recovery_threads_per_dir;
+    let threads =
+        (per_directory as usize * config.log_dirs.len()).clamp(TASK_THREADS, TASK_THREADS_MAX);
+    if threads > TASK_THREADS {
+        tasks = start_threads(threads)?;
+    }
+    tracing::info!(threads, "loading the logs");
     run(&config, workers, &tasks)
 }
 
@@ -132,8 +145,6 @@ fn run(
             Ok(wakers) => {
                 watch::start_console(config, cluster_id, senders.clone(), wakers.clone());
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
-                tracing::info!(shards, "the broker is ready");
-                notify::ready();
             }
             Err(error) => {
                 drop(go);
@@ -201,8 +212,14 @@ impl Start {
             wakers,
         };
         round.worker.start(began, &mut round.out);
+        let mut is_starting = shard == ShardId(0);
         loop {
             round.end_round();
+            if is_starting && round.worker.is_ready() {
+                is_starting = false;
+                tracing::info!(shards = round.senders.len(), "the broker is ready");
+                notify::ready();
+            }
             if round.worker.is_stopped() {
                 return round.worker.failure().map(str::to_owned);
             }
@@ -411,6 +428,7 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     for (listener, advertised) in controllers.zip(&config.advertised_controller_listeners) {
         match open_listener(config, listener, advertised) {
             Ok(listening) => open.push(listening),
+            Err(why) if !config.is_broker() => return Err(why),
             // A broker alone needs nobody to reach it as a controller.
             Err(why) => tracing::warn!("other brokers cannot join this one: {why}"),
         }

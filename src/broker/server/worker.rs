@@ -13,7 +13,7 @@ use crate::api::{
     self, Asks, Context, Fetch, Identity, MetadataCache, Pending, Produce, Progress, Session,
     Spares, WatchAsk,
 };
-use crate::cluster::{Cluster, Joining, PeerContext, Phase, Proposal};
+use crate::cluster::{Cluster, Joining, PeerContext, Phase, Proposal, StoredMetadata};
 use crate::config::{BrokerConfig, FetchColdMode};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Outcome, Socket, Token};
@@ -25,7 +25,7 @@ use crate::net::{
     Reply, Reservation, SlotId,
 };
 use crate::shard::{
-    Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, Shard, StopStep, TimePart,
+    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, Shard, StopStep, TimePart,
 };
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::TaskOutcome;
@@ -100,8 +100,8 @@ pub struct Worker {
     random: u64,
     entrance: Entrance,
     cluster: Cluster,
-    /// What makes this broker a part of a cluster with other controllers, until it has begun to talk with them.
-    joining: Option<Joining>,
+    /// What makes this broker a part of its cluster, until it starts.
+    joining: Option<Box<(Joining, Option<StoredMetadata>)>>,
     /// Until when controllers may take their time to let the broker stop, microseconds.
     leave_until_us: Option<u64>,
     connections: Places<Live>,
@@ -273,21 +273,27 @@ impl Worker {
         self.shard.id()
     }
 
-    /// Begins to accept.
+    /// Joins the cluster; connections are accepted once the node is ready.
     pub fn start(&mut self, now: Now, out: &mut Outbox) {
-        match self.joining.take() {
-            None => {
-                self.shard.take_roles(now, out);
-                self.entrance.open(out);
-            }
-            Some(joining) => {
-                let config = self.config.clone();
-                self.with_cluster(now, out, |cluster, _, context| {
-                    cluster.join(&config, joining, context);
-                });
-            }
+        self.shard.take_roles(now, out);
+        let (joining, config) = (self.joining.take(), self.config.clone());
+        if joining.is_none() && !self.shard.has_controller() {
+            self.entrance.open(out);
         }
+        self.with_cluster(now, out, |cluster, shard, context| {
+            match joining.map(|boxed| *boxed) {
+                Some((joining, stored)) => cluster.join_from(&config, joining, stored, context),
+                None if shard.has_controller() => cluster.observe(shard),
+                None => {}
+            }
+            cluster.take_news(shard, context);
+        });
         self.settle(now, out);
+    }
+
+    /// Whether the node has started and accepts connections. Known to shard 0.
+    pub fn is_ready(&self) -> bool {
+        self.entrance.is_open()
     }
 
     /// When it wants [`Event::Timeout`], microseconds on the monotonic clock.
@@ -312,9 +318,22 @@ impl Worker {
         self.shard.failure().or_else(|| self.cluster.failure())
     }
 
-    /// Has shard 0 join a cluster with other controllers when it starts.
+    /// Has shard 0 register as a broker when it starts.
     pub fn join(&mut self, joining: Joining) {
-        self.joining = Some(joining);
+        self.join_from(joining, None);
+    }
+
+    /// Like [`Worker::join`], starting from the broker's copy of the metadata log.
+    pub(super) fn join_from(&mut self, joining: Joining, stored: Option<StoredMetadata>) {
+        self.joining = Some(Box::new((joining, stored)));
+    }
+
+    /// The newest metadata on this node's disk, before the worker starts.
+    pub(super) fn stored_image(&self) -> &Image {
+        match self.joining.as_deref() {
+            Some((_, Some(stored))) => stored.image(),
+            _ => self.image(),
+        }
     }
 
     /// Whether the clean stop is complete.
@@ -456,25 +475,20 @@ impl Worker {
         act(&mut self.cluster, &mut self.shard, &mut context);
         match self.cluster.phase() {
             _ if self.stop_asked => {}
-            // Not before the cluster has this broker: some clients that are told of no brokers ask again only after
-            // minutes.
-            Some(Phase::Serving) if !self.entrance.is_open() && self.is_in_cluster() => {
+            _ if !self.entrance.is_open() && self.cluster.is_ready() => {
                 self.entrance.open(out);
+                self.shard.resume_controller();
             }
             Some(Phase::Gone) => self.stop(out),
             _ => {}
         }
     }
 
-    /// Whether clients that ask who is in the cluster hear of this broker.
-    fn is_in_cluster(&self) -> bool {
-        let own = self.image().broker(self.config.node_id);
-        own.is_some_and(|it| !it.fenced)
-    }
-
     /// The broker is to stop, after others have taken over what it leads.
     fn leave(&mut self, now: Now, out: &mut Outbox) {
-        let leads = matches!(self.cluster.phase(), Some(Phase::Joining | Phase::Serving));
+        // A controller that does not listen yet would wait for the other brokers' heartbeats in vain.
+        let leads = matches!(self.cluster.phase(), Some(Phase::Joining | Phase::Serving))
+            && (self.is_ready() || self.cluster.has_controllers());
         if !leads || !self.config.replication.hands_leaders_over {
             return self.stop(out);
         }
@@ -488,7 +502,7 @@ impl Worker {
     fn stop(&mut self, out: &mut Outbox) {
         self.stop_asked = true;
         self.leave_until_us = None;
-        if let Some(epoch) = self.cluster.broker_epoch() {
+        if let Some(epoch) = self.cluster.shutdown_epoch() {
             self.shard.set_broker_epoch(epoch);
         }
         for shard in 0..self.shards {
@@ -574,30 +588,34 @@ impl Worker {
             Mail::Ask {
                 from,
                 ask: Ask::ChangeInSyncSet { id, change },
-            } if self.cluster.has_controllers() => {
-                self.with_cluster(now, out, |cluster, shard, context| {
-                    cluster.propose(Proposal { from, id, change }, shard, context);
-                })
-            }
+            } => self.with_cluster(now, out, |cluster, shard, context| {
+                cluster.propose(Proposal { from, id, change }, shard, context);
+            }),
             Mail::Ask {
                 ask: Ask::NoteDirectory { id, directory },
                 ..
-            } if self.cluster.has_controllers() => {
-                self.with_cluster(now, out, |cluster, shard, context| {
-                    cluster.note_directory(id, directory, shard, context);
-                })
-            }
+            } => self.with_cluster(now, out, |cluster, shard, context| {
+                cluster.note_directory(id, directory, shard, context);
+            }),
             Mail::Ask {
                 from,
                 ask:
                     ask @ (Ask::Forward { .. }
                     | Ask::Admin(_)
                     | Ask::Inspect(InspectAsk::CommittedMetadata)),
-            } if self.cluster.has_controllers() => {
+            } if self.cluster.has_controllers()
+                || matches!(ask, Ask::Admin(AdminAsk::ProducerId)) =>
+            {
                 self.with_cluster(now, out, |cluster, shard, context| {
                     cluster.decide(from, ask, shard, context);
                 });
             }
+            Mail::Missing {
+                partition,
+                is_missing,
+            } => self.with_cluster(now, out, |cluster, shard, context| {
+                cluster.set_offline(partition, is_missing, shard, context);
+            }),
             Mail::Moved { ticket } => self.resume(now, ticket, api::Event::Moved, out),
             mail => self.shard.handle_mail(now, mail, out),
         }

@@ -1,33 +1,31 @@
 //! The metadata log's owner, on shard 0: one voter that is always the leader.
 //!
-//! Changes are made one at a time, in the order in which they were asked for: decided against the
-//! image, appended, synced (Kafka's quorum syncs every append), replayed, handed to every shard; the
-//! answer leaves when the last shard has it, so a client that was answered finds its change on any
-//! connection. A change that could not be made durable is answered KAFKA_STORAGE_ERROR, and so is
-//! every later one: what the disk holds is not known any more until the next start has read it.
+//! Changes are made one at a time, in the order of their requests: decided against the image, appended, synced
+//! (Kafka's quorum syncs every append), replayed and published. Brokers get their response at the commit. A client's
+//! response is held until this node's shards have applied the change, so that the client finds it on any connection.
+//!
+//! A failed append changes nothing, sessions included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync
+//! every request does, because what the disk holds is unknown until the next start.
 
-use super::admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
+use super::admin::{AdminAnswer, AdminAsk, Alteration, TopicDeleted, TopicName};
 use super::mail::Answer;
-use super::missing::shown;
 use super::published::Published;
 use super::random::Random;
+use super::reserve::Reserve;
 use super::settings;
-use super::{Outbox, QuorumState, ReturnTo, Shard, Waiting};
+use super::{Outbox, QuorumState, ReplicaNews, ReturnTo, Shard, Waiting};
 use crate::batch::{self, Rules, TimestampType};
 use crate::config::{self, BrokerConfig};
 use crate::controller::{self, Cluster, Sessions};
 use crate::io::{Outcome, Pieces};
 use crate::limits;
-use crate::metadata::{self, Image, Refusal, Resource, Snapshots, State, TopicDefaults, VoterNode};
+use crate::metadata::{self, Image, Refusal, Snapshots, State, TopicDefaults, VoterNode};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Event, Store, Task, TaskOutcome};
-use crate::types::{
-    Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ProducerId, TopicId, Uuid,
-};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{ErrorCode, MetadataRecord};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// A metadata record that borrows nothing.
@@ -35,6 +33,9 @@ pub(super) type Record = MetadataRecord<'static>;
 
 /// The slot of the metadata log's store among the shard's tokens.
 pub(super) const SLOT: u32 = u32::MAX;
+
+/// The pause before a timed decision is retried after a failed append, in microseconds.
+const RETRY_US: u64 = 250_000;
 
 /// What the start knows of the metadata log.
 pub struct ControllerSeed {
@@ -48,9 +49,9 @@ pub struct ControllerSeed {
     pub state: State,
     /// The snapshots that are there.
     pub snapshots: Snapshots,
-    /// Partitions whose logs the start could not open.
+    /// Unused: brokers track their offline replicas.
     pub missing: SortedSet<PartitionId>,
-    /// Files that this process may have open.
+    /// Unused: brokers declare their limit of open files when they register.
     pub files_max: usize,
     /// For the ids of topics.
     pub seed: u64,
@@ -84,42 +85,39 @@ pub struct Controller {
     random: Random,
     queue: VecDeque<(ReturnTo, AdminAsk)>,
     current: Option<Current>,
-    /// Producer ids that the log has given to this broker and no producer has yet.
-    producer_ids: Range<i64>,
     pub(super) failed: bool,
-    /// Partitions that their shard does not have: clients are told of them without a leader.
-    missing: SortedSet<PartitionId>,
-    /// Of these topics partitions are missing or there again, and the shards do not know it yet.
-    missing_news: SortedSet<TopicId>,
-    /// Files that this process may have open.
-    files_max: usize,
+    /// Responses to clients, each with the offset that this node's shards must have applied first.
+    held: VecDeque<(Offset, ReturnTo, AdminAnswer)>,
+    applied: Offset,
+    /// No timed decision is made before this time, in microseconds. Brokers are not fenced while their heartbeats
+    /// cannot reach the controller.
+    paused_until_us: u64,
+    /// The sessions before the decision that is being appended.
+    sessions_before: Option<Sessions>,
+    pub(super) reserve: Reserve,
+    pub(super) unclean_elections: u64,
+    /// Failed appends and snapshots.
+    pub(super) write_errors: u64,
 }
 
 /// The change under way.
 struct Current {
-    next: Arc<Change>,
     records: Vec<Record>,
     /// As they are in the log.
     batch: Bytes,
     then: Then,
-    stage: Stage,
+    /// Log lines for the unclean elections among the records.
+    unclean: Vec<String>,
 }
 
 /// What is to be done when it is in force.
 pub(super) enum Then {
     Nothing,
     Answer(ReturnTo, AdminAnswer),
-    GiveProducerId(ReturnTo, Range<ProducerId>),
     /// One batch cannot have all records of the change: these follow, and then that.
     GoOn(VecDeque<Vec<Record>>, Box<Then>),
     /// The batches of the clean stop that are still to be written.
     Leave(VecDeque<Vec<Record>>),
-}
-
-enum Stage {
-    Appending,
-    Syncing,
-    Installing { missing: u16 },
 }
 
 impl Controller {
@@ -150,11 +148,37 @@ impl Controller {
             random: Random::new(seed.seed),
             queue: VecDeque::new(),
             current: None,
-            producer_ids: 0..0,
             failed: false,
-            missing: seed.missing,
-            missing_news: SortedSet::new(),
-            files_max: seed.files_max,
+            held: VecDeque::new(),
+            applied: Offset(-1),
+            paused_until_us: u64::MAX,
+            sessions_before: None,
+            reserve: Reserve::default(),
+            unclean_elections: 0,
+            write_errors: 0,
+        }
+    }
+
+    /// Keeps disk space for the next start.
+    pub(crate) fn keep_reserve(&mut self, reserve: Reserve) {
+        self.reserve = reserve;
+    }
+
+    /// Lets the broker of this process register.
+    pub(crate) fn admit_own_broker(&mut self, incarnation: Uuid) {
+        self.sessions.admit_own_broker(incarnation);
+    }
+
+    fn committed_offset(&self) -> Offset {
+        Offset(self.state.position.end.0 - 1)
+    }
+
+    fn respond(&mut self, to: ReturnTo, response: AdminAnswer, out: &mut Outbox) {
+        let offset = self.committed_offset();
+        if offset <= self.applied || matches!(response, AdminAnswer::Broker(_)) {
+            out.answer(to, Answer::Admin(response));
+        } else {
+            self.held.push_back((offset, to, response));
         }
     }
 
@@ -187,7 +211,7 @@ impl Controller {
         ask: AdminAsk,
     ) -> (Vec<Record>, Then) {
         match ask {
-            AdminAsk::Broker(ask) => self.decide_for_broker(now, from, &ask),
+            AdminAsk::Broker(ask) => self.decide_for_broker(now, config, from, &ask),
             AdminAsk::CreateTopics {
                 topics,
                 validate_only,
@@ -231,80 +255,29 @@ impl Controller {
                 let image = &self.state.image;
                 let decision = settings::alter(image, config, &changes, validate_only);
                 let answer = AdminAnswer::Configured(decision.outcome);
-                let mut records = decision.records;
-                records.extend(self.cordon(config, &records));
-                (records, Then::Answer(from, answer))
+                (decision.records, Then::Answer(from, answer))
             }
             AdminAsk::ElectLeaders { kind, partitions } => {
                 let decision = self.cluster().elect_leaders(kind, partitions.as_deref());
                 let answer = AdminAnswer::Elected(Ok(decision.outcome));
                 (decision.records, Then::Answer(from, answer))
             }
+            // Brokers hand out single ids from their blocks.
             AdminAsk::ProducerId => {
-                match metadata::allocate_producer_ids(&self.state.image, self.node) {
-                    Some((records, block)) => (records, Then::GiveProducerId(from, block)),
-                    None => {
-                        let none = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-                        (
-                            Vec::new(),
-                            Then::Answer(from, AdminAnswer::ProducerId(none)),
-                        )
-                    }
-                }
+                let response = AdminAnswer::ProducerId(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+                (Vec::new(), Then::Answer(from, response))
             }
         }
     }
 
-    /// Refuses partitions for whose files this process has no room: each needs at least one, for as long as
-    /// it is there.
+    /// Refuses replicas that their brokers could not open.
     fn limit(&self, records: Vec<Record>, then: Then) -> (Vec<Record>, Then) {
-        let more = records.iter().filter(|it| match it {
-            MetadataRecord::Partition(it) => it.replicas.contains(&self.node.0),
-            _ => false,
-        });
-        let more = more.count();
-        if more == 0 {
-            return (records, then);
+        match (self.cluster().check_capacity(&records), then) {
+            (Err(why), Then::Answer(to, response)) => {
+                (Vec::new(), Then::Answer(to, all_refused(response, &why)))
+            }
+            (_, then) => (records, then),
         }
-        let partitions = self.state.image.partitions();
-        let present = partitions.filter(|(.., it)| it.replicas.contains(&self.node));
-        let present = present.count();
-        let max = self
-            .files_max
-            .saturating_sub(limits::files_beside_new_partitions(self.files_max));
-        let Then::Answer(to, answer) = then else {
-            unreachable!("partitions are asked for")
-        };
-        if present + more <= max {
-            return (records, Then::Answer(to, answer));
-        }
-        let why = Refusal::new(
-            ErrorCode::POLICY_VIOLATION,
-            format!(
-                "{more} more partitions cannot be opened: there are {present}, and this broker may have {} \
-                 files open, enough for {max} partitions. Raise its limit of open files (ulimit -n, \
-                 LimitNOFILE= of a systemd unit) and start it again.",
-                self.files_max
-            ),
-        );
-        (Vec::new(), Then::Answer(to, all_refused(answer, &why)))
-    }
-
-    /// What the cluster is to know if these records change which directories of ours are cordoned.
-    fn cordon(&self, config: &Arc<BrokerConfig>, records: &[Record]) -> Option<Record> {
-        let is_about_it = |record: &Record| match record {
-            MetadataRecord::Config(it) => it.name == metadata::CORDONED_LOG_DIRS,
-            _ => false,
-        };
-        if !records.iter().any(is_about_it) {
-            return None;
-        }
-        let mut image = self.state.image.clone();
-        for record in records {
-            image.replay(record).expect("decided on this image");
-        }
-        let then = settings::effective(config, &image);
-        metadata::cordon_directories(&image, self.node, &then.cordoned_log_dirs)
     }
 
     fn alter(&mut self, alteration: Alteration) -> (Vec<Record>, Vec<Result<(), Refusal>>) {
@@ -394,6 +367,44 @@ impl Shard {
         controller.map_or(self.image(), |it| &it.state.image)
     }
 
+    /// The offset of the last record in [`Shard::committed_image`].
+    pub(crate) fn committed_offset(&self) -> Offset {
+        self.controller
+            .as_ref()
+            .map_or(self.image_offset, Controller::committed_offset)
+    }
+
+    /// Whether the controller runs on this shard.
+    pub(crate) fn has_controller(&self) -> bool {
+        self.controller.is_some()
+    }
+
+    /// Runs the controller on this shard.
+    pub(crate) fn host_controller(&mut self, controller: Controller) {
+        self.controller = Some(controller);
+    }
+
+    /// The listeners are open, so brokers' sessions may expire from now on.
+    pub(crate) fn resume_controller(&mut self) {
+        if let Some(controller) = &mut self.controller {
+            controller.paused_until_us = 0;
+        }
+    }
+
+    /// All shards have applied the metadata up to that offset.
+    pub(crate) fn release_admin_responses(&mut self, applied: Offset, out: &mut Outbox) {
+        let Some(controller) = &mut self.controller else {
+            return;
+        };
+        controller.applied = controller.applied.max(applied);
+        while let Some((_, to, response)) = controller
+            .held
+            .pop_front_if(|(offset, ..)| *offset <= applied)
+        {
+            out.answer(to, Answer::Admin(response));
+        }
+    }
+
     pub(super) fn admin(&mut self, now: Now, from: ReturnTo, ask: AdminAsk, out: &mut Outbox) {
         if self.is_closing() {
             return out.answer(from, Answer::Admin(storage_failed(&ask)));
@@ -420,7 +431,15 @@ impl Shard {
         match self.is_leaving || controller.current.is_some() {
             // Only who waits for news is answered; what else is due comes after the change that is under way.
             true => controller.published.poll_timeout(),
-            false => controller.poll_timeout(),
+            false => {
+                let timed = controller
+                    .poll_timeout()
+                    .map(|due_us| due_us.max(controller.paused_until_us));
+                timed
+                    .into_iter()
+                    .chain(controller.published.poll_timeout())
+                    .min()
+            }
         }
     }
 
@@ -429,7 +448,18 @@ impl Shard {
         let due_us = self.control_due_us();
         if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
             self.controller().published.give_up_waiting(now, out);
+            let controller = self.controller();
+            if let Some(task) = controller.reserve.poll_task(now, &controller.state.image) {
+                self.submit_task(Waiting::MetadataReserve, task, out);
+            }
             self.next_change(now, out);
+        }
+    }
+
+    pub(super) fn reserve_allocated(&mut self, now: Now, outcome: &TaskOutcome) {
+        if matches!(outcome, TaskOutcome::Finished(Err(error)) if super::is_for_want_of_room(error))
+        {
+            self.controller().reserve.allocation_failed(now);
         }
     }
 
@@ -443,10 +473,9 @@ impl Shard {
             if controller.current.is_some() {
                 return;
             }
-            if !controller.missing_news.is_empty() {
-                return self.tell_of_missing_partitions(Then::Nothing, out);
-            }
-            let due = match controller.failed || is_leaving {
+            controller.sessions_before = Some(controller.sessions.clone());
+            let is_paused = now.monotonic_us < controller.paused_until_us;
+            let due = match controller.failed || is_leaving || is_paused {
                 true => Vec::new(),
                 false => controller.decide_by_time(now),
             };
@@ -456,15 +485,6 @@ impl Shard {
             let Some((from, ask)) = controller.queue.pop_front() else {
                 return self.close_when_idle(out);
             };
-            if matches!(ask, AdminAsk::ProducerId)
-                && let Some(id) = controller.producer_ids.next()
-            {
-                out.answer(
-                    from,
-                    Answer::Admin(AdminAnswer::ProducerId(Ok(ProducerId(id)))),
-                );
-                continue;
-            }
             if controller.failed {
                 out.answer(from, Answer::Admin(storage_failed(&ask)));
                 continue;
@@ -475,7 +495,7 @@ impl Shard {
                 let Then::Answer(from, answer) = then else {
                     unreachable!("only answers come without a change")
                 };
-                out.answer(from, Answer::Admin(answer));
+                controller.respond(from, answer, out);
                 continue;
             }
             self.change(now, records, then, out);
@@ -493,19 +513,14 @@ impl Shard {
         }
         let controller = self.controller();
         let before = &controller.state.image;
-        let mut touched: Vec<TopicId> = records
-            .iter()
-            .filter_map(|record| touched_topic(before, record))
-            .collect();
         let mut image = before.clone();
+        let mut unclean = Vec::new();
         for record in &records {
+            unclean.extend(unclean_election(&image, record));
             image
                 .replay(record)
                 .expect("what was decided on this image applies to it");
-            touched.extend(touched_topic(&image, record));
         }
-        touched.sort();
-        touched.dedup();
         let allows_more = |record: &Record| match record {
             MetadataRecord::Config(it) => it.name == controller::UNCLEAN_ELECTION,
             _ => false,
@@ -520,20 +535,11 @@ impl Shard {
         // What is written is checked like anything else: a broken metadata log would be fatal.
         let checked = batch::check(pieces.chunks(), pieces.len(), &OWN_BATCH)
             .expect("a batch of our own is sound");
-        controller
-            .missing
-            .retain(|it| image.partition(it.topic, it.index).is_some());
-        let next = Arc::new(Change {
-            image: Arc::new(shown(image, controller.node, &controller.missing)),
-            offset: Offset(log_end.0 + records.len() as i64 - 1),
-            touched,
-        });
         controller.current = Some(Current {
-            next,
             records,
             batch: batch.into(),
             then,
-            stage: Stage::Appending,
+            unclean,
         });
         let appended = controller.store.append(&checked, pieces, epoch, now);
         controller.store.drive(now, &mut out.operations);
@@ -558,8 +564,6 @@ impl Shard {
             Some(Event::Appended { to }) => {
                 controller.store.set_high_watermark(to);
                 let file = controller.store.active_file();
-                let current = controller.current.as_mut().expect("a change was appended");
-                current.stage = Stage::Syncing;
                 self.submit_task(Waiting::MetadataSync, Task::Sync { file }, out);
             }
             Some(Event::Durable { .. }) => self.cut_metadata_log(out),
@@ -576,9 +580,8 @@ impl Shard {
         if let TaskOutcome::Finished(Err(error)) = outcome {
             return self.metadata_failed(now, &format!("a sync: {error}"), out);
         }
-        let (shards, own) = (self.shards, self.id);
         let controller = self.controller();
-        let current = controller.current.as_mut().expect("a change was synced");
+        let mut current = controller.current.take().expect("a change was synced");
         controller
             .state
             .replay_appended(&current.records, controller.epoch, now.wall)
@@ -592,102 +595,27 @@ impl Shard {
             controller.state.position.end,
             controller.store.log().log_end()
         );
-        if let Then::Leave(left) = &mut current.then {
-            // The shards have closed their logs, and take no more changes.
-            let left = std::mem::take(left);
-            controller.current = None;
-            return self.leave(now, left, out);
+        controller.reserve.review_later(now);
+        controller.unclean_elections += current.unclean.len() as u64;
+        for line in &current.unclean {
+            tracing::warn!("{line}");
         }
-        current.stage = Stage::Installing { missing: shards };
-        current.next.send(Desk::Metadata.of(own), shards, out);
-    }
-
-    /// Has the shards show clients which partitions are missing now.
-    fn tell_of_missing_partitions(&mut self, then: Then, out: &mut Outbox) {
-        let (shards, own) = (self.shards, self.id);
-        let controller = self.controller();
-        let touched = std::mem::take(&mut controller.missing_news);
-        let image = controller.state.image.clone();
-        let next = Arc::new(Change {
-            image: Arc::new(shown(image, controller.node, &controller.missing)),
-            offset: Offset(controller.state.position.end.0 - 1),
-            touched: touched.iter().copied().collect(),
-        });
-        next.send(Desk::Metadata.of(own), shards, out);
-        controller.current = Some(Current {
-            next,
-            records: Vec::new(),
-            batch: Bytes::new(),
-            then,
-            stage: Stage::Installing { missing: shards },
-        });
-    }
-
-    /// A partition is missing, or there again.
-    pub(super) fn note_missing(
-        &mut self,
-        now: Now,
-        partition: PartitionId,
-        is_missing: bool,
-        out: &mut Outbox,
-    ) {
-        if self.is_closing() {
-            return;
-        }
-        // Other nodes' controllers hear of it by [`Shard::note_directory`].
-        let Some(controller) = &mut self.controller else {
-            return;
-        };
-        let changed = match is_missing {
-            true => controller.missing.insert(partition),
-            false => controller.missing.remove(&partition),
-        };
-        if changed {
-            controller.missing_news.insert(partition.topic);
-        }
-        self.next_change(now, out);
-    }
-
-    /// One shard has the new image.
-    pub(super) fn installed(&mut self, now: Now, out: &mut Outbox) {
-        let controller = self.controller();
-        let current = controller
-            .current
-            .as_mut()
-            .expect("a change is being installed");
-        let Stage::Installing { missing } = &mut current.stage else {
-            unreachable!("shards answer what they were sent")
-        };
-        *missing -= 1;
-        if *missing > 0 {
-            return;
-        }
-        let done = controller.current.take().expect("just seen");
-        if !controller.missing_news.is_empty() {
-            // A partition of this change, as a rule: the client that is answered sees it without a leader.
-            return self.tell_of_missing_partitions(done.then, out);
-        }
-        match done.then {
+        match current.then {
             Then::Nothing => {}
-            Then::Answer(to, answer) => out.answer(to, Answer::Admin(answer)),
-            Then::GiveProducerId(to, block) => {
-                controller.producer_ids = block.start.0..block.end.0;
-                let id = controller.producer_ids.next().expect("a block has ids");
-                out.answer(
-                    to,
-                    Answer::Admin(AdminAnswer::ProducerId(Ok(ProducerId(id)))),
-                );
-            }
+            Then::Answer(to, response) => controller.respond(to, response, out),
             Then::GoOn(mut rest, then) => {
                 let records = rest.pop_front().expect("there is a rest");
-                let then = match rest.is_empty() {
-                    true => *then,
-                    false => Then::GoOn(rest, then),
+                let then = if rest.is_empty() {
+                    *then
+                } else {
+                    Then::GoOn(rest, then)
                 };
-                return self.change(now, records, then, out);
+                self.change(now, records, then, out);
             }
-            Then::Leave(_) => unreachable!("nobody is told of it"),
+            // The shards have closed their logs, and take no more changes.
+            Then::Leave(left) => return self.leave(now, left, out),
         }
+        self.replica_news.push(ReplicaNews::Brokers);
         self.next_change(now, out);
     }
 
@@ -703,16 +631,20 @@ impl Shard {
         let Some(failed) = self.controller().current.take() else {
             return;
         };
-        let error = ErrorCode::KAFKA_STORAGE_ERROR;
+        let controller = self.controller();
+        controller.write_errors += 1;
+        if let Some(sessions) = controller.sessions_before.take() {
+            controller.sessions = sessions;
+        }
         let then = match failed.then {
             Then::GoOn(_, then) => *then,
             then => then,
         };
         match then {
             Then::GoOn(..) => unreachable!("a change goes on once"),
-            Then::Nothing => {}
-            Then::GiveProducerId(to, _) => {
-                out.answer(to, Answer::Admin(AdminAnswer::ProducerId(Err(error))));
+            Then::Nothing => {
+                controller.may_elect_uncleanly = true;
+                controller.paused_until_us = now.monotonic_us + RETRY_US;
             }
             Then::Answer(to, answer) => {
                 let answer = all_refused(answer, &storage_failure());
@@ -727,7 +659,13 @@ impl Shard {
     /// wait for its session to end.
     pub(super) fn leave_cluster(&mut self, now: Now, out: &mut Outbox) {
         let controller = self.controller();
-        let batches = metadata::stop(&controller.state.image, controller.node);
+        let (image, node) = (&controller.state.image, controller.node);
+        let is_fenced = image.broker(node).is_none_or(|broker| broker.fenced);
+        let batches = if is_fenced {
+            Vec::new()
+        } else {
+            metadata::stop(image, node)
+        };
         self.leave(now, batches.into(), out);
     }
 
@@ -840,16 +778,17 @@ fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
     }
 }
 
-/// The topic that a record is about, by the image before or after it.
-fn touched_topic(image: &Image, record: &Record) -> Option<TopicId> {
-    match record {
-        MetadataRecord::Topic(it) => Some(it.topic_id),
-        MetadataRecord::Partition(it) => Some(it.topic_id),
-        MetadataRecord::PartitionChange(it) => Some(it.topic_id),
-        MetadataRecord::RemoveTopic(it) => Some(it.topic_id),
-        MetadataRecord::Config(it) if it.resource_type == Resource::TOPIC => {
-            image.topic(&it.resource_name).map(|topic| topic.id)
-        }
-        _ => None,
-    }
+/// The log line for a record that elects a leader from outside the ISR and the eligible replicas.
+fn unclean_election(before: &Image, record: &Record) -> Option<String> {
+    let MetadataRecord::PartitionChange(change) = record else {
+        return None;
+    };
+    let (index, leader) = (PartitionIndex(change.partition_id), NodeId(change.leader));
+    let (topic, partition) = before.partition(change.topic_id, index)?;
+    let mut candidates = partition.isr.iter().chain(&partition.elr);
+    // A replica that joins the ISR and completes a reassignment is elected by the same record.
+    let has_joined = change.leader_recovery_state != 1 && !partition.recovering;
+    (leader.0 >= 0 && !has_joined && candidates.all(|id| *id != leader)).then(|| {
+        format!("unclean leader election for {}-{index}: broker {leader} was not in the ISR, so committed records may be lost", topic.name)
+    })
 }

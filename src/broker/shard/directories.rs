@@ -25,7 +25,7 @@ impl Shard {
     }
 
     /// A replica lies in that log directory, or cannot be had: the controller hears of it where `image` says
-    /// otherwise. A broker alone has nobody to lead in its place, and knows for itself.
+    /// otherwise. The only node of a cluster does not report offline replicas: no other needs to know.
     pub(super) fn note_directory(
         &mut self,
         id: PartitionId,
@@ -35,7 +35,9 @@ impl Shard {
         let Some((_, assigned)) = image.partition(id.topic, id.index) else {
             return;
         };
-        let is_alone = assigned.replicas.len() == 1 && self.config.controllers == Controllers::Own;
+        let is_alone = log_dir.is_none()
+            && image.brokers().count() == 1
+            && self.config.controllers == Controllers::Own;
         let mut replicas = assigned.replicas.iter();
         let at = replicas.position(|node| *node == self.config.node_id);
         let directory = log_dir.map_or(LOST_DIRECTORY, |at| self.placement.log_dirs[at].1);

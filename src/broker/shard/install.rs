@@ -162,6 +162,10 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let has_other_settings = self.take_settings(&change.image);
+        if self.image_offset.0 < 0 {
+            self.plan_opening(now, &change.image);
+        }
+        let mut crowds = self.partitions_by_log_dir();
         self.tickets += 1;
         let install = self.tickets;
         let is_replayed = change.image.shares_lineage_with(&self.image);
@@ -178,7 +182,8 @@ impl Shard {
         for id in &change.touched {
             match change.image.topic_by_id(*id) {
                 Some(topic) => {
-                    missing += self.install_topic(now, install, topic, &change.image, out);
+                    missing +=
+                        self.install_topic(now, install, topic, &change.image, &mut crowds, out);
                     missing += self.remove_surplus_partitions(install, topic, out);
                 }
                 None => missing += self.remove_topic(install, *id, out),
@@ -231,11 +236,11 @@ impl Shard {
         install: u64,
         topic: &Arc<Topic>,
         image: &Image,
+        crowds: &mut [usize],
         out: &mut Outbox,
     ) -> usize {
         let config = self.topic_config(image, &topic.name);
         let mut missing = 0;
-        let mut crowds = self.partitions_by_log_dir();
         for (index, assigned) in &topic.partitions {
             let id = PartitionId {
                 topic: topic.id,
@@ -269,7 +274,14 @@ impl Shard {
             let log_dir = { there.as_ref() }
                 .map(|it| it.log_dir)
                 .or_else(|| self.placement.find(assigned_to))
-                .unwrap_or_else(|| emptiest(&crowds, &self.config, &self.failed_dirs));
+                // A replica that the start has not found may be in a directory that it could not read.
+                .or_else(|| {
+                    self.failed_dirs
+                        .first()
+                        .copied()
+                        .filter(|_| self.image_offset.0 < 0)
+                })
+                .unwrap_or_else(|| emptiest(crowds, &self.config, &self.failed_dirs));
             crowds[log_dir] += 1;
             let directory = self
                 .placement
@@ -302,6 +314,10 @@ impl Shard {
                     why: String::new(),
                 },
             };
+            if self.opening.over_limit.remove(&id) || self.failed_dirs.contains(&log_dir) {
+                self.keep_offline(now, creation.partition, image, out);
+                continue;
+            }
             let task = Task::Load(Box::new(load));
             self.submit_task(Waiting::Created(Box::new(creation)), task, out);
             missing += 1;
@@ -337,6 +353,7 @@ impl Shard {
             install,
             mut partition,
         } = creation;
+        self.opening.count_opened(self.id, now);
         let image = self.installs[&install].change.image.clone();
         match *loaded {
             Ok(opened) => self.take_in(now, partition, opened, &image, out),
@@ -377,6 +394,7 @@ impl Shard {
             epoch,
             replicas,
         });
+        self.correct_checkpoints(id, partition.remembered, out);
         self.begin_role(now, id, image, out);
     }
 
@@ -425,9 +443,6 @@ impl Shard {
     fn in_force(&mut self, install: u64, out: &mut Outbox) {
         let done = self.installs.remove(&install).expect("installs end once");
         let before = std::mem::replace(&mut self.image, done.change.image.clone());
-        if self.controller.is_some() && !self.image.shares_brokers_with(&before) {
-            self.replica_news.push(ReplicaNews::Brokers);
-        }
         self.image_offset = done.change.offset;
         for id in &done.change.touched {
             self.topic_news.has_any = true;

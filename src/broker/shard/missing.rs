@@ -9,7 +9,6 @@ use super::mail::{ClosedLog, Mail};
 use super::{Outbox, Shard, Waiting};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
-use crate::sorted::SortedSet;
 use crate::store::{LoadFault, LogToLoad, Remembered, Task, TaskOutcome};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use std::collections::VecDeque;
@@ -46,7 +45,7 @@ pub(super) struct Missing {
     pause_ms: u64,
     due_us: Option<u64>,
     /// Partitions that the shard may have: the process can open no more files.
-    partitions_max: Option<usize>,
+    pub(super) partitions_max: Option<usize>,
 }
 
 impl Missing {
@@ -144,11 +143,25 @@ impl Shard {
         };
         let directory = partition.directory.display();
         tracing::error!(%directory, "the partition cannot be opened and is tried again: {why}");
+        self.keep_offline(now, partition, image, out);
+    }
+
+    /// Reports a replica as offline, and retries it unless its log directory has failed.
+    pub(super) fn keep_offline(
+        &mut self,
+        now: Now,
+        partition: MissingPartition,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
         // The attempt may have quarantined records before it failed.
         super::QuarantineEvent::Admitted.send(out);
         super::QuarantineEvent::WriteFailed.send(out);
         self.tell_of_missing(partition.id, true, out);
-        self.note_directory(partition.id, None, image);
+        // The controller knows of a failed directory, and its assignment tells where the records are.
+        if !self.failed_dirs.contains(&partition.log_dir) {
+            self.note_directory(partition.id, None, image);
+        }
         self.missing.waiting.push_back(partition);
         if self.missing.due_us.is_none() && self.missing.trying.is_none() {
             self.missing.pause(now);
@@ -179,7 +192,13 @@ impl Shard {
         if self.missing.partitions_max.is_some_and(|max| has >= max) {
             return self.missing.pause(now);
         }
-        let next = self.missing.waiting.pop_front().expect("just seen");
+        let waiting = &mut self.missing.waiting;
+        let usable = waiting
+            .iter()
+            .position(|partition| !self.failed_dirs.contains(&partition.log_dir));
+        let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
+            return;
+        };
         self.missing.trying = Some((next.id, None));
         let config = topic_config(&self.config, &self.image, &next.topic);
         let assigned = self.image.partition(next.id.topic, next.id.index);
@@ -291,14 +310,6 @@ pub const EMFILE: i32 = 24;
 const ENOSPC: i32 = 28;
 /// The user's quota is used up.
 const EDQUOT: i32 = 122;
-
-/// The image of a change as clients are to see it.
-pub(super) fn shown(image: Image, node: NodeId, missing: &SortedSet<PartitionId>) -> Image {
-    match missing.is_empty() {
-        true => image,
-        false => image.without_leaders(node, missing),
-    }
-}
 
 /// The system's words, and what to do.
 pub fn advice(error: &Error) -> String {

@@ -26,6 +26,7 @@ mod mail;
 mod missing;
 mod moves;
 mod offsets;
+mod opening;
 mod produce;
 mod published;
 mod quarantine;
@@ -34,6 +35,7 @@ mod quotas;
 mod random;
 mod replication;
 mod report;
+mod reserve;
 mod retention;
 mod roster;
 mod settings;
@@ -66,6 +68,7 @@ pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;
 pub use replication::{ReplicaNews, address_of};
+pub(crate) use reserve::Reserve;
 pub use settings::{effective, judge};
 pub use stop::LOCK;
 pub use strays::FoundDirectory;
@@ -82,7 +85,7 @@ use crate::metrics::{Logs, Traffic};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{self, Store, Submissions, Task, TaskOutcome};
 use crate::types::{
-    Desk, Few, LeaderEpoch, Now, Offset, PartitionId, Places, Prefetch, ShardId, Timestamp,
+    Few, LeaderEpoch, Now, Offset, PartitionId, Places, Prefetch, ShardId, Timestamp,
 };
 use crate::wire::ErrorCode;
 use bytes::BytesMut;
@@ -185,6 +188,7 @@ enum Waiting {
     MetadataSync,
     MetadataSnapshot(LogPosition, Timestamp),
     MetadataCut,
+    MetadataReserve,
     Checkpoint(checkpoints::FileId),
     Farewell,
 }
@@ -216,6 +220,7 @@ pub struct Shard {
     watches: SortedMap<ReturnTo, fetch::Watch>,
     installs: SortedMap<u64, install::Install>,
     missing: missing::Missing,
+    opening: opening::Opening,
     moves: moves::Moves,
     deletions: delete_records::Deletions,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
@@ -314,6 +319,7 @@ impl Shard {
             watches: SortedMap::new(),
             installs: SortedMap::new(),
             missing: missing::Missing::default(),
+            opening: opening::Opening::default(),
             moves: moves::Moves::default(),
             deletions: delete_records::Deletions::default(),
             found: strays::Inventory::default(),
@@ -363,6 +369,11 @@ impl Shard {
     /// The cluster as this shard knows it.
     pub fn image(&self) -> &Arc<Image> {
         &self.image
+    }
+
+    /// The offset of the last metadata record in [`Shard::image`].
+    pub(crate) fn image_offset(&self) -> Offset {
+        self.image_offset
     }
 
     /// The shard that owns a partition.
@@ -475,15 +486,8 @@ impl Shard {
                 Ask::MetadataSnapshot(id, position) => {
                     self.read_metadata_snapshot(from, id, position, out);
                 }
-                Ask::ChangeInSyncSet { id, change } if self.controller.is_some() => {
-                    let ask = BrokerAsk::OwnInSyncSet(id, change);
-                    self.admin(now, from, AdminAsk::Broker(ask), out);
-                }
-                Ask::NoteDirectory { id, directory } if self.controller.is_some() => {
-                    let ask = BrokerAsk::OwnReplica(id, directory);
-                    self.admin(now, from, AdminAsk::Broker(ask), out);
-                }
                 ask @ (Ask::Forward { .. }
+                | Ask::Admin(AdminAsk::ProducerId)
                 | Ask::ChangeInSyncSet { .. }
                 | Ask::NoteDirectory { .. }) => {
                     out.mail.push_back((self.id, Mail::Ask { from, ask }));
@@ -531,10 +535,8 @@ impl Shard {
                 is_written,
             } => self.place_noted(partition, is_written, out),
             Mail::HighWatermarks(marks) => self.note_high_watermarks(now, marks),
-            Mail::Missing {
-                partition,
-                is_missing,
-            } => self.note_missing(now, partition, is_missing, out),
+            // The worker passes it to the installer of images.
+            Mail::Missing { .. } => {}
             Mail::LogStart {
                 log_dir,
                 topic,
@@ -545,10 +547,6 @@ impl Shard {
                 let kept = (log_start > first_segment).then_some(log_start);
                 self.note_log_start(now, log_dir, topic, partition, kept);
             }
-            Mail::Answer {
-                desk: Desk::Metadata,
-                ..
-            } => self.installed(now, out),
             Mail::Answer { .. }
             | Mail::Moved { .. }
             | Mail::Connection { .. }
@@ -669,6 +667,7 @@ impl Shard {
                     Waiting::MetadataSnapshot(position, made) => {
                         self.metadata_snapshotted(now, (position, made), outcome, out);
                     }
+                    Waiting::MetadataReserve => self.reserve_allocated(now, &outcome),
                     Waiting::MetadataCut => self.metadata_cut(outcome),
                     Waiting::Checkpoint(file) => self.checkpoint_written(now, file, outcome, out),
                     Waiting::Farewell => self.farewell_said(outcome, out),

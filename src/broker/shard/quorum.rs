@@ -5,6 +5,7 @@
 use super::controller::{Controller, Record, Then};
 use super::directories::by_directory;
 use super::{AdminAnswer, ReturnTo};
+use crate::config::BrokerConfig;
 use crate::controller::{Cluster, Registration};
 use crate::metadata::{Decision, Refusal};
 use crate::replica::{ChangeAnswer, IsrChange};
@@ -30,8 +31,10 @@ pub enum BrokerAsk {
     /// For producer ids.
     AllocateProducerIds(AllocateProducerIdsRequest),
     /// For another in-sync set of a partition that this broker leads itself.
+    #[deprecated = "send `AlterPartitions`"]
     OwnInSyncSet(PartitionId, IsrChange),
     /// To note in which directory a replica of this broker lies.
+    #[deprecated = "send `AssignReplicas`"]
     OwnReplica(PartitionId, Uuid),
 }
 
@@ -54,6 +57,7 @@ pub enum BrokerAnswer {
 
 impl BrokerAsk {
     /// It is refused for that reason.
+    #[expect(deprecated, reason = "released requests stay served")]
     pub(super) fn refuse(&self, error: ErrorCode) -> BrokerAnswer {
         let answer = match self {
             BrokerAsk::Register(_) => BrokerAnswer::Registered(Default::default()),
@@ -106,9 +110,11 @@ impl BrokerAnswer {
 
 impl Controller {
     /// Decides what a broker asks for.
+    #[expect(deprecated, reason = "released requests stay served")]
     pub(super) fn decide_for_broker(
         &mut self,
         now: Now,
+        config: &BrokerConfig,
         from: ReturnTo,
         ask: &BrokerAsk,
     ) -> (Vec<Record>, Then) {
@@ -129,7 +135,11 @@ impl Controller {
                 })
             }
             BrokerAsk::Beat(beat) => {
-                let decision = cluster.heartbeat(sessions, now, end, beat);
+                let mut decision = cluster.heartbeat(sessions, now, end, beat);
+                if config.is_broker() {
+                    let factor = config.offsets_topic_replication_factor as usize;
+                    decision = cluster.grow_offsets_topic(decision, NodeId(beat.broker_id), factor);
+                }
                 settle(ask, decision, BrokerAnswer::Beaten)
             }
             BrokerAsk::AlterPartitions(wanted) => {
@@ -219,7 +229,8 @@ impl Controller {
             .into_iter()
             .chain(look)
             .chain([self.balance_due_us])
-            .chain(self.published.poll_timeout())
+            .chain(self.reserve.poll_timeout())
+            .chain(self.may_elect_uncleanly.then_some(0))
             .min()
     }
 }
@@ -232,6 +243,14 @@ fn settle<T>(
 ) -> (Vec<Record>, BrokerAnswer) {
     match decision.outcome {
         Ok(outcome) => (decision.records, answer(outcome)),
+        Err(refusal) if let BrokerAsk::Register(request) = ask => {
+            let id = request.broker.id;
+            tracing::warn!(
+                "refused the registration of broker {id}: {:?}",
+                refusal.message
+            );
+            (Vec::new(), ask.refuse(refusal.code))
+        }
         Err(refusal) => {
             tracing::debug!(
                 "a broker is refused: {}: {}",

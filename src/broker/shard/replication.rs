@@ -72,7 +72,7 @@ pub enum ReplicaNews {
         /// What it asks the controller for.
         change: IsrChange,
     },
-    /// On the shard of the controller: the image has other brokers than before.
+    /// On the shard of the controller: a change is committed, which may have changed the brokers.
     Brokers,
 }
 

@@ -71,6 +71,7 @@ impl Shard {
         let bytes = match written {
             Ok(bytes) => bytes,
             Err(error) => {
+                controller.write_errors += 1;
                 let name = metadata::snapshot_name(position);
                 tracing::warn!("{}: {error}", directory.join(name).display());
                 return;

@@ -45,11 +45,13 @@ impl Shard {
 
     /// This shard has no connection left.
     pub fn drained(&mut self, out: &mut Outbox) {
+        // No further image is installed, and other shards' clients must not wait for one.
+        self.release_admin_responses(Offset(i64::MAX), out);
         out.mail
             .push_back((ShardId(0), Mail::Stop(StopStep::Drained)));
     }
 
-    /// The epoch of this broker's registration with other controllers, for the next start (shard 0).
+    /// The epoch of this broker's registration, for the next start (shard 0).
     pub fn set_broker_epoch(&mut self, epoch: i64) {
         self.broker_epoch = epoch;
     }
@@ -191,8 +193,7 @@ impl Shard {
     /// only into log directories where every log was closed without an error.
     pub(super) fn metadata_closed(&mut self, out: &mut Outbox) {
         let logs = std::mem::take(&mut self.stop_reports.logs);
-        let controller = self.controller.as_ref();
-        let broker_epoch = controller.map_or(self.broker_epoch, Controller::broker_epoch);
+        let broker_epoch = self.broker_epoch;
         let mut files = Vec::new();
         let mut markers = Vec::new();
         let mut unlink = Vec::new();

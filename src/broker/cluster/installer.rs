@@ -1,0 +1,146 @@
+//! Installs committed metadata on all shards, one image at a time. Changes that are committed meanwhile are
+//! batched into the next image.
+//!
+//! Shards see this broker's offline replicas without a leader at once, because the controller may be unreachable or
+//! unable to write.
+
+use crate::config::BrokerConfig;
+use crate::metadata::Image;
+use crate::shard::{Ask, Change, Mail, Outbox};
+use crate::sorted::SortedSet;
+use crate::types::{Desk, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId};
+use std::sync::Arc;
+
+/// Where shards acknowledge an image.
+const REPLY_TO: ReturnTo = Desk::Cluster.of(ShardId(0));
+
+pub(super) struct Installer {
+    node: NodeId,
+    shards: u16,
+    /// The image that all shards have, as it was committed.
+    image: Image,
+    /// The offset of its last record; `None` before the first image.
+    offset: Option<Offset>,
+    in_flight: Option<InFlight>,
+    offline: SortedSet<PartitionId>,
+    /// Topics with a replica that went offline or came back since the last image was sent.
+    stale: SortedSet<TopicId>,
+    /// The last offset that shards have applied together with the offline replicas that resulted from it.
+    settled: Offset,
+    is_stopped: bool,
+}
+
+struct InFlight {
+    committed: Image,
+    change: Arc<Change>,
+    acks_missing: u16,
+}
+
+impl Installer {
+    /// Starts from the image that the shards were built with.
+    pub(super) fn new(config: &BrokerConfig, image: Image, offset: Offset) -> Installer {
+        Installer {
+            node: config.node_id,
+            shards: config.shards,
+            image,
+            offset: (offset.0 >= 0).then_some(offset),
+            in_flight: None,
+            offline: SortedSet::new(),
+            stale: SortedSet::new(),
+            settled: offset,
+            is_stopped: false,
+        }
+    }
+
+    pub(super) fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// The offset up to which clients see the metadata on every connection; `None` before the first image.
+    pub(super) fn settled(&self) -> Option<Offset> {
+        (self.settled.0 >= 0).then_some(self.settled)
+    }
+
+    /// Installs no further image. Returns whether none is in flight.
+    pub(super) fn stop(&mut self) -> bool {
+        self.is_stopped = true;
+        self.in_flight.is_none()
+    }
+
+    pub(super) fn set_offline(&mut self, id: PartitionId, is_offline: bool) {
+        let changed = if is_offline {
+            self.offline.insert(id)
+        } else {
+            self.offline.remove(&id)
+        };
+        if changed {
+            self.stale.insert(id.topic);
+        }
+    }
+
+    /// Whether [`Installer::install`] would send this image to the shards.
+    pub(super) fn wants(&self, image: &Image) -> bool {
+        let is_current = self.stale.is_empty() && image.shares_all_with(&self.image);
+        !self.is_stopped && self.in_flight.is_none() && !is_current
+    }
+
+    /// Sends a committed image to the shards, unless they have it or are installing another.
+    pub(super) fn install(&mut self, image: &Image, offset: Offset, out: &mut Outbox) {
+        if !self.wants(image) {
+            if self.in_flight.is_none() {
+                self.settled = offset;
+            }
+            return;
+        }
+        // Topics of one name share directory paths, so the old one leaves all shards before the new one is created.
+        let cleared = self.image.without_topics_replaced_in(image);
+        let (committed, offset) = cleared
+            .zip(self.offset)
+            .unwrap_or_else(|| (image.clone(), offset));
+        self.offline
+            .retain(|id| committed.has_replica(*id, self.node));
+        let mut touched = std::mem::take(&mut self.stale);
+        touched.extend(committed.topics_changed_since(&self.image));
+        let mut shown = committed.clone();
+        if !self.offline.is_empty() {
+            shown = shown.without_leaders(self.node, &self.offline);
+        }
+        let change = Arc::new(Change {
+            touched: touched.into_iter().collect(),
+            image: Arc::new(shown),
+            offset,
+        });
+        self.in_flight = Some(InFlight {
+            committed,
+            change: change.clone(),
+            acks_missing: self.shards,
+        });
+        if self.offset.is_some() {
+            return self.send(out);
+        }
+        let (from, ask) = (REPLY_TO, Ask::ForgetStrays(change));
+        out.mail.push_back((from.shard, Mail::Ask { from, ask }));
+    }
+
+    /// Sends the image in flight to all shards.
+    pub(super) fn send(&self, out: &mut Outbox) {
+        let in_flight = self.in_flight.as_ref().expect("an image is in flight");
+        in_flight.change.send(REPLY_TO, self.shards, out);
+    }
+
+    /// Counts one shard's acknowledgement. After the last one, returns the previous image and the change.
+    pub(super) fn acknowledged(&mut self) -> Option<(Image, Arc<Change>)> {
+        let done = self.in_flight.take_if(|in_flight| {
+            in_flight.acks_missing -= 1;
+            in_flight.acks_missing == 0
+        })?;
+        self.offset = Some(done.change.offset);
+        if self.stale.is_empty() {
+            self.settled = done.change.offset;
+        }
+        Some((
+            std::mem::replace(&mut self.image, done.committed),
+            done.change,
+        ))
+    }
+}

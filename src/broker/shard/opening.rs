@@ -1,0 +1,90 @@
+//! Opening the logs of the first image: which of them stay offline, and how far the others have come.
+
+use super::Shard;
+use crate::limits;
+use crate::metadata::Image;
+use crate::sorted::SortedSet;
+use crate::types::{Now, PartitionId, ShardId};
+
+/// A start that takes longer logs its progress at this interval, in microseconds.
+const PROGRESS_US: u64 = 2_000_000;
+
+#[derive(Default)]
+pub(super) struct Opening {
+    /// The process's limit of open files.
+    files_max: Option<usize>,
+    /// This shard's replicas for which no file descriptor is left.
+    pub(super) over_limit: SortedSet<PartitionId>,
+    expected: usize,
+    opened: usize,
+    logged_us: u64,
+}
+
+impl Opening {
+    pub(super) fn count_opened(&mut self, shard: ShardId, now: Now) {
+        self.opened += 1;
+        let (opened, expected) = (self.opened, self.expected);
+        if opened < expected && now.monotonic_us >= self.logged_us + PROGRESS_US {
+            self.logged_us = now.monotonic_us;
+            tracing::info!(
+                "starting: {opened} of {expected} partition logs are open on shard {shard}"
+            );
+        }
+    }
+}
+
+impl Shard {
+    /// Sets what the start has found: the limit of open files, and the log directories that are unusable.
+    pub(crate) fn set_start_conditions(&mut self, files_max: usize, failed_dirs: SortedSet<usize>) {
+        self.opening.files_max = Some(files_max);
+        self.failed_dirs = failed_dirs;
+    }
+
+    pub(crate) fn open_files_max(&self) -> usize {
+        self.opening.files_max.unwrap_or(usize::MAX)
+    }
+
+    /// Chooses the replicas to open. All shards make the same choice.
+    pub(super) fn plan_opening(&mut self, now: Now, image: &Image) {
+        let mut replicas: Vec<(bool, PartitionId)> = image
+            .partitions()
+            .filter(|(.., partition)| partition.replicas.contains(&self.config.node_id))
+            .map(|(topic, index, _)| {
+                (
+                    topic.name.starts_with("__"),
+                    PartitionId {
+                        topic: topic.id,
+                        index,
+                    },
+                )
+            })
+            .collect();
+        // Internal topics come first, because groups depend on them.
+        replicas.sort_by_key(|(is_internal, _)| !is_internal);
+        let files = self.open_files_max();
+        let max =
+            files.saturating_sub(limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.shards));
+        let (within, over) = replicas.split_at(max.min(replicas.len()));
+        let owned = |replicas: &[(bool, PartitionId)]| -> SortedSet<PartitionId> {
+            replicas
+                .iter()
+                .map(|(_, id)| *id)
+                .filter(|id| self.owner(*id) == self.id)
+                .collect()
+        };
+        (self.opening.expected, self.opening.over_limit) = (owned(within).len(), owned(over));
+        self.opening.logged_us = now.monotonic_us;
+        if over.is_empty() {
+            return;
+        }
+        self.missing.partitions_max = Some(self.opening.expected);
+        if self.id == ShardId(0) {
+            tracing::error!(
+                "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
+                 open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",
+                replicas.len(),
+                over.len()
+            );
+        }
+    }
+}
