@@ -59,7 +59,7 @@ pub(super) fn elect(
     // Records of a later epoch prove that the ISR in the metadata is outdated.
     let is_outdated = candidates
         .iter()
-        .any(|candidate| last_epoch(candidate) > current);
+        .any(|candidate| candidate.node != controller && last_epoch(candidate) > current);
     let in_sync = candidates.iter().filter(|candidate| was_in_sync(candidate));
     let outcome = match in_sync.map(|candidate| candidate.log).max() {
         Some(LogState::Ends(..)) if !is_outdated => Outcome::Complete,
@@ -151,6 +151,10 @@ mod tests {
 
     #[test]
     fn the_controllers_replica_is_not_eligible_beside_another() {
+        assert_eq!(
+            elected(&[1, 2], [ends(6, 3), ends(5, 9), Lost]),
+            (vec![2], Complete)
+        );
         assert_eq!(elected(&[1, 2, 3], [ends(5, 9); 3]), (vec![2, 3], Complete));
         assert_eq!(elected(&[1], [ends(5, 9); 3]), (vec![2], Uncertain));
     }

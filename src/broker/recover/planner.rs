@@ -36,7 +36,7 @@ pub fn plan(
     check_sources(config, brokers)?;
     let mut random = Random::new(options.seed);
     let cluster_id = brokers.first().map(|source| source.cluster_id.as_str());
-    let target = Target::survey(config, disk, cluster_id, &mut random)?;
+    let mut target = Target::survey(config, disk, cluster_id, &mut random)?;
     if !options.force && target.controls_other_brokers(disk) {
         return Err(RecoverError::Refused(format!(
             "{} belongs to another cluster that has brokers of its own: check the sources, or set it aside with --force",
@@ -51,10 +51,18 @@ pub fn plan(
             Uuid::from_random(random.bytes()).to_string()
         }
     };
-    let own = target.sources(disk, &cluster_id)?;
+    let mut own = target.sources(disk, &cluster_id)?;
+    let copy = choose_base(disk, &target, brokers, &own, options.force)?;
+    if let Some((_, state)) = &copy {
+        discard_forked_logs(&mut target, &mut own, state);
+    }
+    if target.sets_logs_aside() {
+        unknown.push("what clients wrote to this node while it ran apart from the cluster: such records stay in the logs that \
+             are set aside (see `millstream log quarantine export`)".into());
+    }
     let sources: Vec<&Source> = brokers.iter().chain(&own).collect();
     unknown.extend(sources.iter().flat_map(|source| source.warnings.clone()));
-    let (base, mut state) = match choose_base(disk, &target, brokers, &own, options.force)? {
+    let (base, mut state) = match copy {
         Some((node, state)) => {
             unknown.push(format!(
                 "changes from metadata offset {} on, if there were any",
@@ -178,6 +186,24 @@ fn choose_base(
     }
     let staged = || Some((own.first()?.node, target.staged(disk)?));
     Ok(of_brokers.or(of_controller).or_else(staged))
+}
+
+/// A restored backup that has been started may have written other records under the cluster's own leader epochs.
+/// Replication cannot detect that, so the node copies its replicated partitions again.
+fn discard_forked_logs(target: &mut Target, own: &mut [Source], base: &State) {
+    let has_run = newest_copy(own).is_some_and(|(_, state)| state.timestamp > base.timestamp);
+    if !has_run {
+        return;
+    }
+    let is_replicated = |replica: &mut Replica| {
+        let known = base.image.partition(replica.id.topic, replica.id.index);
+        known.is_some_and(|(_, partition)| partition.replicas.len() > 1)
+    };
+    for source in own {
+        for replica in source.replicas.extract_if(.., is_replicated) {
+            target.discard_log(&replica);
+        }
+    }
 }
 
 /// A directory wins a tie, because a running broker withholds credentials.

@@ -4,12 +4,14 @@
 //! A directory's `meta.properties` changes only after the files of another cluster have been set aside. So a recovery
 //! that is repeated after a crash never takes that cluster's files for this one's.
 
-use super::source::{self, Source, entries};
+use super::source::{self, Replica, Source, entries};
 use super::{RecoverError, at, metadata_copy};
 use crate::config::BrokerConfig;
 use crate::io::{Disk, Entry, File};
+use crate::log::{self, FileKind};
 use crate::metadata::{self, CleanShutdown, MetaProperties, State};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS, Random};
+use crate::sorted::SortedSet;
 use crate::store::files;
 use crate::types::{NodeId, Offset, Uuid};
 use std::io::{self, ErrorKind};
@@ -22,6 +24,8 @@ pub(super) struct Target {
     directories: Vec<Directory>,
     /// Makes the names of what is set aside unique.
     unique: u128,
+    /// The names of this cluster's partition directories that are set aside.
+    discarded: SortedSet<String>,
 }
 
 #[derive(Debug)]
@@ -75,6 +79,7 @@ impl Target {
             node: config.node_id,
             directories,
             unique: u128::from_be_bytes(random.bytes()),
+            discarded: SortedSet::new(),
         })
     }
 
@@ -138,15 +143,36 @@ impl Target {
         }
     }
 
-    /// The renames in order. `meta.properties` comes last, since it marks the other files as foreign.
+    pub(super) fn discard_log(&mut self, replica: &Replica) {
+        self.discarded
+            .insert(format!("{}-{}", replica.topic, replica.id.index));
+    }
+
+    pub(super) fn sets_logs_aside(&self) -> bool {
+        let foreign = self
+            .directories
+            .iter()
+            .filter(|directory| directory.is_foreign);
+        let mut entries = foreign.flat_map(|directory| &directory.entries);
+        !self.discarded.is_empty() || entries.any(|entry| source::partition_of(entry).is_some())
+    }
+
+    /// The renames in order. The metadata log and `meta.properties` come last, since they show why the rest has to go.
     pub(super) fn set_aside(&self) -> Vec<(PathBuf, PathBuf)> {
         let mut paths = Vec::new();
         for directory in &self.directories {
             let entries = directory.entries.iter();
-            let obsolete = entries.filter(|entry| directory.is_obsolete(entry));
+            let obsolete = entries.filter(|entry| {
+                directory.is_obsolete(entry) || self.discarded.contains(&entry.name)
+            });
             paths.extend(obsolete.map(|entry| directory.path.join(&entry.name)));
         }
-        paths.sort_by_key(|path| path.ends_with(MetaProperties::NAME));
+        paths.sort_by_key(|path| {
+            (
+                path.ends_with(MetaProperties::NAME),
+                path.ends_with(metadata::DIRECTORY),
+            )
+        });
         let rename = |path: PathBuf| (path.clone(), files::stray_path(&path, self.unique));
         paths.into_iter().map(rename).collect()
     }
@@ -189,7 +215,7 @@ impl Directory {
     }
 }
 
-/// Leaves the snapshot as the only file in the staging directory.
+/// Leaves only the snapshot and an empty segment after it in the staging directory.
 fn stage(disk: &dyn Disk, staging: &Path, state: &State) -> io::Result<()> {
     create_directories(disk, staging)?;
     let name = metadata::snapshot_name(state.position);
@@ -199,6 +225,8 @@ fn stage(disk: &dyn Disk, staging: &Path, state: &State) -> io::Result<()> {
             disk.unlink(&staging.join(entry.name))?;
         }
     }
+    let segment = log::file_name(state.position.end, FileKind::Log);
+    files::write_whole(disk, &staging.join(segment), &[])?;
     disk.sync_directory(staging)
 }
 

@@ -69,6 +69,8 @@ impl Writer {
                     {
                         acknowledged.lock().unwrap().push((number, offset));
                         number += 1;
+                        // Leaves CPU time to the brokers, and bounds what has to be verified.
+                        sleep(Duration::from_millis(1));
                     }
                 }
                 sleep(Duration::from_millis(2));

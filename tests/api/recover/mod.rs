@@ -5,7 +5,7 @@ mod load;
 mod nodes;
 
 use crate::broker::{Broker, Directory, Topic};
-use crate::client::Client;
+use crate::client::{Client, PRODUCE, produce_request};
 use crate::command_line::run_at;
 use crate::members::{all_loaded, commit, find, offsets, until};
 use crate::records::{batch, batch_at, values};
@@ -13,7 +13,7 @@ use crate::three::partition;
 use load::{Writer, assert_commits, assert_records};
 use millstream::batch::Codec;
 use millstream::metadata::DIRECTORY;
-use millstream::wire::{InitProducerIdRequest, InitProducerIdResponse};
+use millstream::wire::{InitProducerIdRequest, InitProducerIdResponse, ProduceResponse};
 use nodes::{Nodes, copy, files, from_directory, recover};
 use serde_json::{Value, json};
 use std::fs::remove_dir_all;
@@ -200,6 +200,40 @@ fn a_restored_backup_gets_the_newer_topics_and_records() {
     assert_values(nodes.leader(&young), &young, &["later"]);
     assert_values(nodes.leader(&local), &local, &["in the backup"]);
     assert!(partition(&mut nodes.client(1), &deleted).is_none());
+}
+
+#[test]
+fn records_that_a_started_backup_took_do_not_replace_the_clusters() {
+    let mut nodes = Nodes::start();
+    let topic = nodes.topic("forked", &[1, 2]);
+    [3, 2, 1].into_iter().for_each(|id| nodes.take(id).stop());
+    let backup = Directory::new();
+    copy(&nodes.data(1), &backup.data());
+    (1..=3).for_each(|id| nodes.start_node(id));
+    append(&nodes, &topic, "acknowledged");
+    nodes.erase_controller();
+    [2, 3].into_iter().for_each(|id| nodes.take(id).kill());
+
+    copy(&backup.data(), &nodes.data(1));
+    nodes.start_node(1);
+    let request = produce_request(1, &topic, vec![(0, batch(&["apart"]))]);
+    until(
+        || nodes.client(1).call(PRODUCE, &request),
+        |response: &ProduceResponse| {
+            response.responses[0].partition_responses[0]
+                .error_code
+                .is_none()
+        },
+    );
+    nodes.take(1).kill();
+
+    let [two, three] = [2, 3].map(|id| from_directory(&nodes.data(id)));
+    let report = nodes.recover(&[&two, &three, "--execute"]).ok();
+    assert_says(&report, "ran apart from the cluster");
+    (1..=3).for_each(|id| nodes.start_node(id));
+    assert_values(nodes.leader(&topic), &topic, &["acknowledged"]);
+    let segment = nodes.data(1).join("forked-0/00000000000000000000.log");
+    assert_eq!(values(&std::fs::read(segment).unwrap()), ["acknowledged"]);
 }
 
 #[test]
