@@ -107,3 +107,17 @@ fn a_move_to_fewer_replicas_drops_the_dead_broker_and_finishes() {
     assert_eq!(plan["moves"][0]["new_replicas"], json("[1,2]"));
     three.run("cluster move -r 2 --execute", "").ok();
 }
+
+#[test]
+fn only_unclean_elections_are_counted() {
+    const COUNTER: &str = "kafka_controller_controllerstats_uncleanleaderelections_total";
+    let mut three = Three::start(&["unclean.leader.election.enable=true"]);
+    let topic = three.topic_on("t", &[3, 2]);
+    three.take(3).stop();
+    three.wait_for_leader(&topic, 2);
+    three.take(2).stop();
+    assert_eq!(samples(&three, 1, COUNTER), [0.0]);
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 3);
+    until(|| samples(&three, 1, COUNTER), |count| *count == [1.0]);
+}

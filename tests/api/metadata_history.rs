@@ -16,7 +16,15 @@ const ADVICE: &str = "millstream cluster recover";
 
 fn start_controller(directory: &Directory, port: u16) -> Broker {
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
-    Broker::start(directory, &["process.roles=broker,controller", "controller.listener.names=CONTROLLER", "broker.session.timeout.ms=3600000", &listeners])
+    Broker::start(
+        directory,
+        &[
+            "process.roles=broker,controller",
+            "controller.listener.names=CONTROLLER",
+            "broker.session.timeout.ms=3600000",
+            &listeners,
+        ],
+    )
 }
 
 /// The controller's node 1 and broker 2.
@@ -30,28 +38,50 @@ struct Nodes {
 impl Nodes {
     fn start(settings: &[&str]) -> (Nodes, Broker, Broker) {
         let port = free_port();
-        let nodes = Nodes { port, servers: format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}"), controller_disk: Directory::new(), broker_disk: Directory::new() };
+        let nodes = Nodes {
+            port,
+            servers: format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}"),
+            controller_disk: Directory::new(),
+            broker_disk: Directory::new(),
+        };
         let controller = nodes.controller();
         let broker = nodes.broker(settings);
         (nodes, controller, broker)
     }
 
-    fn controller(&self) -> Broker { start_controller(&self.controller_disk, self.port) }
+    fn controller(&self) -> Broker {
+        start_controller(&self.controller_disk, self.port)
+    }
 
     fn broker_settings(&self) -> [&str; 4] {
-        ["process.roles=broker", "node.id=2", "controller.listener.names=CONTROLLER", &self.servers]
+        [
+            "process.roles=broker",
+            "node.id=2",
+            "controller.listener.names=CONTROLLER",
+            &self.servers,
+        ]
     }
 
     fn broker(&self, settings: &[&str]) -> Broker {
-        let broker = Broker::start(&self.broker_disk, &[&self.broker_settings(), settings].concat());
-        let _: DescribeClusterResponse = broker.client().call(1, &DescribeClusterRequest::default());
+        let broker = Broker::start(
+            &self.broker_disk,
+            &[&self.broker_settings(), settings].concat(),
+        );
+        let _: DescribeClusterResponse =
+            broker.client().call(1, &DescribeClusterRequest::default());
         broker
     }
 
     /// The last log line of a start that fails.
     fn refused_start(&self) -> String {
-        let settings = [&self.broker_settings()[..], &["initial.broker.registration.timeout.ms=3000"]].concat();
-        let output = command(&self.broker_disk.data(), &settings).output().expect("the binary runs");
+        let settings = [
+            &self.broker_settings()[..],
+            &["initial.broker.registration.timeout.ms=3000"],
+        ]
+        .concat();
+        let output = command(&self.broker_disk.data(), &settings)
+            .output()
+            .expect("the binary runs");
         assert!(!output.status.success());
         let log = String::from_utf8_lossy(&output.stderr);
         log.lines().last().expect("an error").to_owned()
@@ -61,22 +91,35 @@ impl Nodes {
     fn back_up(&self, controller: Broker) -> (Directory, Broker) {
         controller.kill();
         let backup = Directory::new();
-        let copied = Command::new("cp").arg("-a").arg(self.controller_disk.data()).arg(backup.path()).status();
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(self.controller_disk.data())
+            .arg(backup.path())
+            .status();
         assert!(copied.expect("cp runs").success());
         (backup, self.controller())
     }
 
-    fn copy(&self) -> PathBuf { self.broker_disk.data().join(metadata::DIRECTORY) }
+    fn copy(&self) -> PathBuf {
+        self.broker_disk.data().join(metadata::DIRECTORY)
+    }
 
     fn files_of_copy(&self, extension: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.copy()).into_iter().flatten().flatten();
-        entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|found| found == extension)).collect()
+        entries
+            .map(|entry| entry.path())
+            .filter(|path| path.extension().is_some_and(|found| found == extension))
+            .collect()
     }
 
     /// What the copy holds, if it consists of one snapshot and one segment.
     fn read_copy(&self) -> Option<State> {
-        let [snapshot] = &self.files_of_copy("checkpoint")[..] else { return None };
-        let [segment] = &self.files_of_copy("log")[..] else { return None };
+        let [snapshot] = &self.files_of_copy("checkpoint")[..] else {
+            return None;
+        };
+        let [segment] = &self.files_of_copy("log")[..] else {
+            return None;
+        };
         let position = metadata::parse_snapshot_name(snapshot.file_name()?.to_str()?)?;
         let mut state = State::from_snapshot(&fs::read(snapshot).ok()?, position).ok()?;
         state.replay_log(&fs::read(segment).ok()?).ok()?;
@@ -84,7 +127,13 @@ impl Nodes {
     }
 
     fn wait_for_copy_of(&self, topic: &Topic) {
-        until(|| self.read_copy().is_some_and(|state| state.image.topic_by_id(topic.id).is_some()), |has_it| *has_it);
+        until(
+            || {
+                self.read_copy()
+                    .is_some_and(|state| state.image.topic_by_id(topic.id).is_some())
+            },
+            |has_it| *has_it,
+        );
     }
 }
 
@@ -92,20 +141,29 @@ impl Nodes {
 fn written_topic(broker: &Broker, name: &str) -> Topic {
     let mut client = broker.client();
     let topic = topic_on(&mut client, name, &[2]);
-    until(|| client.produce(&topic, 0, batch(&["first"])).error_code, |error| *error == ErrorCode::NONE);
+    until(
+        || client.produce(&topic, 0, batch(&["first"])).error_code,
+        |error| *error == ErrorCode::NONE,
+    );
     topic
 }
 
 fn assert_keeps_its_record(broker: &Broker, topic: &Topic) {
     let mut client = broker.client();
-    let response = until(|| client.produce(topic, 0, batch(&["second"])), |response| response.error_code == ErrorCode::NONE);
+    let response = until(
+        || client.produce(topic, 0, batch(&["second"])),
+        |response| response.error_code == ErrorCode::NONE,
+    );
     assert_eq!(response.base_offset, 1);
 }
 
 fn assert_stops_with_advice(controller: Broker, directory: &Directory) {
     assert!(!controller.ended().success());
     let log = fs::read_to_string(directory.path().join("stderr")).expect("its log");
-    assert!(log.contains("broker 2 has committed metadata") && log.contains(ADVICE), "{log}");
+    assert!(
+        log.contains("broker 2 has committed metadata") && log.contains(ADVICE),
+        "{log}"
+    );
 }
 
 #[test]
@@ -115,16 +173,25 @@ fn a_controller_of_another_cluster_changes_nothing_and_gets_no_requests() {
     controller.kill();
     let empty_disk = Directory::new();
     let foreign = start_controller(&empty_disk, nodes.port);
-    until(|| broker.said(), |log| log.contains("another cluster") && log.contains(ADVICE));
+    until(
+        || broker.said(),
+        |log| log.contains("another cluster") && log.contains(ADVICE),
+    );
     assert_keeps_its_record(&broker, &topic);
 
     let request = MetadataRequest {
-        topics: Some(vec![MetadataTopic { name: Some("misplaced".into()), ..Default::default() }]),
+        topics: Some(vec![MetadataTopic {
+            name: Some("misplaced".into()),
+            ..Default::default()
+        }]),
         allow_auto_topic_creation: true,
         ..Default::default()
     };
     let _: MetadataResponse = broker.client().call(12, &request);
-    let misplaced = Topic { name: "misplaced".into(), ..topic };
+    let misplaced = Topic {
+        name: "misplaced".into(),
+        ..topic
+    };
     assert!(partition(&mut foreign.client(), &misplaced).is_none());
     assert!(!foreign.said().contains("BrokerHeartbeat"));
 
@@ -153,7 +220,10 @@ fn a_restored_controller_is_refused_and_stops_however_far_its_log_has_grown() {
         let restored = start_controller(&backup, nodes.port);
         broker.resume();
         assert_stops_with_advice(restored, &backup);
-        until(|| broker.said(), |log| log.contains("went backwards") && log.contains(ADVICE));
+        until(
+            || broker.said(),
+            |log| log.contains("went backwards") && log.contains(ADVICE),
+        );
         assert_keeps_its_record(&broker, &topic);
         let _controller = nodes.controller();
         written_topic(&broker, "resumed");
@@ -170,13 +240,19 @@ fn a_restarted_broker_refuses_older_metadata_and_another_cluster() {
 
     let restored = start_controller(&backup, nodes.port);
     let error = nodes.refused_start();
-    assert!(error.contains("went backwards") && error.contains(ADVICE), "{error}");
+    assert!(
+        error.contains("went backwards") && error.contains(ADVICE),
+        "{error}"
+    );
     assert_stops_with_advice(restored, &backup);
 
     let empty_disk = Directory::new();
     let foreign = start_controller(&empty_disk, nodes.port);
     let error = nodes.refused_start();
-    assert!(error.contains("another cluster") && error.contains(ADVICE), "{error}");
+    assert!(
+        error.contains("another cluster") && error.contains(ADVICE),
+        "{error}"
+    );
     foreign.kill();
 
     let _controller = nodes.controller();
@@ -190,7 +266,10 @@ fn the_copy_stays_bounded_and_is_rebuilt_after_damage() {
     for index in 0..20 {
         nodes.wait_for_copy_of(&written_topic(&broker, &format!("topic-{index}")));
     }
-    let sizes = nodes.files_of_copy("log").into_iter().flat_map(fs::metadata);
+    let sizes = nodes
+        .files_of_copy("log")
+        .into_iter()
+        .flat_map(fs::metadata);
     assert!(sizes.map(|file| file.len()).sum::<u64>() < 1500);
     for extension in ["log", "checkpoint"] {
         broker.stop();
@@ -223,14 +302,34 @@ fn the_uncommitted_tail_of_a_kafka_broker_is_dropped() {
     let topic = written_topic(&broker, "kept");
     broker.stop();
     // A second voter was being added, which the quorum never committed.
-    let State { mut quorum, position, timestamp, .. } = nodes.read_copy().expect("a copy");
-    let voter = |id| metadata::VoterNode { id: millstream::types::NodeId(id), directory: Uuid([7; 16]), endpoints: Vec::new() };
+    let State {
+        mut quorum,
+        position,
+        timestamp,
+        ..
+    } = nodes.read_copy().expect("a copy");
+    let voter = |id| metadata::VoterNode {
+        id: millstream::types::NodeId(id),
+        directory: Uuid([7; 16]),
+        endpoints: Vec::new(),
+    };
     quorum.voters = Some(vec![voter(1), voter(5)]);
     let segment = nodes.files_of_copy("log").remove(0);
     let mut bytes = fs::read(&segment).expect("readable");
-    bytes.extend(metadata::encode_control_batch(&quorum.records(), position.end, position.epoch, timestamp));
+    bytes.extend(metadata::encode_control_batch(
+        &quorum.records(),
+        position.end,
+        position.epoch,
+        timestamp,
+    ));
     fs::write(segment, bytes).expect("writable");
-    let of_kafka = QuorumState { leader: None, epoch: position.epoch.0, voted: None, voted_directory: Uuid::ZERO, voters: None };
+    let of_kafka = QuorumState {
+        leader: None,
+        epoch: position.epoch.0,
+        voted: None,
+        voted_directory: Uuid::ZERO,
+        voters: None,
+    };
     fs::write(nodes.copy().join(QuorumState::NAME), of_kafka.format()).expect("writable");
     assert_keeps_its_record(&nodes.broker(&[]), &topic);
 }
@@ -240,10 +339,16 @@ fn the_controller_checks_the_cluster_id_of_fetches() {
     let (directory, port) = (Directory::new(), free_port());
     let _controller = start_controller(&directory, port);
     let mut client = Client::connect(port);
-    let fetch = FetchRequest { cluster_id: Some("another".into()), ..Default::default() };
+    let fetch = FetchRequest {
+        cluster_id: Some("another".into()),
+        ..Default::default()
+    };
     let response: FetchResponse = client.call(17, &fetch);
     assert_eq!(response.error_code, ErrorCode::INCONSISTENT_CLUSTER_ID);
-    let fetch = FetchSnapshotRequest { cluster_id: Some("another".into()), ..Default::default() };
+    let fetch = FetchSnapshotRequest {
+        cluster_id: Some("another".into()),
+        ..Default::default()
+    };
     let response: FetchSnapshotResponse = client.call(1, &fetch);
     assert_eq!(response.error_code, ErrorCode::INCONSISTENT_CLUSTER_ID);
 }
@@ -251,19 +356,32 @@ fn the_controller_checks_the_cluster_id_of_fetches() {
 #[test]
 fn a_healthy_controller_refuses_nothing_and_describes_observers_and_configs() {
     let (nodes, controller, _broker) = Nodes::start(&[]);
-    assert!(!controller.said().contains("refused"), "{}", controller.said());
+    assert!(
+        !controller.said().contains("refused"),
+        "{}",
+        controller.said()
+    );
     let mut client = Client::connect(nodes.port);
     let request = DescribeQuorumRequest {
-        topics: vec![DescribeQuorumTopic { topic_name: metadata::METADATA_TOPIC_NAME.into(), partitions: vec![DescribeQuorumPartition::default()] }],
+        topics: vec![DescribeQuorumTopic {
+            topic_name: metadata::METADATA_TOPIC_NAME.into(),
+            partitions: vec![DescribeQuorumPartition::default()],
+        }],
     };
     let response: DescribeQuorumResponse = client.call(2, &request);
-    let [observer] = &response.topics[0].partitions[0].observers[..] else { panic!("{response:?}") };
+    let [observer] = &response.topics[0].partitions[0].observers[..] else {
+        panic!("{response:?}")
+    };
     assert_eq!(observer.replica_id, 2);
     assert_ne!(observer.replica_directory_id, Uuid::ZERO);
     assert!(observer.last_caught_up_timestamp > 0);
 
     let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource { resource_type: metadata::Resource::BROKER, resource_name: "1".into(), configuration_keys: Some(vec!["node.id".into()]) }],
+        resources: vec![DescribeConfigsResource {
+            resource_type: metadata::Resource::BROKER,
+            resource_name: "1".into(),
+            configuration_keys: Some(vec!["node.id".into()]),
+        }],
         ..Default::default()
     };
     let response: DescribeConfigsResponse = client.call(4, &request);

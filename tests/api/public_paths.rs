@@ -424,6 +424,15 @@ mod cli_package {
 
 const _: fn() -> std::process::ExitCode = millstream::cli::main;
 const _: fn(&'static str) -> std::process::ExitCode = millstream_cli::main;
+const _: () = {
+    use millstream::shard::{Answer, Ask, Placement, Shard};
+    let _ = (
+        Answer::waited_for_clients,
+        Ask::waits_for_clients,
+        Placement::index_of,
+        Shard::give_all_groups_up,
+    );
+};
 
 #[test]
 fn connect_reaches_a_listener() {

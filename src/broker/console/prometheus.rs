@@ -526,8 +526,8 @@ fn controller(text: &mut Text, watched: &Watched, cluster: &ClusterReport, repor
         ),
         (
             "metadataerrorcount",
-            "Metadata records that could not be applied.",
-            0,
+            "Failed writes of the metadata log and its snapshots.",
+            cluster.metadata_errors as usize,
         ),
     ];
     for (name, help, value) in gauges {
@@ -537,7 +537,7 @@ fn controller(text: &mut Text, watched: &Watched, cluster: &ClusterReport, repor
     text.counter(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
         "Leaders elected that were not in sync.",
-        0,
+        cluster.unclean_elections,
     );
     const STATE: &str = "kafka_server_raft_metrics_current_state";
     let help = "Its part in the quorum of the metadata log.";

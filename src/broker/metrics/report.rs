@@ -213,4 +213,8 @@ pub struct ClusterReport {
     pub partitions_offline: usize,
     /// Partitions not led by their first replica.
     pub partitions_elsewhere: usize,
+    /// Unclean leader elections since the controller started.
+    pub unclean_elections: u64,
+    /// Failed writes of the metadata log and its snapshots since the controller started.
+    pub metadata_errors: u64,
 }

@@ -304,7 +304,8 @@ impl Shard {
 
     /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
     /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
-    pub(super) fn give_all_groups_up(&mut self, out: &mut Outbox) {
+    pub fn give_all_groups_up(&mut self, out: &mut Outbox) {
+        self.is_leaving = true;
         for slot in 0..self.slots.len() as u32 {
             let Some(partition) = self.slots[slot as usize].as_mut() else {
                 continue;

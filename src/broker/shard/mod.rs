@@ -14,6 +14,7 @@ mod compaction;
 mod controller;
 mod cut;
 mod delete_records;
+mod deprecated;
 mod directories;
 mod failure;
 mod fetch;

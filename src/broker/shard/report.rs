@@ -104,6 +104,10 @@ impl Shard {
     fn cluster_report(&self) -> ClusterReport {
         let quorum = self.quorum();
         let fenced = self.image.brokers().filter(|broker| broker.fenced).count();
+        let controller = self
+            .controller
+            .as_ref()
+            .expect("only the controller reports the cluster");
         let mut report = ClusterReport {
             brokers_active: self.image.brokers().count() - fenced,
             brokers_fenced: fenced,
@@ -113,6 +117,8 @@ impl Shard {
             log_end: quorum.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
+            unclean_elections: controller.unclean_elections,
+            metadata_errors: controller.write_errors,
         };
         for topic in self.image.topics() {
             report.topics += 1;

@@ -1,0 +1,29 @@
+//! Released methods that the broker itself does not call.
+
+use super::{Answer, Ask, Placement};
+use crate::group::{Call, Reply};
+use crate::types::Uuid;
+
+impl Placement {
+    /// The index of a log directory by its id; 0 for an unknown id.
+    #[deprecated(note = "use `find`")]
+    pub fn index_of(&self, id: Uuid) -> usize {
+        self.find(id).unwrap_or(0)
+    }
+}
+
+impl Ask {
+    /// Whether this is a JoinGroup or SyncGroup request, which may wait for other members.
+    #[deprecated(note = "match on `Ask::Group`")]
+    pub fn waits_for_clients(&self) -> bool {
+        matches!(self, Ask::Group { call, .. } if matches!(**call, Call::Join(_) | Call::Sync(_)))
+    }
+}
+
+impl Answer {
+    /// Whether this is a JoinGroup or SyncGroup response.
+    #[deprecated(note = "match on `Answer::Group`")]
+    pub fn waited_for_clients(&self) -> bool {
+        matches!(self, Answer::Group(reply) if matches!(**reply, Reply::Joined(_) | Reply::Synced(_)))
+    }
+}
