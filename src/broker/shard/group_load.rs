@@ -106,7 +106,12 @@ impl Shard {
     }
 
     /// Here is a stretch.
-    pub(super) fn group_batches_read(&mut self, of: (PartitionId, u64), outcome: TaskOutcome) {
+    pub(super) fn group_batches_read(
+        &mut self,
+        of: (PartitionId, u64),
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
         let Some(slot) = self.loading(of) else {
             return;
         };
@@ -116,7 +121,10 @@ impl Shard {
         };
         let batches = match batches {
             Ok(batches) => batches,
-            Err(error) => return self.groups_unreadable(id, &error.to_string()),
+            Err(error) => {
+                self.read_failed(id, &error, out);
+                return self.groups_unreadable(id, &error.to_string());
+            }
         };
         let directory = self.slot(slot).store.directory().to_owned();
         let groups = self.groups_mut(slot);

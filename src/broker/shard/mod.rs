@@ -639,7 +639,7 @@ impl Shard {
                     Waiting::Offset(lookup) => self.offset_found(lookup, outcome, out),
                     Waiting::Sifted(sifting) => self.sifted(sifting, outcome, out),
                     Waiting::GroupBatches(id, number) => {
-                        self.group_batches_read((id, number), outcome);
+                        self.group_batches_read((id, number), outcome, out);
                     }
                     Waiting::Time { gather, index } => {
                         self.time_read(gather, index, outcome, out);

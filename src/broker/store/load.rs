@@ -2,6 +2,7 @@
 //! with what it decided. Runs at start, off the shards.
 
 use super::files::{self, FileSource, LEADER_EPOCHS};
+use super::full_disk::written_or_removed;
 use super::quarantine::{self, Reason};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage};
@@ -260,7 +261,9 @@ fn open_cut(
         is_replicated,
         cut,
     };
-    let mut loaded = log::load(config, found, now).map_err(LoadFault::Log)?;
+    let high_watermark = is_replicated.then_some(remembered.high_watermark);
+    let mut loaded =
+        log::load_replica(config, found, high_watermark, now).map_err(LoadFault::Log)?;
     let active_base = loaded.log.active_segment().base;
     let active = sources.remove(&(active_base, FileKind::Log));
     drop(sources);
@@ -269,7 +272,10 @@ fn open_cut(
     }
     let has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
         .is_some_and(|reason| quarantine::save_truncated(disk, directory, &loaded, reason, now));
-    apply(disk, directory, &loaded)?;
+    if !apply(disk, directory, &loaded)? {
+        tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
+        loaded.log.note_unwritten_files();
+    }
     let active = match active {
         Some(it) if !loaded.drop_segments.contains(&active_base) => it.into_file(),
         _ => {
@@ -359,8 +365,8 @@ fn names_in(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Makes the files agree with the log that was decided on. The cut comes first and is durable before
-/// anything that was derived from it.
-fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<()> {
+/// anything that was derived from it. Returns whether the disk had room for all derived files.
+fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<bool> {
     let path = |base: Offset, kind| directory.join(log::file_name(base, kind));
     // The newest first: after a crash no segment is missing between others.
     let mut dropped = loaded.drop_segments.clone();
@@ -385,6 +391,7 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
     }
     let active = loaded.log.active_segment().base;
     let mut closed = false;
+    let mut is_complete = true;
     for rebuilt in &loaded.rebuilt {
         // What is derived from the active segment is made durable when that is sealed. With three
         // fsyncs for each, 10,000 idle partitions took 19 s to start after a kill.
@@ -397,16 +404,21 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
             let file = disk.open(&path(rebuilt.base, FileKind::Log), OpenMode::Write)?;
             files::write_again(disk, &file, 0..disk.info(&file)?.length)?;
         }
-        let derived = |kind| path(rebuilt.base, kind);
-        write(disk, &derived(FileKind::Index), &rebuilt.index)?;
-        write(disk, &derived(FileKind::TimeIndex), &rebuilt.timeindex)?;
-        match &rebuilt.txnindex {
-            Some(txnindex) => write(disk, &derived(FileKind::TxnIndex), txnindex)?,
-            None => files::unlink_if_there(disk, &derived(FileKind::TxnIndex))?,
-        }
+        let paths = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex]
+            .map(|kind| path(rebuilt.base, kind));
+        let [index, timeindex, txnindex] = &paths;
+        let written = write(disk, index, &rebuilt.index)
+            .and_then(|()| write(disk, timeindex, &rebuilt.timeindex))
+            .and_then(|()| match &rebuilt.txnindex {
+                Some(content) => write(disk, txnindex, content),
+                None => files::unlink_if_there(disk, txnindex),
+            });
+        is_complete &= written_or_removed(disk, written, &paths)?;
     }
     for (offset, snapshot) in &loaded.snapshots {
-        files::write_whole(disk, &path(*offset, FileKind::Snapshot), snapshot)?;
+        let path = path(*offset, FileKind::Snapshot);
+        is_complete &=
+            written_or_removed(disk, files::write_whole(disk, &path, snapshot), &[path])?;
     }
     let is_shorter = loaded.cut.is_some() || !loaded.drop_segments.is_empty();
     if let Some(epochs) = &loaded.epochs {
@@ -415,10 +427,11 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
             true => files::replace,
             false => files::note,
         };
-        write(disk, &directory.join(LEADER_EPOCHS), epochs.as_bytes())?;
+        let path = directory.join(LEADER_EPOCHS);
+        is_complete &= written_or_removed(disk, write(disk, &path, epochs.as_bytes()), &[path])?;
     }
-    if closed || is_shorter {
+    if closed || is_shorter || !is_complete {
         disk.sync_directory(directory)?;
     }
-    Ok(())
+    Ok(is_complete)
 }
