@@ -15,6 +15,7 @@ mod behaviours;
 mod broker;
 mod callers;
 mod client;
+mod cluster_clients;
 mod cluster_commands;
 mod cluster_views;
 mod command_line;
