@@ -385,6 +385,10 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
         files::unlink_if_there(disk, &path(*offset, FileKind::Snapshot))?;
     }
     if let Some((base, length)) = loaded.cut {
+        if !dropped.is_empty() {
+            // Otherwise a power failure could bring them back behind a gap.
+            disk.sync_directory(directory)?;
+        }
         let file = disk.open(&path(base, FileKind::Log), OpenMode::Write)?;
         disk.truncate(&file, length)?;
         disk.sync(&file)?;
