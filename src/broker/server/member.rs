@@ -20,6 +20,7 @@ use crate::shard::{
     RECOVERY_POINTS, Random, Shard,
 };
 use crate::sorted::SortedSet;
+use crate::store::files;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -203,24 +204,20 @@ impl Node {
 }
 
 /// The broker epoch of the last shutdown, if the logs are as it left them: every log directory has a marker with that
-/// epoch, and every partition that it has checkpointed.
+/// epoch, and every partition that it has checkpointed. A log without its topic id may be quarantined, so it counts as
+/// missing.
 fn clean_shutdown_epoch(
     disk: &dyn Disk,
     directories: &[Directory],
     markers: &[(PathBuf, Vec<u8>)],
 ) -> Option<i64> {
     for directory in directories {
-        let entries = disk
-            .list(&directory.path)
-            .ok()
-            .filter(|_| directory.clean)?;
+        if !directory.clean {
+            return None;
+        }
         for ((topic, index), recovery_point) in &directory.checkpoints[RECOVERY_POINTS] {
-            let name = format!("{topic}-{index}");
-            if recovery_point.0 > 0
-                && entries
-                    .binary_search_by(|entry| entry.name.cmp(&name))
-                    .is_err()
-            {
+            let log = directory.path.join(format!("{topic}-{index}"));
+            if recovery_point.0 > 0 && !matches!(files::topic_of(disk, &log), Ok(Some(_))) {
                 return None;
             }
         }
