@@ -268,8 +268,11 @@ fn with_flush_messages_a_follower_confirms_records_when_they_are_durable() {
     alone
         .shard
         .append_fetched(alone.now, PARTITION, Pieces::from(&records(0)[..]));
-    alone.shard.end_round(alone.now, &mut alone.out);
-    alone.finish_operations();
+    // The topic id is synced, then the records are appended.
+    for _ in 0..2 {
+        alone.shard.end_round(alone.now, &mut alone.out);
+        alone.finish_operations();
+    }
     assert_eq!(
         (alone.end_here(), alone.shard.take_replica_news()),
         (1, vec![])
