@@ -50,6 +50,7 @@ mod fetch;
 mod fetch_sessions;
 mod find_coordinator;
 mod flush;
+mod followers;
 mod group_commands;
 mod group_coordinators;
 mod group_restarts;

@@ -1,0 +1,302 @@
+//! Replica fetches between real brokers: divergence, deletions, tombstones, identity and latency.
+
+use crate::broker::Topic;
+use crate::client::{Client, fetch_request};
+use crate::compaction::log_bytes;
+use crate::delete_records::{delete, earliest};
+use crate::members::until;
+use crate::records::{batch, builder, large, now_ms, sequenced, values};
+use crate::settings::{BROKER, TOPIC, set};
+use crate::three::{Three, partition, reassign};
+use millstream::types::Timestamp;
+use millstream::wire::*;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Waits until the partition's leader has an ISR of that size.
+fn wait_for_isr(three: &Three, leader: usize, topic: &Topic, size: usize) {
+    let mut client = three.client(leader);
+    let isr_size = || partition(&mut client, topic).map(|found| found.isr_nodes.len());
+    until(isr_size, |found| *found == Some(size));
+}
+
+fn emptied_replica_follows_unclean_leader(loses_epochs: bool) {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    set(
+        &mut three.client(1),
+        TOPIC,
+        "t",
+        "unclean.leader.election.enable",
+        "true",
+    );
+    three.client(2).append(&topic, 0, batch(&["a"]));
+    three.take(3).stop();
+    three.client(2).append(&topic, 0, batch(&["b", "c"]));
+    assert_eq!(delete(&mut three.client(2), &topic, 3).0, ErrorCode::NONE);
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    if loses_epochs {
+        fs::remove_file(directory.join("leader-epoch-checkpoint")).unwrap();
+    }
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 3);
+    for value in ["x", "y", "z"] {
+        three.client(3).append(&topic, 0, batch(&[value]));
+    }
+    three.start_broker(2);
+    wait_for_isr(&three, 3, &topic, 2);
+    three.move_to(&topic, &[2]);
+    let fetched = three.client(2).fetch(&topic, 0, 1);
+    assert_eq!(values(fetched.records), ["x", "y", "z"]);
+}
+
+#[test]
+fn an_emptied_replica_detects_a_divergence() {
+    emptied_replica_follows_unclean_leader(false);
+}
+
+#[test]
+fn an_emptied_replica_without_its_epoch_file_detects_a_divergence() {
+    emptied_replica_follows_unclean_leader(true);
+}
+
+#[test]
+fn deleted_records_stay_deleted_when_all_replicas_are_killed() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    set(
+        &mut three.client(1),
+        TOPIC,
+        "t",
+        "unclean.leader.election.enable",
+        "true",
+    );
+    three.client(2).append(&topic, 0, batch(&["a", "b", "c"]));
+    assert_eq!(
+        delete(&mut three.client(2), &topic, 2),
+        (ErrorCode::NONE, 2)
+    );
+    three.take(2).kill();
+    three.take(3).kill();
+    for id in [3, 2] {
+        three.start_broker(id);
+        three.wait_for_leader(&topic, id as i32);
+        assert_eq!(earliest(&mut three.client(id), &topic).0, 2, "broker {id}");
+        three.take(id).kill();
+    }
+}
+
+const EAGER_CLEANER: [&str; 5] = [
+    "log.cleanup.policy=compact",
+    "log.cleaner.backoff.ms=20",
+    "log.cleaner.delete.retention.ms=0",
+    "log.cleaner.min.cleanable.ratio=0",
+    "log.roll.ms=1",
+];
+
+fn put(client: &mut Client, topic: &Topic, key: &str, value: Option<&str>) {
+    let mut records = builder();
+    records.push(
+        Timestamp(now_ms()),
+        Some(key.as_bytes()),
+        value.map(str::as_bytes),
+        &[],
+    );
+    client.append(topic, 0, records.finish());
+}
+
+/// The files of a partition with their contents, but for those that vanish meanwhile.
+fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter_map(|path| Some((path.clone(), fs::read(path).ok()?)))
+        .collect()
+}
+
+/// Whether a record that the broker serves has this text in its key or value.
+fn serves(client: &mut Client, topic: &Topic, text: &str) -> bool {
+    let mut offset = 0;
+    loop {
+        let fetched = client.fetch(topic, 0, offset);
+        assert_eq!(fetched.response.error_code, ErrorCode::NONE);
+        if fetched
+            .records
+            .windows(text.len())
+            .any(|bytes| bytes == text.as_bytes())
+        {
+            return true;
+        }
+        match crate::records::headers(fetched.records).last() {
+            Some(header) => offset = header.next_offset().0,
+            None => return false,
+        }
+    }
+}
+
+/// Produces to broker 1 until compaction has removed that text on these brokers.
+fn compact_away(three: &Three, topic: &Topic, brokers: &[usize], text: &str) {
+    let mut leader = three.client(1);
+    let is_served = || {
+        put(&mut leader, topic, "filler", Some("filler"));
+        brokers
+            .iter()
+            .any(|id| serves(&mut three.client(*id), topic, text))
+    };
+    until(is_served, |is_served| !is_served);
+}
+
+#[test]
+fn tombstones_stay_until_all_replicas_are_in_the_isr() {
+    let mut three = Three::start(&EAGER_CLEANER);
+    let topic = three.topic_on("t", &[1, 2, 3]);
+    let mut client = three.client(1);
+    put(&mut client, &topic, "deleted", Some("secret"));
+    three.take(3).stop();
+    wait_for_isr(&three, 2, &topic, 2);
+    put(&mut client, &topic, "deleted", None);
+    // The first pass sets the tombstone's delete horizon, and any later one could remove it.
+    for _ in 0..3 {
+        put(&mut client, &topic, "filler", Some("outdated"));
+        compact_away(&three, &topic, &[1, 2], "outdated");
+    }
+    for id in [1, 2] {
+        assert!(
+            serves(&mut three.client(id), &topic, "deleted"),
+            "broker {id}"
+        );
+    }
+    three.start_broker(3);
+    wait_for_isr(&three, 1, &topic, 3);
+    compact_away(&three, &topic, &[1, 2, 3], "deleted");
+}
+
+#[test]
+fn a_deleted_key_does_not_return_with_a_restored_replica() {
+    let mut three = Three::start(&EAGER_CLEANER);
+    let topic = three.topic_on("t", &[1, 2]);
+    let mut client = three.client(1);
+    put(&mut client, &topic, "deleted", Some("secret"));
+    let directory = three.broker(2).partition(&topic, 0);
+    let backup = files(&directory);
+    put(&mut client, &topic, "kept", Some("value"));
+    put(&mut client, &topic, "deleted", None);
+    compact_away(&three, &topic, &[1], "deleted");
+    three.take(2).kill();
+    wait_for_isr(&three, 1, &topic, 1);
+    fs::remove_dir_all(&directory).unwrap();
+    fs::create_dir(&directory).unwrap();
+    for (path, content) in backup {
+        fs::write(path, content).unwrap();
+    }
+    three.start_broker(2);
+    wait_for_isr(&three, 1, &topic, 2);
+    three.move_to(&topic, &[2]);
+    assert!(serves(&mut three.client(2), &topic, "kept"));
+    assert!(!serves(&mut three.client(2), &topic, "deleted"));
+}
+
+#[test]
+fn fetches_with_a_wrong_cluster_id_topic_id_or_broker_epoch_are_refused() {
+    let three = Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    let mut client = three.client(1);
+    let stale = FetchRequest {
+        replica_state: FetchReplicaState {
+            replica_id: 2,
+            replica_epoch: 0,
+        },
+        ..fetch_request(&topic, &[(0, 0)])
+    };
+    let error = client.fetch_all(17, &stale)[0].response.error_code;
+    assert_eq!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let mut other_topic = stale.clone();
+    other_topic.topics[0].topic_id.0[0] ^= 1;
+    let error = client.fetch_all(17, &other_topic)[0].response.error_code;
+    assert_eq!(error, ErrorCode::UNKNOWN_TOPIC_ID);
+    let foreign = FetchRequest {
+        cluster_id: Some("another".into()),
+        ..stale
+    };
+    let response: FetchResponse<'_> = client.call(17, &foreign);
+    assert_eq!(response.error_code, ErrorCode::INCONSISTENT_CLUSTER_ID);
+    let warnings = until(
+        || three.broker(1).said(),
+        |log| log.contains("INCONSISTENT_CLUSTER_ID"),
+    );
+    assert!(!warnings.contains("UNKNOWN_TOPIC_ID"), "{warnings}");
+}
+
+#[test]
+fn followers_that_serve_consumers_get_the_high_watermark_at_once() {
+    let three = Three::start(&[
+        "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        "replica.fetch.wait.max.ms=600000",
+        "replica.socket.timeout.ms=900000",
+        "replica.lag.time.max.ms=900000",
+    ]);
+    let topic = three.topic_on("t", &[1, 2, 3]);
+    for _ in 0..20 {
+        let offset = three.client(1).append(&topic, 0, batch(&["a"]));
+        for mut follower in [2, 3].map(|id| three.client(id)) {
+            let fetch = || values(follower.fetch(&topic, 0, offset).records);
+            until(fetch, |values| *values == ["a"]);
+        }
+    }
+}
+
+#[test]
+fn a_follower_describes_its_producers() {
+    let three = Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    three.client(1).append(&topic, 0, sequenced(7, 0, 0, 3));
+    let request = DescribeProducersRequest {
+        topics: vec![DescribeProducersTopic {
+            name: "t".into(),
+            partition_indexes: vec![0],
+        }],
+    };
+    let mut follower = three.client(2);
+    until(|| partition(&mut follower, &topic), Option::is_some);
+    let response: DescribeProducersResponse<'_> = follower.call(0, &request);
+    let described = &response.topics[0].partitions[0];
+    assert_eq!(described.error_code, ErrorCode::NONE);
+    assert_eq!(described.active_producers[0].last_sequence, 2);
+}
+
+#[test]
+fn a_throttled_follower_stops_after_the_fetch_that_uses_up_the_quota() {
+    let three = Three::start(&[]);
+    let mut client = three.client(1);
+    let topic = three.topic_on("throttled", &[1]);
+    let records = large(900_000);
+    for _ in 0..4 {
+        client.append(&topic, 0, records.clone());
+    }
+    set(
+        &mut client,
+        TOPIC,
+        "throttled",
+        "follower.replication.throttled.replicas",
+        "*",
+    );
+    set(
+        &mut three.client(2),
+        BROKER,
+        "2",
+        "follower.replication.throttled.rate",
+        "1",
+    );
+    assert_eq!(
+        reassign(&mut client, &topic, Some(&[1, 2])),
+        ErrorCode::NONE
+    );
+    until(|| three.log(2, &topic).len(), |bytes| *bytes > 0);
+    // Records of a later topic reach the follower after a second fetch of the throttled one would have.
+    let later = three.topic_on("later", &[1, 2]);
+    client.append(&later, 0, batch(&["a"]));
+    let copied = log_bytes(&three.broker(2).partition(&topic, 0));
+    assert_eq!(copied, records.len() as u64);
+}
