@@ -32,7 +32,7 @@ pub(super) fn begin(
     if !asks_for_it {
         return Ok(head.reply(&unknown(&request, head.version)));
     }
-    let ask = Ask::Inspect(InspectAsk::Quorum);
+    let ask = Ask::Inspect(InspectAsk::QuorumProgress);
     context.asks.asks.push((Context::CONTROLLER, ask));
     let waiting = DescribeQuorum { head: *head };
     Ok(Progress::Wait(Pending::DescribeQuorum(waiting)))
@@ -63,7 +63,7 @@ fn unknown<'a>(request: &DescribeQuorumRequest<'a>, version: i16) -> DescribeQuo
 impl DescribeQuorum {
     /// The owner has told how the quorum stands.
     pub(super) fn answered(self, now: Now, answer: Inspected) -> Progress {
-        let Inspected::Quorum(quorum) = answer else {
+        let Inspected::QuorumProgress(quorum, progress) = answer else {
             unreachable!("the quorum was asked for")
         };
         let version = self.head.version;
@@ -78,7 +78,7 @@ impl DescribeQuorum {
             last_fetch_timestamp: now.wall.0,
             last_caught_up_timestamp: now.wall.0,
         });
-        let readers = quorum.readers.iter().map(|reader| QuorumReplica {
+        let readers = progress.iter().map(|reader| QuorumReplica {
             replica_id: reader.id.0,
             replica_directory_id: match version {
                 2.. => reader.directory,
@@ -90,8 +90,7 @@ impl DescribeQuorum {
         });
         // A broker that has not fetched from this process is known by its session.
         let others = quorum.observers.iter().filter(|observer| {
-            observer.id != quorum.leader
-                && quorum.readers.iter().all(|reader| reader.id != observer.id)
+            observer.id != quorum.leader && progress.iter().all(|reader| reader.id != observer.id)
         });
         let others = others.map(|observer| {
             let silent_us = now.monotonic_us.saturating_sub(observer.heard_us);

@@ -192,12 +192,13 @@ fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progr
             epoch: LeaderEpoch(asked.last_fetched_epoch),
         },
         until_us: context.now.monotonic_us + wait_us,
-        reader: (reader.id.0 >= 0).then_some(reader),
     };
-    context
-        .asks
-        .asks
-        .push((Context::CONTROLLER, Ask::MetadataLog(ask)));
+    let ask = if reader.id.0 >= 0 {
+        Ask::ObserveMetadataLog(ask, Box::new(reader))
+    } else {
+        Ask::MetadataLog(ask)
+    };
+    context.asks.asks.push((Context::CONTROLLER, ask));
     Ok(wait(FromBroker::Log(*head)))
 }
 

@@ -356,7 +356,6 @@ impl Shard {
             epoch: controller.epoch,
             log_end: controller.store.log().log_end(),
             voters: state.quorum.voters.clone().unwrap_or_else(registered),
-            readers: controller.published.readers(),
             observers: controller.sessions.observers().collect(),
         }
     }

@@ -21,6 +21,8 @@ pub enum InspectAsk {
     Space,
     /// The metadata log's quorum (shard 0). -> `Quorum`.
     Quorum,
+    /// The same with the observers' progress. -> `QuorumProgress`.
+    QuorumProgress,
     /// Where epochs end. -> `EpochEnds`.
     EpochEnds(Vec<EpochPart>),
     /// The producers of partitions, each with its place in the request. -> `Producers`.
@@ -44,6 +46,8 @@ pub enum Inspected {
     Space(Vec<Option<Space>>),
     /// How the quorum stands.
     Quorum(QuorumState),
+    /// The same, and what their fetches show of the observers.
+    QuorumProgress(Box<QuorumState>, Vec<ReaderProgress>),
     /// By the parts' index: the epoch and the offset behind its last record, both -1 if unknown.
     EpochEnds(Vec<(u32, EpochEnd)>),
     /// By the parts' index.
@@ -75,8 +79,6 @@ pub struct QuorumState {
     pub voters: Vec<VoterNode>,
     /// The brokers that follow the log.
     pub observers: Vec<Observer>,
-    /// What their fetches show of them.
-    pub readers: Vec<ReaderProgress>,
 }
 
 /// The size of a partition's log.
@@ -136,6 +138,9 @@ impl Shard {
             }
             InspectAsk::Times(parts) => return self.times(from, parts, out),
             InspectAsk::Quorum => Inspected::Quorum(self.quorum()),
+            InspectAsk::QuorumProgress => {
+                Inspected::QuorumProgress(Box::new(self.quorum()), self.metadata_readers())
+            }
             InspectAsk::Groups(filter) => Inspected::Groups(self.list_groups(&filter)),
             InspectAsk::EpochEnds(parts) => {
                 let ends = parts.iter().map(|part| (part.index, self.epoch_end(part)));

@@ -9,7 +9,7 @@ use super::checkpoints::{CheckpointMail, CutLog, HighWatermark};
 use super::delete_records::DeletePart;
 use super::inspect::{InspectAsk, Inspected};
 use super::moves::MovePart;
-use super::published::{LogAnswer, LogAsk, SnapshotPart};
+use super::published::{LogAnswer, LogAsk, LogReader, SnapshotPart};
 use super::quotas::{Debit, Way};
 use crate::group::{Call, Reply};
 use crate::io::{File, FileRange, Pieces, Socket};
@@ -265,6 +265,8 @@ pub enum Ask {
     Admin(AdminAsk),
     /// Read what follows in the metadata log (shard 0).
     MetadataLog(LogAsk),
+    /// The same for a broker that names itself.
+    ObserveMetadataLog(LogAsk, Box<LogReader>),
     /// Read a snapshot of it from that byte on (shard 0).
     MetadataSnapshot(LogPosition, usize),
     /// Hand a request on to the controller of the cluster (shard 0).

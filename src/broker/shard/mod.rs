@@ -483,7 +483,10 @@ impl Shard {
                 }
                 Ask::Inspect(ask) => self.inspect(from, ask, out),
                 // The worker has the conversation with controllers: an ask that it did not look at comes back to it.
-                Ask::MetadataLog(ask) => self.read_metadata_log(now, from, ask, out),
+                Ask::MetadataLog(ask) => self.read_metadata_log(now, from, ask, None, out),
+                Ask::ObserveMetadataLog(ask, reader) => {
+                    self.read_metadata_log(now, from, ask, Some(*reader), out)
+                }
                 Ask::MetadataSnapshot(id, position) => {
                     self.read_metadata_snapshot(from, id, position, out);
                 }

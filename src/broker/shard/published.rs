@@ -54,8 +54,6 @@ pub struct LogAsk {
     pub after: LogPosition,
     /// Until when it waits for more, microseconds.
     pub until_us: u64,
-    /// Who asks.
-    pub reader: Option<LogReader>,
 }
 
 /// What it gets.
@@ -115,11 +113,6 @@ impl Published {
             readers: SortedMap::new(),
             reported_us: None,
         }
-    }
-
-    /// The observers that have fetched.
-    pub(super) fn readers(&self) -> Vec<ReaderProgress> {
-        self.readers.values().copied().collect()
     }
 
     fn record_fetch(&mut self, now: Now, reader: LogReader, offset: Offset) {
@@ -254,12 +247,19 @@ impl Controller {
 }
 
 impl Shard {
+    /// The observers that have fetched the metadata log from this controller.
+    pub(super) fn metadata_readers(&self) -> Vec<ReaderProgress> {
+        let controller = self.controller.as_ref().expect("shard 0 is asked");
+        controller.published.readers.values().copied().collect()
+    }
+
     /// Answers a broker that follows the metadata log, now or when there is more.
     pub(super) fn read_metadata_log(
         &mut self,
         now: Now,
         from: ReturnTo,
         ask: LogAsk,
+        reader: Option<LogReader>,
         out: &mut Outbox,
     ) {
         let controller = self.controller.as_mut().expect("shard 0 is asked");
@@ -270,10 +270,7 @@ impl Shard {
                 || divergence
                     .is_some_and(|shared| shared.end < committed || ask.after.end <= committed)
         };
-        if let Some(reader) = ask
-            .reader
-            .filter(|reader| reader.committed.is_some_and(shows_loss))
-        {
+        if let Some(reader) = reader.filter(|reader| reader.committed.is_some_and(shows_loss)) {
             let shared = divergence.unwrap_or(published.end());
             out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
             let reported_for_us = published.record_report(now);
@@ -288,7 +285,7 @@ impl Shard {
         if let Some(shared) = divergence {
             return out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
         }
-        if let Some(reader) = ask.reader {
+        if let Some(reader) = reader {
             published.record_fetch(now, reader, ask.after.end);
         }
         if ask.after == published.end() && ask.until_us > now.monotonic_us {
