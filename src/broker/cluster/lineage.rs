@@ -113,6 +113,7 @@ mod tests {
 
     fn election(leader: i32) -> MetadataRecord<'static> {
         MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: 0,
             topic_id: TOPIC,
             leader,
             ..Default::default()
