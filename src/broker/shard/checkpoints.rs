@@ -21,7 +21,9 @@ mod writer;
 pub(super) use mail::CheckpointMail;
 
 use super::mail::ClosedLog;
-use super::{Change, FoundDirectory, Mail, Outbox, ReturnTo, Shard};
+use super::{
+    Change, ControlMessage, ControlPlane, FoundDirectory, Mail, Outbox, Partitions, ReturnTo, Shard,
+};
 use crate::log;
 use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};
@@ -184,24 +186,10 @@ impl Checkpoints {
     }
 }
 
-impl Shard {
-    /// A log of this shard is durable up to there, which shard 0 writes down.
-    pub(super) fn durable(&mut self, slot: u32, recovery_point: Offset, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        if partition.has_lowered_checkpoints() {
-            return;
-        }
-        let mail = Mail::Durable {
-            log_dir: partition.log_dir,
-            topic: partition.topic.clone(),
-            partition: partition.id,
-            recovery_point,
-        };
-        out.mail.push_back((ShardId(0), mail));
-    }
-
+impl ControlPlane {
     pub(super) fn note_durable(
         &mut self,
+        partitions: &Partitions,
         now: Now,
         log_dir: usize,
         topic: Arc<str>,
@@ -209,10 +197,10 @@ impl Shard {
         recovery_point: Offset,
     ) {
         // A log that was deleted meanwhile: one of the same name may be there already.
-        if !self.holds(partition) {
+        if !partitions.holds(partition) {
             return;
         }
-        let interval_us = u64::from(self.config.recovery_point_checkpoint_ms) * 1000;
+        let interval_us = u64::from(partitions.config.recovery_point_checkpoint_ms) * 1000;
         let key = (topic, partition.index.0);
         let (file, due_us) = (
             Kind::RecoveryPoints.of(log_dir),
@@ -225,16 +213,17 @@ impl Shard {
     /// A log begins there now; nothing where it begins with its first segment.
     pub(super) fn note_log_start(
         &mut self,
+        partitions: &Partitions,
         now: Now,
         log_dir: usize,
         topic: Arc<str>,
         partition: PartitionId,
         log_start: Option<Offset>,
     ) {
-        if !self.holds(partition) {
+        if !partitions.holds(partition) {
             return;
         }
-        let interval_us = u64::from(self.config.log_start_checkpoint_ms) * 1000;
+        let interval_us = u64::from(partitions.config.log_start_checkpoint_ms) * 1000;
         let key = (topic, partition.index.0);
         let (file, due_us) = (Kind::LogStarts.of(log_dir), now.monotonic_us + interval_us);
         self.checkpoints.set(file, &key, log_start, due_us);
@@ -243,13 +232,14 @@ impl Shard {
     /// A log is compacted up to there: written at once, as in Kafka.
     pub(super) fn note_cleaned(
         &mut self,
+        partitions: &Partitions,
         now: Now,
         log_dir: usize,
         topic: Arc<str>,
         partition: PartitionId,
         cleaned: Offset,
     ) {
-        if !self.holds(partition) {
+        if !partitions.holds(partition) {
             return;
         }
         let key = (topic, partition.index.0);
@@ -263,9 +253,14 @@ impl Shard {
 
     /// The high watermarks of a shard's partitions with several replicas, as they are each
     /// `replica.high.watermark.checkpoint.interval.ms`.
-    pub(super) fn note_high_watermarks(&mut self, now: Now, marks: Vec<HighWatermark>) {
+    pub(super) fn note_high_watermarks(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        marks: Vec<HighWatermark>,
+    ) {
         for mark in marks {
-            if !self.holds(mark.partition) {
+            if !partitions.holds(mark.partition) {
                 continue;
             }
             let key = (mark.topic, mark.partition.index.0);
@@ -282,7 +277,14 @@ impl Shard {
     }
 
     /// A log is about to lie in another log directory: its shard hears when the files there know it.
-    pub(super) fn note_place(&mut self, now: Now, from: ShardId, log: ClosedLog, out: &mut Outbox) {
+    pub(super) fn note_place(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        from: ShardId,
+        log: ClosedLog,
+        out: &mut Outbox,
+    ) {
         let ClosedLog {
             log_dir,
             topic,
@@ -290,7 +292,7 @@ impl Shard {
             first_segment,
             remembered,
         } = log;
-        if !self.holds(partition) || self.checkpoints.stopped {
+        if !partitions.holds(partition) || self.checkpoints.stopped {
             let is_written = false;
             let mail = Mail::PlaceNoted {
                 partition,
@@ -318,16 +320,21 @@ impl Shard {
 
     /// Partitions that a change takes from this broker go out of the files. Says whether the install has to wait for
     /// that.
-    pub(super) fn forget_departed(&mut self, install: u64, change: &Change) -> bool {
-        if self.id != ShardId(0) {
+    pub(super) fn forget_departed(
+        &mut self,
+        partitions: &Partitions,
+        install: u64,
+        change: &Change,
+    ) -> bool {
+        if partitions.id != ShardId(0) {
             return false;
         }
-        let me = self.config.node_id;
+        let me = partitions.config.node_id;
         let mut departed = SortedSet::new();
         for topic in change
             .touched
             .iter()
-            .filter_map(|id| self.image.topic_by_id(*id))
+            .filter_map(|id| partitions.image.topic_by_id(*id))
         {
             for (index, before) in &topic.partitions {
                 let id = PartitionId {
@@ -346,22 +353,47 @@ impl Shard {
         self.checkpoints.wait_for(files, Awaiting::Install(install))
     }
 
-    /// The start of a member has found a partition's directory (shard 0).
-    pub fn note_found(&mut self, id: PartitionId, found: &FoundDirectory) {
-        let key = (found.log_dir, (found.topic.clone(), id.index.0));
-        self.checkpoints.found.insert(key, id);
-    }
-
     /// Partitions that went while the broker was away go out of the files, before its first image makes others of
     /// their names.
-    pub(super) fn forget_strays(&mut self, from: ReturnTo, image: &Image, out: &mut Outbox) {
+    pub(super) fn forget_strays(
+        &mut self,
+        partitions: &Partitions,
+        from: ReturnTo,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
         let found = std::mem::take(&mut self.checkpoints.found);
         let stays = |log_dir, key: &(Arc<str>, i32)| {
             let id = found.get(&(log_dir, key.clone()));
-            id.is_some_and(|id| image.has_replica(*id, self.config.node_id))
+            id.is_some_and(|id| image.has_replica(*id, partitions.config.node_id))
         };
         let files = self.checkpoints.retain(stays);
         self.await_checkpoints(files, Awaiting::FirstImage(from), out);
+    }
+}
+
+impl Partitions {
+    /// A log of this shard is durable up to there, which shard 0 writes down.
+    pub(super) fn durable(&mut self, slot: u32, recovery_point: Offset, out: &mut Outbox) {
+        let partition = self.slot(slot);
+        if partition.has_lowered_checkpoints() {
+            return;
+        }
+        let mail = ControlMessage::Durable {
+            log_dir: partition.log_dir,
+            topic: partition.topic.clone(),
+            partition: partition.id,
+            recovery_point,
+        };
+        out.send_control(mail);
+    }
+}
+
+impl Shard {
+    /// The start of a member has found a partition's directory (shard 0).
+    pub fn note_found(&mut self, id: PartitionId, found: &FoundDirectory) {
+        let key = (found.log_dir, (found.topic.clone(), id.index.0));
+        self.control.checkpoints.found.insert(key, id);
     }
 }
 

@@ -1,14 +1,14 @@
 //! How far a partition is committed, and what goes on then: the answers to producers, the groups' replies, long
-//! polls. Code that moves a log or hears of a follower calls [`Shard::commit`], the one place where the partition's
+//! polls. Code that moves a log or hears of a follower calls [`Partitions::commit`], the one place where the partition's
 //! leadership is asked.
 
 use super::checkpoints::HighWatermark;
-use super::mail::{Mail, Produced};
+use super::mail::Produced;
 use super::produce::PendingAck;
-use super::{Outbox, Shard};
+use super::{ControlMessage, Outbox, Partitions, Shard};
 use crate::metrics::FollowerReport;
 use crate::replica;
-use crate::types::{Now, Offset, ShardId};
+use crate::types::{Now, Offset};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
 
@@ -201,7 +201,7 @@ impl Waiters {
 /// So much later those are looked at again that wait for this broker's own disk, microseconds.
 const LOOK_AGAIN_US: u64 = 100_000;
 
-impl Shard {
+impl Partitions {
     /// The log has gone on, or a replica that counts: what is committed now is told to the log, and what has waited
     /// for it goes on.
     pub(super) fn commit(&mut self, now: Now, slot: u32, out: &mut Outbox) {
@@ -244,15 +244,6 @@ impl Shard {
         if partition.leadership.waits_for_others() && is_first && due_us < u64::MAX {
             self.set_acks_due(slot, Some(due_us));
         }
-    }
-
-    /// The partition is not served here any more: producers, readers and groups that wait for it look for its leader.
-    pub(super) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
-        for ack in self.slot(slot).waiters.take() {
-            self.produced(ack.place, elsewhere(), out);
-        }
-        self.wake_watchers(slot, out);
-        self.give_groups_up(slot, out);
     }
 
     /// Followers do not come any more: producers that wait for them send their records to the next leader, which may
@@ -313,8 +304,8 @@ impl Shard {
             partition: partition.id,
             offset: partition.store.log().high_watermark(),
         });
-        let mail = Mail::HighWatermarks(marks.collect());
-        out.mail.push_back((ShardId(0), mail));
+        let mail = ControlMessage::HighWatermarks(marks.collect());
+        out.send_control(mail);
     }
 
     fn set_acks_due(&mut self, slot: u32, due_us: Option<u64>) {
@@ -325,6 +316,18 @@ impl Shard {
         if let Some(due_us) = due_us {
             self.late_acks.insert((due_us, slot));
         }
+    }
+}
+
+impl Shard {
+    /// The partition is not served here any more: producers, readers and groups that wait for it look for its leader.
+    pub(super) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
+        for ack in self.partitions.slot(slot).waiters.take() {
+            self.partitions.produced(ack.place, elsewhere(), out);
+        }
+        self.partitions.wake_watchers(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
     }
 }
 

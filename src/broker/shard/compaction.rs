@@ -10,7 +10,8 @@
 //! below the high watermark, so all replicas have them then.
 
 use super::commit::Leadership;
-use super::{Life, Mail, Outbox, Partition, Shard};
+use super::moves::Moves;
+use super::{ControlMessage, Life, Outbox, Partition, Partitions};
 use crate::config::TopicConfig;
 use crate::limits::{
     COMPACTION_BUFFER_BYTES_MIN, COMPACTION_RETRY_US, COMPACTION_STEP_BYTES_MAX,
@@ -19,11 +20,11 @@ use crate::limits::{
 use crate::log::CompactionRules;
 use crate::mutation::{Mutation, planted};
 use crate::store::CompactionMeans;
-use crate::types::{Now, Offset, PartitionId, ShardId};
+use crate::types::{Now, Offset, PartitionId};
 
 /// The pass that is under way on a shard, and when to go on with it, or to look for the next.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct Cleaner {
     of: Option<PartitionId>,
     due_us: u64,
     /// When its last step began.
@@ -33,35 +34,49 @@ pub(super) struct Turn {
 /// A step is in flight: its end says when the next is due.
 const AWAITED_US: u64 = u64::MAX;
 
-impl Shard {
+impl Cleaner {
     /// When compaction wants to hear that time has passed.
-    pub(super) fn compaction_due_us(&self) -> Option<u64> {
-        let is_on = self.config.cleaner.is_enabled && !self.is_stopping();
-        Some(self.compaction.due_us).filter(|due_us| is_on && *due_us != AWAITED_US)
+    pub(super) fn compaction_due_us(&self, partitions: &Partitions) -> Option<u64> {
+        let is_on = partitions.config.cleaner.is_enabled && !partitions.is_stopping();
+        Some(self.due_us).filter(|due_us| is_on && *due_us != AWAITED_US)
     }
 
     /// Does what is due of compaction.
-    pub(super) fn compact(&mut self, now: Now, out: &mut Outbox) {
-        match self.compaction.of {
-            Some(id) => self.go_on_compacting(now, id, out),
-            None => self.begin_compaction(now, out),
+    pub(super) fn compact(
+        &mut self,
+        partitions: &mut Partitions,
+        moves: &Moves,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        match self.of {
+            Some(id) => self.go_on_compacting(partitions, now, id, out),
+            None => self.begin_compaction(partitions, moves, now, out),
         }
     }
 
     /// The rate limit of compaction has changed: ends a pause that was computed from the old one.
     pub(super) fn hurry_compaction(&mut self) {
-        if self.compaction.due_us != AWAITED_US {
-            self.compaction.due_us = 0;
+        if self.due_us != AWAITED_US {
+            self.due_us = 0;
         }
     }
 
-    fn begin_compaction(&mut self, now: Now, out: &mut Outbox) {
-        self.compaction.due_us = now.monotonic_us.saturating_add(self.cleaner_backoff_us());
-        let dirty = self.partitions.slots().filter_map(|slot| {
-            let partition = self.slots[slot as usize].as_ref()?;
+    fn begin_compaction(
+        &mut self,
+        partitions: &mut Partitions,
+        moves: &Moves,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        self.due_us = now
+            .monotonic_us
+            .saturating_add(partitions.cleaner_backoff_us());
+        let dirty = partitions.roster.slots().filter_map(|slot| {
+            let partition = partitions.slots[slot as usize].as_ref()?;
             if !may_be_compacted(partition)
                 || is_loading(partition)
-                || self.is_to_move(partition.id)
+                || moves.is_to_move(partition.id)
             {
                 return None;
             }
@@ -75,27 +90,27 @@ impl Shard {
         let Some((_, id, slot)) = dirty.max_by(|a, b| a.0.total_cmp(&b.0)) else {
             return;
         };
-        let cleaner = &self.config.cleaner;
+        let cleaner = &partitions.config.cleaner;
         let means = CompactionMeans {
-            map_bytes_max: cleaner.dedupe_bytes / u64::from(self.shards),
+            map_bytes_max: cleaner.dedupe_bytes / u64::from(partitions.shards),
             map_load: cleaner.load_factor,
             // One half to read into, one to write from.
-            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(self.shards) / 2)
+            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(partitions.shards) / 2)
                 .max(COMPACTION_BUFFER_BYTES_MIN),
             // Four steps a second at least.
-            step_bytes: ((self.cleaner_bytes_per_second() / 4.0) as u64)
+            step_bytes: ((partitions.cleaner_bytes_per_second() / 4.0) as u64)
                 .clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX),
-            seed: self.random.draw(),
+            seed: partitions.random.draw(),
         };
-        self.compaction = Turn {
+        *self = Cleaner {
             of: Some(id),
             due_us: AWAITED_US,
             begun_us: now.monotonic_us,
         };
-        let assigned = self.newest_image().partition(id.topic, id.index);
+        let assigned = partitions.newest_image().partition(id.topic, id.index);
         let is_isr_complete =
             assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
-        let partition = self.slot(slot);
+        let partition = partitions.slot(slot);
         // A leader learns of a smaller ISR before the image has it.
         let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());
         let is_replica_missing = !is_isr_complete || has_shrunk;
@@ -105,43 +120,56 @@ impl Shard {
         store.begin_compaction(&rules, &means, now, &mut out.operations);
     }
 
-    fn go_on_compacting(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
-        let Some((slot, partition)) = self.find(id) else {
+    fn go_on_compacting(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, partition)) = partitions.find(id) else {
             // The topic is gone, and its files with it.
-            return self.compaction = Turn::default();
+            return *self = Cleaner::default();
         };
         let may_swap = !is_loading(partition);
         if !may_be_compacted(partition) {
-            return self.give_compaction_up(slot, out);
+            return self.give_compaction_up(partitions, slot, out);
         }
         let goes_on = partition
             .store
             .go_on_compacting(may_swap, &mut out.operations);
         match goes_on {
             true => {
-                self.compaction.begun_us = now.monotonic_us;
-                self.compaction.due_us = AWAITED_US;
+                self.begun_us = now.monotonic_us;
+                self.due_us = AWAITED_US;
             }
             false => {
-                self.compaction.due_us = now.monotonic_us.saturating_add(COMPACTION_RETRY_US);
+                self.due_us = now.monotonic_us.saturating_add(COMPACTION_RETRY_US);
             }
         }
     }
 
     /// A step has ended: the next follows when what this one has moved is within the rate.
-    pub(super) fn compaction_stepped(&mut self, slot: u32, bytes: u64, out: &mut Outbox) {
-        if !may_be_compacted(self.slot(slot)) || self.is_stopping() {
-            return self.give_compaction_up(slot, out);
+    pub(super) fn compaction_stepped(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        bytes: u64,
+        out: &mut Outbox,
+    ) {
+        if !may_be_compacted(partitions.slot(slot)) || partitions.is_stopping() {
+            return self.give_compaction_up(partitions, slot, out);
         }
-        let seconds = bytes as f64 / self.cleaner_bytes_per_second().max(1.0);
+        let seconds = bytes as f64 / partitions.cleaner_bytes_per_second().max(1.0);
         let pause_us = (seconds * 1e6) as u64;
-        let turn = &mut self.compaction;
-        turn.due_us = turn.begun_us.saturating_add(pause_us).min(AWAITED_US - 1);
+
+        self.due_us = self.begun_us.saturating_add(pause_us).min(AWAITED_US - 1);
     }
 
     /// A pass is over. Where it came to its end the next log is looked for at once.
     pub(super) fn compaction_ended(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         slot: u32,
         cleaned: Option<Offset>,
@@ -149,37 +177,44 @@ impl Shard {
     ) {
         let pause_us = match cleaned {
             Some(_) => 0,
-            None => self.cleaner_backoff_us(),
+            None => partitions.cleaner_backoff_us(),
         };
-        let partition = self.slot(slot);
+        let partition = partitions.slot(slot);
         let id = partition.id;
         if let Some(cleaned) = cleaned {
-            let mail = Mail::Cleaned {
+            let mail = ControlMessage::Cleaned {
                 log_dir: partition.log_dir,
                 topic: partition.topic.clone(),
                 partition: partition.id,
                 cleaned,
             };
-            out.mail.push_back((ShardId(0), mail));
+            out.send_control(mail);
         }
-        if self.compaction.of == Some(id) {
-            self.compaction = Turn {
+        if self.of == Some(id) {
+            *self = Cleaner {
                 due_us: now.monotonic_us.saturating_add(pause_us),
-                ..Turn::default()
+                ..Cleaner::default()
             };
         }
     }
 
     /// Whatever is under way on this partition comes to nothing.
-    pub(super) fn give_compaction_up(&mut self, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
+    pub(super) fn give_compaction_up(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
         partition.store.give_compaction_up(&mut out.operations);
         let id = partition.id;
-        if self.compaction.of == Some(id) {
-            self.compaction = Turn::default();
+        if self.of == Some(id) {
+            *self = Cleaner::default();
         }
     }
+}
 
+impl Partitions {
     /// This shard's share.
     fn cleaner_bytes_per_second(&self) -> f64 {
         self.config.cleaner.io_bytes_per_second / f64::from(self.shards)

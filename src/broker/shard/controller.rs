@@ -13,7 +13,10 @@ use super::published::Published;
 use super::random::Random;
 use super::reserve::Reserve;
 use super::settings;
-use super::{Outbox, QuorumState, ReplicaNews, ReturnTo, Shard, Waiting};
+use super::{
+    ControlPlane, ControlTask, Outbox, Partitions, QuorumState, ReplicaNews, ReturnTo, Shard,
+    Waiting,
+};
 use crate::batch::{self, Rules, TimestampType};
 use crate::config::{self, BrokerConfig};
 use crate::controller::{self, Cluster, Sessions};
@@ -334,7 +337,7 @@ impl Controller {
     }
 }
 
-impl Shard {
+impl ControlPlane {
     /// How the metadata log's quorum stands.
     pub(super) fn quorum(&self) -> QuorumState {
         let controller = self.controller.as_ref().expect("shard 0 is asked");
@@ -360,57 +363,20 @@ impl Shard {
         }
     }
 
-    /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.
-    pub fn committed_image(&self) -> &Image {
-        let controller = self.controller.as_ref();
-        controller.map_or(self.image(), |it| &it.state.image)
-    }
-
-    /// The offset of the last record in [`Shard::committed_image`].
-    pub(crate) fn committed_offset(&self) -> Offset {
-        self.controller
-            .as_ref()
-            .map_or(self.image_offset, Controller::committed_offset)
-    }
-
-    /// Whether the controller runs on this shard.
-    pub(crate) fn has_controller(&self) -> bool {
-        self.controller.is_some()
-    }
-
-    /// Runs the controller on this shard.
-    pub(crate) fn host_controller(&mut self, controller: Controller) {
-        self.controller = Some(controller);
-    }
-
-    /// The listeners are open, so brokers' sessions may expire from now on.
-    pub(crate) fn resume_controller(&mut self) {
-        if let Some(controller) = &mut self.controller {
-            controller.paused_until_us = 0;
-        }
-    }
-
-    /// All shards have applied the metadata up to that offset.
-    pub(crate) fn release_admin_responses(&mut self, applied: Offset, out: &mut Outbox) {
-        let Some(controller) = &mut self.controller else {
-            return;
-        };
-        controller.applied = controller.applied.max(applied);
-        while let Some((_, to, response)) = controller
-            .held
-            .pop_front_if(|(offset, ..)| *offset <= applied)
-        {
-            out.answer(to, Answer::Admin(response));
-        }
-    }
-
-    pub(super) fn admin(&mut self, now: Now, from: ReturnTo, ask: AdminAsk, out: &mut Outbox) {
+    pub(super) fn admin(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        from: ReturnTo,
+        ask: AdminAsk,
+        out: &mut Outbox,
+    ) {
         if self.is_closing() {
             return out.answer(from, Answer::Admin(storage_failed(&ask)));
         }
         let controller = self.controller.as_mut().expect("shard 0 is asked");
         controller.queue.push_back((from, ask));
-        self.next_change(now, out);
+        self.next_change(partitions, now, out);
     }
 
     fn controller(&mut self) -> &mut Controller {
@@ -419,15 +385,10 @@ impl Shard {
             .expect("shard 0 owns the metadata log")
     }
 
-    /// The process of a broker that had registered with this epoch has ended: it is fenced at once.
-    pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
-        self.controller().process_ended(id, epoch);
-    }
-
-    /// When [`Shard::control`] has something to do, microseconds.
-    pub(super) fn control_due_us(&self) -> Option<u64> {
+    /// When [`ControlPlane::control`] has something to do, microseconds.
+    pub(super) fn control_due_us(&self, partitions: &Partitions) -> Option<u64> {
         let controller = self.controller.as_ref().filter(|_| !self.is_closing())?;
-        match self.is_leaving || controller.current.is_some() {
+        match partitions.is_leaving || controller.current.is_some() {
             // Only who waits for news is answered; what else is due comes after the change that is under way.
             true => controller.published.poll_timeout(),
             false => {
@@ -443,15 +404,15 @@ impl Shard {
     }
 
     /// Does what time brings to the controller of several brokers.
-    pub(super) fn control(&mut self, now: Now, out: &mut Outbox) {
-        let due_us = self.control_due_us();
+    pub(super) fn control(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        let due_us = self.control_due_us(partitions);
         if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
             self.controller().published.give_up_waiting(now, out);
             let controller = self.controller();
             if let Some(task) = controller.reserve.poll_task(now, &controller.state.image) {
-                self.submit_task(Waiting::MetadataReserve, task, out);
+                partitions.submit_task(Waiting::Control(ControlTask::MetadataReserve), task, out);
             }
-            self.next_change(now, out);
+            self.next_change(partitions, now, out);
         }
     }
 
@@ -463,11 +424,11 @@ impl Shard {
     }
 
     /// Takes up the next change if none is under way.
-    fn next_change(&mut self, now: Now, out: &mut Outbox) {
+    fn next_change(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
         loop {
-            let config = self.config.clone();
+            let config = partitions.config.clone();
             // Others cannot reach a controller that stops: they are not silent.
-            let is_leaving = self.is_leaving;
+            let is_leaving = partitions.is_leaving;
             let controller = self.controller();
             if controller.current.is_some() {
                 return;
@@ -479,10 +440,10 @@ impl Shard {
                 false => controller.decide_by_time(now),
             };
             if !due.is_empty() {
-                return self.change(now, due, Then::Nothing, out);
+                return self.change(partitions, now, due, Then::Nothing, out);
             }
             let Some((from, ask)) = controller.queue.pop_front() else {
-                return self.close_when_idle(out);
+                return self.close_when_idle(partitions, out);
             };
             if controller.failed {
                 out.answer(from, Answer::Admin(storage_failed(&ask)));
@@ -497,12 +458,19 @@ impl Shard {
                 controller.respond(from, answer, out);
                 continue;
             }
-            self.change(now, records, then, out);
+            self.change(partitions, now, records, then, out);
         }
     }
 
     /// Appends records; what follows happens when they are durable and in force.
-    fn change(&mut self, now: Now, mut records: Vec<Record>, mut then: Then, out: &mut Outbox) {
+    fn change(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut records: Vec<Record>,
+        mut then: Then,
+        out: &mut Outbox,
+    ) {
         if records.len() > limits::METADATA_BATCH_RECORDS_MAX {
             let mut batches = Vec::new();
             metadata::put_batches(&mut batches, records);
@@ -543,12 +511,13 @@ impl Shard {
         let appended = controller.store.append(&checked, pieces, epoch, now);
         controller.store.drive(now, &mut out.operations);
         if appended.is_err() {
-            self.change_failed(now, out);
+            self.change_failed(partitions, now, out);
         }
     }
 
     pub(super) fn handle_metadata_store(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         operation: u32,
         outcome: Outcome<TaskOutcome>,
@@ -563,21 +532,31 @@ impl Shard {
             Some(Event::Appended { to }) => {
                 controller.store.set_high_watermark(to);
                 let file = controller.store.active_file();
-                self.submit_task(Waiting::MetadataSync, Task::Sync { file }, out);
+                partitions.submit_task(
+                    Waiting::Control(ControlTask::MetadataSync),
+                    Task::Sync { file },
+                    out,
+                );
             }
             Some(Event::Durable { .. }) => self.cut_metadata_log(out),
             Some(Event::SegmentsDeleted { segments }) => {
-                self.metadata_segments_deleted(segments, out);
+                self.metadata_segments_deleted(partitions, segments, out);
             }
-            Some(Event::AppendsFailed { .. }) => self.change_failed(now, out),
-            Some(Event::Offline { why, .. }) => self.metadata_failed(now, &why, out),
+            Some(Event::AppendsFailed { .. }) => self.change_failed(partitions, now, out),
+            Some(Event::Offline { why, .. }) => self.metadata_failed(partitions, now, &why, out),
             _ => {}
         }
     }
 
-    pub(super) fn metadata_synced(&mut self, now: Now, outcome: TaskOutcome, out: &mut Outbox) {
+    pub(super) fn metadata_synced(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
         if let TaskOutcome::Finished(Err(error)) = outcome {
-            return self.metadata_failed(now, &format!("a sync: {error}"), out);
+            return self.metadata_failed(partitions, now, &format!("a sync: {error}"), out);
         }
         let controller = self.controller();
         let mut current = controller.current.take().expect("a change was synced");
@@ -609,24 +588,30 @@ impl Shard {
                 } else {
                     Then::GoOn(rest, then)
                 };
-                self.change(now, records, then, out);
+                self.change(partitions, now, records, then, out);
             }
             // The shards have closed their logs, and take no more changes.
-            Then::Leave(left) => return self.leave(now, left, out),
+            Then::Leave(left) => return self.leave(partitions, now, left, out),
         }
-        self.replica_news.push(ReplicaNews::Brokers);
-        self.next_change(now, out);
+        partitions.replica_news.push(ReplicaNews::Brokers);
+        self.next_change(partitions, now, out);
     }
 
     /// Nothing can be changed any more: the broker stops.
-    fn metadata_failed(&mut self, now: Now, why: &str, out: &mut Outbox) {
+    fn metadata_failed(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        why: &str,
+        out: &mut Outbox,
+    ) {
         self.controller().failed = true;
         self.fail(format!("the metadata log has failed: {why}"));
-        self.metadata_disk_failed(why, out);
-        self.change_failed(now, out);
+        partitions.metadata_disk_failed(why, out);
+        self.change_failed(partitions, now, out);
     }
 
-    fn change_failed(&mut self, now: Now, out: &mut Outbox) {
+    fn change_failed(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
         let Some(failed) = self.controller().current.take() else {
             return;
         };
@@ -649,14 +634,19 @@ impl Shard {
                 let answer = all_refused(answer, &storage_failure());
                 out.answer(to, Answer::Admin(answer));
             }
-            Then::Leave(_) => return self.metadata_closed(out),
+            Then::Leave(_) => return self.metadata_closed(partitions, out),
         }
-        self.next_change(now, out);
+        self.next_change(partitions, now, out);
     }
 
     /// The last change: this broker leaves the cluster, so that the next start on this directory does not
     /// wait for its session to end.
-    pub(super) fn leave_cluster(&mut self, now: Now, out: &mut Outbox) {
+    pub(super) fn leave_cluster(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let controller = self.controller();
         let (image, node) = (&controller.state.image, controller.node);
         let is_fenced = image.broker(node).is_none_or(|broker| broker.fenced);
@@ -665,16 +655,74 @@ impl Shard {
         } else {
             metadata::stop(image, node)
         };
-        self.leave(now, batches.into(), out);
+        self.leave(partitions, now, batches.into(), out);
     }
 
-    fn leave(&mut self, now: Now, mut left: VecDeque<Vec<Record>>, out: &mut Outbox) {
+    fn leave(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut left: VecDeque<Vec<Record>>,
+        out: &mut Outbox,
+    ) {
         match left.pop_front() {
             Some(records) if !self.controller().failed => {
-                self.change(now, records, Then::Leave(left), out);
+                self.change(partitions, now, records, Then::Leave(left), out);
             }
-            _ => self.metadata_closed(out),
+            _ => self.metadata_closed(partitions, out),
         }
+    }
+}
+
+impl Shard {
+    /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.
+    pub fn committed_image(&self) -> &Image {
+        let controller = self.control.controller.as_ref();
+        controller.map_or(self.image(), |it| &it.state.image)
+    }
+
+    /// The offset of the last record in [`Shard::committed_image`].
+    pub(crate) fn committed_offset(&self) -> Offset {
+        self.control
+            .controller
+            .as_ref()
+            .map_or(self.partitions.image_offset, Controller::committed_offset)
+    }
+
+    /// Whether the controller runs on this shard.
+    pub(crate) fn has_controller(&self) -> bool {
+        self.control.controller.is_some()
+    }
+
+    /// Runs the controller on this shard.
+    pub(crate) fn host_controller(&mut self, controller: Controller) {
+        self.control.controller = Some(controller);
+    }
+
+    /// The listeners are open, so brokers' sessions may expire from now on.
+    pub(crate) fn resume_controller(&mut self) {
+        if let Some(controller) = &mut self.control.controller {
+            controller.paused_until_us = 0;
+        }
+    }
+
+    /// All shards have applied the metadata up to that offset.
+    pub(crate) fn release_admin_responses(&mut self, applied: Offset, out: &mut Outbox) {
+        let Some(controller) = &mut self.control.controller else {
+            return;
+        };
+        controller.applied = controller.applied.max(applied);
+        while let Some((_, to, response)) = controller
+            .held
+            .pop_front_if(|(offset, ..)| *offset <= applied)
+        {
+            out.answer(to, Answer::Admin(response));
+        }
+    }
+
+    /// The process of a broker that had registered with this epoch has ended: it is fenced at once.
+    pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
+        self.control.controller().process_ended(id, epoch);
     }
 }
 

@@ -7,12 +7,11 @@
 
 use super::checkpoints::CutLog;
 use super::commit::Leadership;
-use super::mail::Mail;
 use super::missing::MissingPartition;
-use super::{Life, Outbox, Partition, ReplicaNews, Shard, Waiting};
+use super::{ControlMessage, Life, Outbox, Partition, Partitions, ReplicaNews, Shard, Waiting};
 use crate::log::Cut;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
-use crate::types::{Now, PartitionId, ShardId, Timestamp};
+use crate::types::{Now, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
 
@@ -46,35 +45,7 @@ impl Partition {
     }
 }
 
-impl Shard {
-    /// Has a partition's log end before what its leader does not have. Until that is done the partition is not
-    /// served: [`Shard::is_served`].
-    ///
-    /// # Errors
-    /// It is not served here.
-    pub fn truncate(
-        &mut self,
-        id: PartitionId,
-        cut: Cut,
-        out: &mut Outbox,
-    ) -> Result<(), ErrorCode> {
-        let (slot, partition) = self.serving(id)?;
-        if partition.life != Life::Serving {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        partition.life = Life::Cutting(Step::Emptying(cut));
-        partition.store.shut_for_truncation(partition.epoch);
-        self.send_clients_away(slot, out);
-        self.give_compaction_up(slot, out);
-        self.slot_is_quiet(slot, out);
-        Ok(())
-    }
-
-    /// Whether the partition's log is there to be read and written.
-    pub fn is_served(&mut self, id: PartitionId) -> bool {
-        self.serving(id).is_ok()
-    }
-
+impl Partitions {
     /// Nothing of the partition is in flight.
     pub(super) fn go_on_cutting(&mut self, slot: u32, out: &mut Outbox) {
         let partition = self.slots[slot as usize].as_mut();
@@ -103,20 +74,7 @@ impl Shard {
             at: cut.at(),
         };
         let from = self.id;
-        out.mail.push_back((ShardId(0), Mail::Cut { from, log }));
-    }
-
-    /// The checkpoints say nothing of what goes: now it may.
-    pub(super) fn cut_noted(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
-        // The broker may have begun to stop, or the topic may be gone.
-        let Some((slot, partition)) = self.find(id) else {
-            return;
-        };
-        let Life::Cutting(Step::Noting(cut)) = partition.life else {
-            return;
-        };
-        partition.life = Life::Cutting(Step::Noted(cut, now.wall));
-        self.slot_is_quiet(slot, out);
+        out.send_control(ControlMessage::Cut { from, log });
     }
 
     fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
@@ -135,13 +93,57 @@ impl Shard {
         let task = Task::Load(Box::new(load));
         self.submit_task(Waiting::Reopened(slot), task, out);
     }
+}
+
+impl Shard {
+    /// Has a partition's log end before what its leader does not have. Until that is done the partition is not
+    /// served: [`Shard::is_served`].
+    ///
+    /// # Errors
+    /// It is not served here.
+    pub fn truncate(
+        &mut self,
+        id: PartitionId,
+        cut: Cut,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
+        let (slot, partition) = self.partitions.serving(id)?;
+        if partition.life != Life::Serving {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        partition.life = Life::Cutting(Step::Emptying(cut));
+        partition.store.shut_for_truncation(partition.epoch);
+        self.send_clients_away(slot, out);
+        self.cleaner
+            .give_compaction_up(&mut self.partitions, slot, out);
+        self.slot_is_quiet(slot, out);
+        Ok(())
+    }
+
+    /// Whether the partition's log is there to be read and written.
+    pub fn is_served(&mut self, id: PartitionId) -> bool {
+        self.partitions.serving(id).is_ok()
+    }
+
+    /// The checkpoints say nothing of what goes: now it may.
+    pub(super) fn cut_noted(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
+        // The broker may have begun to stop, or the topic may be gone.
+        let Some((slot, partition)) = self.partitions.find(id) else {
+            return;
+        };
+        let Life::Cutting(Step::Noting(cut)) = partition.life else {
+            return;
+        };
+        partition.life = Life::Cutting(Step::Noted(cut, now.wall));
+        self.slot_is_quiet(slot, out);
+    }
 
     /// The log is there again, shorter; or it is not, and is tried again like one that the start has not opened.
     pub(super) fn reopened(&mut self, now: Now, slot: u32, outcome: TaskOutcome, out: &mut Outbox) {
         let TaskOutcome::Loaded(loaded) = outcome else {
             unreachable!("a log was to be opened")
         };
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         partition.is_being_opened = false;
         if !matches!(partition.life, Life::Cutting(_)) {
             return self.slot_is_quiet(slot, out);
@@ -175,7 +177,7 @@ impl Shard {
         opened: OpenedLog,
         out: &mut Outbox,
     ) {
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         let before = &partition.store;
         if opened.has_quarantined {
             super::QuarantineEvent::Admitted.send(out);
@@ -194,14 +196,14 @@ impl Shard {
         }
         partition.life = Life::Serving;
         let topic = partition.topic.clone();
-        let image = self.newest_image().clone();
+        let image = self.partitions.newest_image().clone();
         let config = self.topic_config(&image, &topic);
         self.configure(slot, &config);
-        if self.slot(slot).leadership.leads() {
-            self.coordinate(slot);
+        if self.partitions.slot(slot).leadership.leads() {
+            self.coordinators.coordinate(&mut self.partitions, slot);
         }
-        self.commit(now, slot, out);
-        self.follower_moved(slot);
+        self.partitions.commit(now, slot, out);
+        self.partitions.follower_moved(slot);
         self.take_turn_if_due(now, slot, out);
         self.slot_is_quiet(slot, out);
     }
@@ -216,8 +218,10 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let partition = self.vacate(slot, out);
-        self.replica_news.push(ReplicaNews::Unfollow(partition.id));
-        self.partitions.remove_one(partition.id);
+        self.partitions
+            .replica_news
+            .push(ReplicaNews::Unfollow(partition.id));
+        self.partitions.roster.remove_one(partition.id);
         let missing = MissingPartition {
             id: partition.id,
             topic: partition.topic,
@@ -226,6 +230,6 @@ impl Shard {
             remembered,
             why: fault.to_string(),
         };
-        self.not_made(now, missing, fault, &self.image.clone(), out);
+        self.not_made(now, missing, fault, &self.partitions.image.clone(), out);
     }
 }

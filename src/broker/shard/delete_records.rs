@@ -5,7 +5,7 @@
 //! the start go at the next check of `retention`.
 
 use super::commit::Leadership;
-use super::{Answer, Outbox, ReturnTo, Shard};
+use super::{Answer, Outbox, Partitions, ReturnTo, Shard};
 use crate::types::{Now, Offset, PartitionId};
 use crate::wire::ErrorCode;
 
@@ -50,11 +50,10 @@ impl Deletions {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         self.due_us
     }
-}
 
-impl Shard {
     pub(super) fn delete_records(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         from: ReturnTo,
         parts: Vec<DeletePart>,
@@ -69,38 +68,45 @@ impl Shard {
             results: Vec::with_capacity(parts.len()),
         };
         for part in parts {
-            match self.delete_before(&part, out) {
+            match partitions.delete_before(&part, out) {
                 Ok(offset) => deletion.open.push((part, offset)),
                 Err(error) => deletion.results.push((part.index, Err(error))),
             }
         }
-        self.answer_or_wait(now, deletion, out);
+        self.answer_or_wait(partitions, now, deletion, out);
     }
 
     /// Answers the requests whose followers have caught up, or whose time is over.
-    pub(super) fn answer_deletions(&mut self, now: Now, out: &mut Outbox) {
-        if self
-            .deletions
-            .due_us
-            .is_some_and(|us| us <= now.monotonic_us)
-        {
-            for deletion in std::mem::take(&mut self.deletions).waiting {
-                self.answer_or_wait(now, deletion, out);
+    pub(super) fn answer_deletions(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        if self.due_us.is_some_and(|us| us <= now.monotonic_us) {
+            for deletion in std::mem::take(self).waiting {
+                self.answer_or_wait(partitions, now, deletion, out);
             }
         }
     }
 
-    fn answer_or_wait(&mut self, now: Now, mut deletion: Deletion, out: &mut Outbox) {
+    fn answer_or_wait(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut deletion: Deletion,
+        out: &mut Outbox,
+    ) {
         deletion.open.retain(|(part, wanted)| {
-            let durable_start = self.lagging_durable_start(part.partition);
+            let durable_start = partitions.lagging_durable_start(part.partition);
             let is_durable = durable_start.is_none_or(|start| start >= *wanted);
-            let result = match self.low_watermark(part.partition) {
+            let result = match partitions.low_watermark(part.partition) {
                 Ok(_) if !is_durable && now.monotonic_us < deletion.checkpoint_until_us => {
                     return true;
                 }
                 Ok(_) if !is_durable => Err(ErrorCode::KAFKA_STORAGE_ERROR),
                 Ok(low) if low >= *wanted => Ok(low),
-                Ok(_) if self.is_leaving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                Ok(_) if partitions.is_leaving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 Ok(_) if now.monotonic_us < deletion.until_us => return true,
                 Ok(_) => Err(ErrorCode::REQUEST_TIMED_OUT),
                 Err(error) => Err(error),
@@ -111,15 +117,15 @@ impl Shard {
         if deletion.open.is_empty() {
             return out.answer(deletion.from, Answer::RecordsDeleted(deletion.results));
         }
-        self.deletions.waiting.push(deletion);
-        self.deletions
-            .due_us
-            .get_or_insert(now.monotonic_us + LOOK_US);
+        self.waiting.push(deletion);
+        self.due_us.get_or_insert(now.monotonic_us + LOOK_US);
     }
+}
 
+impl Partitions {
     /// Where a log would start after a crash, if that is before its present start.
-    pub(crate) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
-        let slot = self.partitions.get(id)?;
+    pub(super) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
+        let slot = self.roster.get(id)?;
         let store = &self.slots[slot as usize].as_ref()?.store;
         Some(store.durable_log_start()).filter(|start| *start < store.log().log_start())
     }
@@ -154,5 +160,12 @@ impl Shard {
             .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
         self.checkpoint_log_start(slot, out);
         Ok(offset)
+    }
+}
+
+impl Shard {
+    /// Where a log would start after a crash, if that is before its present start.
+    pub(crate) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
+        self.partitions.lagging_durable_start(id)
     }
 }

@@ -1,6 +1,6 @@
 //! Released methods that the broker itself does not call.
 
-use super::{Answer, Ask, Placement};
+use super::{Answer, Ask, ControlMessage, Mail, Placement};
 use crate::group::{Call, Reply};
 use crate::types::Uuid;
 
@@ -25,5 +25,54 @@ impl Answer {
     #[deprecated(note = "match on `Answer::Group`")]
     pub fn waited_for_clients(&self) -> bool {
         matches!(self, Answer::Group(reply) if matches!(**reply, Reply::Joined(_) | Reply::Synced(_)))
+    }
+}
+
+impl Mail {
+    /// The control message for a released variant that stands for one.
+    #[expect(deprecated, reason = "released messages stay served")]
+    #[cold]
+    pub(super) fn into_control(self) -> Option<ControlMessage> {
+        Some(match self {
+            Mail::Durable {
+                log_dir,
+                topic,
+                partition,
+                recovery_point,
+            } => ControlMessage::Durable {
+                log_dir,
+                topic,
+                partition,
+                recovery_point,
+            },
+            Mail::Cleaned {
+                log_dir,
+                topic,
+                partition,
+                cleaned,
+            } => ControlMessage::Cleaned {
+                log_dir,
+                topic,
+                partition,
+                cleaned,
+            },
+            Mail::LogStart {
+                log_dir,
+                topic,
+                partition,
+                log_start,
+                first_segment,
+            } => ControlMessage::LogStart {
+                log_dir,
+                topic,
+                partition,
+                log_start,
+                first_segment,
+            },
+            Mail::Cut { from, log } => ControlMessage::Cut { from, log },
+            Mail::Place { from, log } => ControlMessage::Place { from, log },
+            Mail::HighWatermarks(marks) => ControlMessage::HighWatermarks(marks),
+            _ => return None,
+        })
     }
 }

@@ -1,14 +1,14 @@
 //! Which log directory holds which replica, as the controller is to know it (KIP-858): it lets others lead what lies
 //! nowhere.
 
-use super::{ReplicaNews, Shard};
+use super::{Partitions, ReplicaNews};
 use crate::config::Controllers;
 use crate::metadata::{Image, LOST_DIRECTORY, versions};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, Uuid};
 use crate::wire::{AssignedDirectory, AssignedPartition, AssignedTopic};
 
-impl Shard {
+impl Partitions {
     /// A leader's log takes nothing, as a rule because its disk is full. Where another replica is in sync that one is
     /// to lead: the controller hears that there is none here, and with the next image ([`Shard::take_role`]) where it
     /// lies.

@@ -7,7 +7,7 @@
 //! metadata log, the broker stops and its process ends with an error, which its supervisor notices.
 
 use super::mail::Mail;
-use super::{Outbox, ReplicaNews, Shard};
+use super::{ControlPlane, Outbox, Partitions, ReplicaNews, Shard};
 use crate::config::Controllers;
 use crate::io::File;
 use crate::store::is_of_the_disk;
@@ -15,24 +15,7 @@ use crate::types::{PartitionId, ShardId, Uuid};
 use std::io;
 use std::sync::Arc;
 
-impl Shard {
-    /// Why the broker cannot go on, once that is so. Known to shard 0.
-    pub fn failure(&self) -> Option<&str> {
-        self.failure.as_deref()
-    }
-
-    /// The log directories that have failed.
-    pub fn failed_directories(&self) -> Vec<Uuid> {
-        let failed = self.failed_dirs.iter();
-        failed.map(|at| self.placement.log_dirs[*at].1).collect()
-    }
-
-    /// The log directories that take no new partitions.
-    pub fn cordoned_directories(&self) -> Vec<Uuid> {
-        let cordoned = self.config.cordoned_log_dirs.iter();
-        cordoned.map(|at| self.placement.log_dirs[*at].1).collect()
-    }
-
+impl ControlPlane {
     /// The broker cannot go on.
     pub(super) fn fail(&mut self, why: String) {
         if self.failure.is_none() {
@@ -40,36 +23,15 @@ impl Shard {
             self.failure = Some(why);
         }
     }
+}
 
-    /// A partition's storage has failed. Where the disk is at fault, all shards learn of it.
-    pub(super) fn partition_failed(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
-        let log_dir = self.slot(slot).log_dir;
-        self.out_of_service(slot, why, out);
-        self.give_compaction_up(slot, out);
-        if disk && !self.failed_dirs.contains(&log_dir) {
-            self.tell_of_log_dir(log_dir, why, out);
-        }
-    }
-
-    /// A partition's store is offline: requests that wait for it end, another replica is to lead, and the leader that it
-    /// follows is not asked for more.
-    fn out_of_service(&mut self, slot: u32, why: &str, out: &mut Outbox) {
-        let id = self.slot(slot).id;
-        self.tell_of_missing(id, true, out);
-        self.note_directory(id, None, &self.image.clone());
-        self.replica_news.push(ReplicaNews::Unfollow(id));
-        self.appends_failed(slot, why, out);
-        self.wake_watchers(slot, out);
-    }
-
+impl Partitions {
     /// The disk under the metadata log has failed; partitions may lie there, too.
     pub(super) fn metadata_disk_failed(&mut self, why: &str, out: &mut Outbox) {
         let mut log_dirs = self.placement.log_dirs.iter();
         let metadata_dir = &self.config.metadata_log_dir;
         if let Some(log_dir) = log_dirs.position(|(path, _)| path == metadata_dir) {
             self.tell_of_log_dir(log_dir, why, out);
-            // Here at once: the stop may be about to write its marker.
-            self.log_dir_failed(log_dir, why, out);
         }
     }
 
@@ -80,20 +42,6 @@ impl Shard {
         {
             let log_dir = partition.log_dir;
             self.tell_of_log_dir(log_dir, &format!("a read: {error}"), out);
-        }
-    }
-
-    /// A connection could not read a segment for a response. Only the segment's shard knows its directory.
-    pub(crate) fn report_unreadable(&self, file: &File, error: &io::Error, out: &mut Outbox) {
-        if is_of_the_disk(error) {
-            let why: Arc<str> = format!("a read: {error}").into();
-            self.tell_all(
-                || Mail::Unreadable {
-                    file: file.clone(),
-                    why: why.clone(),
-                },
-                out,
-            );
         }
     }
 
@@ -112,13 +60,73 @@ impl Shard {
         };
         self.tell_all(mail, out);
     }
+}
+
+impl Shard {
+    /// Why the broker cannot go on, once that is so. Known to shard 0.
+    pub fn failure(&self) -> Option<&str> {
+        self.control.failure.as_deref()
+    }
+
+    /// The log directories that have failed.
+    pub fn failed_directories(&self) -> Vec<Uuid> {
+        let failed = self.partitions.failed_dirs.iter();
+        failed
+            .map(|at| self.partitions.placement.log_dirs[*at].1)
+            .collect()
+    }
+
+    /// The log directories that take no new partitions.
+    pub fn cordoned_directories(&self) -> Vec<Uuid> {
+        let cordoned = self.partitions.config.cordoned_log_dirs.iter();
+        cordoned
+            .map(|at| self.partitions.placement.log_dirs[*at].1)
+            .collect()
+    }
+
+    /// A partition's storage has failed. Where the disk is at fault, all shards learn of it.
+    pub(super) fn partition_failed(&mut self, slot: u32, why: &str, disk: bool, out: &mut Outbox) {
+        let log_dir = self.partitions.slot(slot).log_dir;
+        self.out_of_service(slot, why, out);
+        self.cleaner
+            .give_compaction_up(&mut self.partitions, slot, out);
+        if disk && !self.partitions.failed_dirs.contains(&log_dir) {
+            self.partitions.tell_of_log_dir(log_dir, why, out);
+        }
+    }
+
+    /// A partition's store is offline: requests that wait for it end, another replica is to lead, and the leader that it
+    /// follows is not asked for more.
+    fn out_of_service(&mut self, slot: u32, why: &str, out: &mut Outbox) {
+        let id = self.partitions.slot(slot).id;
+        self.partitions.tell_of_missing(id, true, out);
+        self.partitions
+            .note_directory(id, None, &self.partitions.image.clone());
+        self.partitions.replica_news.push(ReplicaNews::Unfollow(id));
+        self.appends_failed(slot, why, out);
+        self.partitions.wake_watchers(slot, out);
+    }
+
+    /// A connection could not read a segment for a response. Only the segment's shard knows its directory.
+    pub(crate) fn report_unreadable(&self, file: &File, error: &io::Error, out: &mut Outbox) {
+        if is_of_the_disk(error) {
+            let why: Arc<str> = format!("a read: {error}").into();
+            self.partitions.tell_all(
+                || Mail::Unreadable {
+                    file: file.clone(),
+                    why: why.clone(),
+                },
+                out,
+            );
+        }
+    }
 
     pub(super) fn log_dir_failed(&mut self, log_dir: usize, why: &str, out: &mut Outbox) {
-        if !self.failed_dirs.insert(log_dir) {
+        if !self.partitions.failed_dirs.insert(log_dir) {
             return;
         }
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = &mut self.slots[slot as usize] else {
+        for slot in 0..self.partitions.slots.len() as u32 {
+            let Some(partition) = &mut self.partitions.slots[slot as usize] else {
                 continue;
             };
             if partition.log_dir == log_dir && !partition.store.is_offline() {
@@ -126,20 +134,24 @@ impl Shard {
                 self.out_of_service(slot, why, out);
             }
         }
-        if self.id != ShardId(0) {
+        if self.partitions.id != ShardId(0) {
             return;
         }
-        let path = self.placement.log_dirs[log_dir].0.display().to_string();
+        let path = self.partitions.placement.log_dirs[log_dir]
+            .0
+            .display()
+            .to_string();
         tracing::error!("log directory {path} is offline until the next start: {why}");
         // Where other nodes are the controllers, the metadata log is with them.
-        let has_metadata = self.config.controllers == Controllers::Own
-            && self.placement.log_dirs[log_dir].0 == self.config.metadata_log_dir;
+        let has_metadata = self.partitions.config.controllers == Controllers::Own
+            && self.partitions.placement.log_dirs[log_dir].0
+                == self.partitions.config.metadata_log_dir;
         if has_metadata {
-            self.fail(format!(
+            self.control.fail(format!(
                 "{path}, where the metadata log is, has failed: {why}"
             ));
-        } else if self.failed_dirs.len() == self.placement.log_dirs.len() {
-            self.fail(format!(
+        } else if self.partitions.failed_dirs.len() == self.partitions.placement.log_dirs.len() {
+            self.control.fail(format!(
                 "all log directories have failed, the last one is {path}: {why}"
             ));
         }

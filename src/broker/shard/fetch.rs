@@ -5,7 +5,7 @@
 
 use super::commit::Leadership;
 use super::mail::{Elsewhere, Mail, ReadPart, ReadResult, Replicas};
-use super::{Outbox, Partition, Parts, ReturnTo, Shard, Waiting};
+use super::{Outbox, Partition, Partitions, Parts, ReturnTo, Waiting};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, ReadEnd, Sifted};
 use crate::mutation::{Mutation, planted};
@@ -102,7 +102,7 @@ impl Partition {
     }
 }
 
-impl Shard {
+impl Partitions {
     pub(super) fn read(
         &mut self,
         from: ReturnTo,
@@ -360,14 +360,12 @@ impl Shard {
                 Parts::Read(parts) => parts.push((index, result)),
                 _ => unreachable!("a read gathers reads"),
             }),
-            To::Groups(id, number) => self.group_stretch_found((id, number), result, out),
+            To::Groups(id, number) => self.internal_reads.push(((id, number), result)),
             To::Time { gather, index } => {
                 self.time_place_found((gather, index), lookup.want.offset, result, out);
             }
         }
     }
-
-    // -- long polls
 
     /// Registers a long poll. If there is more to read than it has seen, it is woken at once.
     pub(super) fn watch(

@@ -7,13 +7,13 @@
 //!
 //! What a store could not sync for want of room is tried again here, too.
 
-use super::{Outbox, Shard};
+use super::{Outbox, Partitions};
 use crate::types::Now;
 
 /// After so long a sync that found no room is tried again, milliseconds.
 const SYNC_AGAIN_MS: i64 = 1_000;
 
-impl Shard {
+impl Partitions {
     /// Sees to it that a partition is flushed in time, if it has something to flush.
     pub(super) fn mind_flush(&mut self, slot: u32, now: Now) {
         let partition = self.slot(slot);

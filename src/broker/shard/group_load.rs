@@ -5,7 +5,7 @@
 
 use super::fetch::{LookUp, To};
 use super::mail::ReadResult;
-use super::{Outbox, Shard, Waiting};
+use super::{Coordinators, Outbox, Partitions, Waiting};
 use crate::batch::{self, Header};
 use crate::group::{Coordinator, Fault};
 use crate::limits::GROUP_LOAD_BYTES;
@@ -25,15 +25,15 @@ pub(super) struct Load {
     strange: u64,
 }
 
-impl Shard {
+impl Coordinators {
     /// Begins to load a partition's groups; they go on with the round's end.
-    pub(super) fn load_groups(&mut self, slot: u32) {
-        let partition = self.slot(slot);
+    pub(super) fn load_groups(&mut self, partitions: &mut Partitions, slot: u32) {
+        let partition = partitions.slot(slot);
         let next = partition.store.log().log_start();
         let id = partition.id;
-        self.tickets += 1;
-        let number = self.tickets;
-        self.groups_mut(slot).loading = Some(Load {
+        partitions.tickets += 1;
+        let number = partitions.tickets;
+        partitions.groups_mut(slot).loading = Some(Load {
             number,
             next,
             ..Load::default()
@@ -41,31 +41,30 @@ impl Shard {
         self.group_loads.push((id, number));
     }
 
-    /// The partition's slot, if that load of its groups is still under way.
-    fn loading(&mut self, (id, number): (PartitionId, u64)) -> Option<u32> {
-        let (slot, partition) = self.serving(id).ok()?;
-        let loading = partition.groups.as_ref()?.loading.as_ref()?;
-        (loading.number == number).then_some(slot)
-    }
-
     /// Goes on with what is being loaded.
-    pub(super) fn go_on_loading_groups(&mut self, now: Now, out: &mut Outbox) {
+    pub(super) fn go_on_loading_groups(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         // Nobody asks for groups any more, and the stop does not wait for them.
-        if self.is_stopping() {
+        if partitions.is_stopping() {
             self.group_loads.clear();
+            partitions.internal_reads.clear();
         }
         while let Some(this) = self.group_loads.pop() {
-            let Some(slot) = self.loading(this) else {
+            let Some(slot) = partitions.loading(this) else {
                 continue;
             };
-            let log = self.slot(slot).store.log();
+            let log = partitions.slot(slot).store.log();
             let (log_start, log_end) = (log.log_start(), log.log_end());
-            let Some(load) = &mut self.groups_mut(slot).loading else {
+            let Some(load) = &mut partitions.groups_mut(slot).loading else {
                 continue;
             };
             load.next = load.next.max(log_start);
             if load.next >= log_end {
-                self.groups_loaded(now, slot, out);
+                self.groups_loaded(partitions, now, slot, out);
                 continue;
             }
             let want = Want {
@@ -74,45 +73,50 @@ impl Shard {
                 isolation: Isolation::Replica,
             };
             let (id, number) = this;
-            self.look_up(slot, LookUp::new(To::Groups(id, number), want), out);
+            partitions.look_up(slot, LookUp::new(To::Groups(id, number), want), out);
+        }
+        while let Some((load, result)) = partitions.internal_reads.pop() {
+            self.group_stretch_found(partitions, load, result, out);
         }
     }
 
     /// Here is where the next stretch lies.
-    pub(super) fn group_stretch_found(
+    fn group_stretch_found(
         &mut self,
+        partitions: &mut Partitions,
         load: (PartitionId, u64),
         result: ReadResult,
         out: &mut Outbox,
     ) {
-        let Some(slot) = self.loading(load) else {
+        let Some(slot) = partitions.loading(load) else {
             return;
         };
         match result.range {
             Some(range) => {
                 let waiting = Waiting::GroupBatches(load.0, load.1);
-                self.submit_task(waiting, Task::ReadBatches(range), out);
+                partitions.submit_task(waiting, Task::ReadBatches(range), out);
             }
             None if result.error == ErrorCode::NONE => {
                 // Nothing but batches that have lost their records: that is the end.
-                let log_end = self.slot(slot).store.log().log_end();
-                if let Some(load) = &mut self.groups_mut(slot).loading {
+                let log_end = partitions.slot(slot).store.log().log_end();
+                if let Some(load) = &mut partitions.groups_mut(slot).loading {
                     load.next = log_end;
                 }
                 self.group_loads.push(load);
             }
-            None => self.groups_unreadable(load.0, &format!("{:?}", result.error)),
+            None => partitions.groups_unreadable(load.0, &format!("{:?}", result.error)),
         }
     }
 
     /// Here is a stretch.
     pub(super) fn group_batches_read(
         &mut self,
+        partitions: &mut Partitions,
         of: (PartitionId, u64),
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        let Some(slot) = self.loading(of) else {
+        let Some(slot) = partitions.loading(of) else {
             return;
         };
         let id = of.0;
@@ -122,12 +126,12 @@ impl Shard {
         let batches = match batches {
             Ok(batches) => batches,
             Err(error) => {
-                self.read_failed(id, &error, out);
-                return self.groups_unreadable(id, &error.to_string());
+                partitions.read_failed(id, &error, out);
+                return partitions.groups_unreadable(id, &error.to_string());
             }
         };
-        let directory = self.slot(slot).store.directory().to_owned();
-        let groups = self.groups_mut(slot);
+        let directory = partitions.slot(slot).store.directory().to_owned();
+        let groups = partitions.groups_mut(slot);
         let Some(load) = &mut groups.loading else {
             return;
         };
@@ -141,9 +145,50 @@ impl Shard {
             }
         }
         if load.next == before {
-            return self.groups_unreadable(id, "there is no batch where one should be");
+            return partitions.groups_unreadable(id, "there is no batch where one should be");
         }
         self.group_loads.push(of);
+    }
+
+    fn groups_loaded(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let load = partitions
+            .groups_mut(slot)
+            .loading
+            .take()
+            .expect("it was loading");
+        for group in partitions.groups_mut(slot).coordinator.unstable_groups() {
+            tracing::warn!(
+                "group {group} has offsets in an open transaction, which this broker cannot complete: its consumers \
+                 wait until Apache Kafka coordinates the group, or until `millstream groups reset` sets the offsets"
+            );
+        }
+        let directory = partitions.slot(slot).store.directory().display();
+        if load.strange > 0 {
+            tracing::warn!(
+                %directory,
+                records = load.strange,
+                "records of groups that are not served here, or damaged, were passed over"
+            );
+        }
+        tracing::debug!(%directory, records = load.records, "groups are loaded");
+        self.with_coordinator(partitions, now, slot, out, |coordinator, context| {
+            coordinator.loaded(context)
+        });
+    }
+}
+
+impl Partitions {
+    /// The partition's slot, if that load of its groups is still under way.
+    fn loading(&mut self, (id, number): (PartitionId, u64)) -> Option<u32> {
+        let (slot, partition) = self.serving(id).ok()?;
+        let loading = partition.groups.as_ref()?.loading.as_ref()?;
+        (loading.number == number).then_some(slot)
     }
 
     /// Its groups are not to be had: calls go on being told that they are loaded, and the log says why.
@@ -153,32 +198,6 @@ impl Shard {
             tracing::error!(%directory, "the groups cannot be loaded: {why}");
             partition.groups = None;
         }
-    }
-
-    fn groups_loaded(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        let load = self
-            .groups_mut(slot)
-            .loading
-            .take()
-            .expect("it was loading");
-        for group in self.groups_mut(slot).coordinator.unstable_groups() {
-            tracing::warn!(
-                "group {group} has offsets in an open transaction, which this broker cannot complete: its consumers \
-                 wait until Apache Kafka coordinates the group, or until `millstream groups reset` sets the offsets"
-            );
-        }
-        let directory = self.slot(slot).store.directory().display();
-        if load.strange > 0 {
-            tracing::warn!(
-                %directory,
-                records = load.strange,
-                "records of groups that are not served here, or damaged, were passed over"
-            );
-        }
-        tracing::debug!(%directory, records = load.records, "groups are loaded");
-        self.with_coordinator(now, slot, out, |coordinator, context| {
-            coordinator.loaded(context)
-        });
     }
 }
 

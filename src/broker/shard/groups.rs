@@ -7,7 +7,7 @@
 
 use super::group_load::Load;
 use super::mail::Answer;
-use super::{Outbox, Partition, ReturnTo, Shard};
+use super::{Outbox, Partition, Partitions, ReturnTo, Shard};
 use crate::batch::{self, Builder, Codec, Look, Rules, TimestampType};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{
@@ -17,6 +17,7 @@ use crate::group::{
 use crate::io::Pieces;
 use crate::metadata::OFFSETS_TOPIC_NAME;
 use crate::mutation::{Mutation, planted};
+use crate::sorted::SortedSet;
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
@@ -69,48 +70,274 @@ impl Groups {
     }
 }
 
-impl Shard {
+/// Runs the group coordinators of the partitions of `__consumer_offsets` that this shard leads.
+#[derive(Default)]
+pub(super) struct Coordinators {
+    /// Partitions whose groups are being loaded and can go on.
+    pub(super) group_loads: Vec<(PartitionId, u64)>,
+    /// Changes of topics that no coordinator knows yet.
+    pub(super) topic_news: TopicNews,
+    /// Partitions by when their coordinator has something to do.
+    pub(super) group_timers: SortedSet<(u64, u32)>,
+    /// How many members of groups the coordinators here hear of.
+    pub(super) group_members: usize,
+}
+
+impl Coordinators {
     /// Takes up the coordination of a partition that is there now, if it is one of groups. A coordinator that is there
     /// stays through a new leader epoch: its log has not changed.
-    pub(super) fn coordinate(&mut self, slot: u32) {
-        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
+    pub(super) fn coordinate(&mut self, partitions: &mut Partitions, slot: u32) {
+        let partition = partitions.slots[slot as usize]
+            .as_mut()
+            .expect("a slot in use");
         if *partition.topic != *OFFSETS_TOPIC_NAME || partition.groups.is_some() {
             return;
         }
-        let config = group_config(&self.config, &partition.config);
+        let config = group_config(&partitions.config, &partition.config);
         partition.groups = Some(Box::new(Groups::new(config)));
-        self.load_groups(slot);
+        self.load_groups(partitions, slot);
     }
 
     /// Answers a call to a coordinator, now or later.
     pub(super) fn group_call(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         from: ReturnTo,
         id: PartitionId,
         call: Call,
         out: &mut Outbox,
     ) {
-        let slot = match self.coordinator_at(id, &call) {
+        let slot = match partitions.coordinator_at(id, &call) {
             Ok(slot) => slot,
             Err(error) => {
                 return out.answer(from, Answer::Group(Box::new(call.refuse(error))));
             }
         };
-        let is_replicated = self.slot(slot).leadership.waits_for_others();
+        let is_replicated = partitions.slot(slot).leadership.waits_for_others();
         let call = match call {
             // It reads at the high watermark, so it need not wait for followers.
             Call::Fetch(fetch) if is_replicated && !fetch.require_stable => {
-                let fetched = self.groups_mut(slot).coordinator.fetch_replicated(fetch);
+                let fetched = partitions
+                    .groups_mut(slot)
+                    .coordinator
+                    .fetch_replicated(fetch);
                 return tell([(from, Reply::OffsetsFetched(fetched))], out);
             }
             call => call,
         };
-        self.with_coordinator(now, slot, out, |coordinator, context| {
+        self.with_coordinator(partitions, now, slot, out, |coordinator, context| {
             coordinator.handle(context, from, call)
         });
     }
 
+    /// Has a coordinator decide, and does what it decides.
+    pub(super) fn with_coordinator(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step,
+    ) {
+        let partition = partitions.slots[slot as usize]
+            .as_mut()
+            .expect("a slot in use");
+        let groups = partition.groups.as_mut().expect("it coordinates groups");
+        let random = &mut partitions.random;
+        let mut context = Context {
+            now,
+            image: &partitions.image,
+            image_offset: partitions.image_offset,
+            members: self.group_members,
+            random: &mut || random.bytes(),
+        };
+        let step = act(&mut groups.coordinator, &mut context);
+        self.take_group_step(partitions, now, slot, step, out);
+    }
+
+    fn take_group_step(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        step: Step,
+        out: &mut Outbox,
+    ) {
+        let Step { records, replies } = step;
+        if records.is_empty() && matches!(replies[..], [(_, Reply::Heartbeat(_))]) {
+            // It shows nothing of the log: members keep their places while replicas are missing.
+            tell(replies, out);
+        } else if records.is_empty() {
+            partitions.reply_when_committed(now, slot, replies, out);
+        } else {
+            let codec = Codec::from_id(partitions.config.offsets_topic_codec);
+            let codec = codec.unwrap_or(Codec::None);
+            let bytes = encode(&records, now, codec);
+            match partitions.append_group_batch(now, slot, &bytes) {
+                Some(_) if planted(Mutation::CommittedBeforeWritten) => tell(replies, out),
+                Some(last) => {
+                    let groups = partitions.groups_mut(slot);
+                    groups.uncommitted = Some(last);
+                    groups.coordinator.unreplicated.on_append(last);
+                    partitions.reply_when_committed(now, slot, replies, out);
+                }
+                None => {
+                    fail(replies, FAILED, out);
+                    return self.group_appends_failed(partitions, slot, out);
+                }
+            }
+        }
+        self.mind_group_timers(partitions, slot);
+    }
+
+    /// What the coordinator decided is not in the log: it begins again with what is.
+    pub(super) fn group_appends_failed(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        if partitions.slot(slot).groups.is_some() {
+            self.unload_groups(partitions, slot, FAILED, out);
+            if !partitions.slot(slot).store.is_offline() {
+                self.load_groups(partitions, slot);
+            }
+        }
+    }
+
+    /// Answers all waiting callers with an error and forgets the groups.
+    fn unload_groups(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        error: ErrorCode,
+        out: &mut Outbox,
+    ) {
+        let groups = partitions.groups_mut(slot);
+        let pending = std::mem::take(&mut groups.pending);
+        groups.uncommitted = None;
+        let waiting = groups.coordinator.unload();
+        let pending = pending.into_iter().flat_map(|it| it.replies);
+        fail(pending, error, out);
+        tell(waiting, out);
+        self.mind_group_timers(partitions, slot);
+    }
+
+    /// A partition goes away, with its groups.
+    pub(super) fn give_groups_up(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        if partitions.slot(slot).groups.is_some() {
+            self.unload_groups(partitions, slot, FAILED, out);
+            partitions.slot(slot).groups = None;
+        }
+    }
+
+    /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
+    /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
+    pub(super) fn give_all_groups_up(&mut self, partitions: &mut Partitions, out: &mut Outbox) {
+        partitions.is_leaving = true;
+        for slot in 0..partitions.slots.len() as u32 {
+            let Some(partition) = partitions.slots[slot as usize].as_mut() else {
+                continue;
+            };
+            let is_shared = partition.leadership.waits_for_others();
+            let Some(groups) = &mut partition.groups else {
+                continue;
+            };
+            if is_shared {
+                self.unload_groups(partitions, slot, FAILED, out);
+            } else {
+                tell(groups.coordinator.unload(), out);
+                self.mind_group_timers(partitions, slot);
+            }
+        }
+    }
+
+    /// Keeps the time at which a coordinator is due where the shard looks for it, and counts its members.
+    pub(super) fn mind_group_timers(&mut self, partitions: &mut Partitions, slot: u32) {
+        let groups = partitions.groups_mut(slot);
+        let members = groups.coordinator.members();
+        let counted = std::mem::replace(&mut groups.members, members);
+        let due_us = match groups.loading {
+            Some(_) => None,
+            None => {
+                let late_us = groups.pending.front().and_then(|it| it.until_us);
+                groups
+                    .coordinator
+                    .poll_timeout()
+                    .into_iter()
+                    .chain(late_us)
+                    .min()
+            }
+        };
+        let before = std::mem::replace(&mut groups.due_us, due_us);
+        self.group_members = self.group_members + members - counted;
+        if before != due_us {
+            if let Some(before) = before {
+                self.group_timers.remove(&(before, slot));
+            }
+            if let Some(due_us) = due_us {
+                self.group_timers.insert((due_us, slot));
+            }
+        }
+    }
+
+    pub(super) fn do_what_is_due_of_groups(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        while let Some((due_us, slot)) = self.group_timers.first().copied()
+            && due_us <= now.monotonic_us
+        {
+            // Their batches are in the log, and may be committed later.
+            let is_late = |it: &mut Pending| it.until_us.is_some_and(|us| us <= now.monotonic_us);
+            while let Some(late) = partitions.groups_mut(slot).pending.pop_front_if(is_late) {
+                fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
+            }
+            self.with_coordinator(partitions, now, slot, out, |coordinator, context| {
+                coordinator.handle_timeout(context)
+            });
+        }
+    }
+
+    /// Has what was committed for topics that are gone go, too, and consumer groups look at those that
+    /// are otherwise than before.
+    pub(super) fn tell_groups_of_topics(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        if !self.topic_news.has_any {
+            return;
+        }
+        let news = std::mem::take(&mut self.topic_news);
+        for slot in 0..partitions.slots.len() as u32 {
+            let serves = |partition: &Partition| {
+                let groups = partition.groups.as_ref();
+                groups.is_some_and(|groups| groups.loading.is_none())
+            };
+            if partitions.slots[slot as usize].as_ref().is_some_and(serves) {
+                self.with_coordinator(partitions, now, slot, out, |coordinator, context| {
+                    coordinator.topics_changed(context, news.has_created);
+                    match news.gone.as_slice() {
+                        [] => Step::default(),
+                        gone => coordinator.topics_deleted(context, gone),
+                    }
+                });
+            }
+        }
+    }
+}
+
+impl Partitions {
     /// The partition's slot, if its groups are coordinated here and the call can be taken.
     fn coordinator_at(&mut self, id: PartitionId, call: &Call) -> Result<u32, ErrorCode> {
         if self.is_leaving {
@@ -152,56 +379,6 @@ impl Shard {
             }
         }
         Ok(listed)
-    }
-
-    /// Has a coordinator decide, and does what it decides.
-    pub(super) fn with_coordinator(
-        &mut self,
-        now: Now,
-        slot: u32,
-        out: &mut Outbox,
-        act: impl FnOnce(&mut Coordinator, &mut Context<'_>) -> Step,
-    ) {
-        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
-        let groups = partition.groups.as_mut().expect("it coordinates groups");
-        let random = &mut self.random;
-        let mut context = Context {
-            now,
-            image: &self.image,
-            image_offset: self.image_offset,
-            members: self.group_members,
-            random: &mut || random.bytes(),
-        };
-        let step = act(&mut groups.coordinator, &mut context);
-        self.take_group_step(now, slot, step, out);
-    }
-
-    fn take_group_step(&mut self, now: Now, slot: u32, step: Step, out: &mut Outbox) {
-        let Step { records, replies } = step;
-        if records.is_empty() && matches!(replies[..], [(_, Reply::Heartbeat(_))]) {
-            // It shows nothing of the log: members keep their places while replicas are missing.
-            tell(replies, out);
-        } else if records.is_empty() {
-            self.reply_when_committed(now, slot, replies, out);
-        } else {
-            let codec = Codec::from_id(self.config.offsets_topic_codec);
-            let codec = codec.unwrap_or(Codec::None);
-            let bytes = encode(&records, now, codec);
-            match self.append_group_batch(now, slot, &bytes) {
-                Some(_) if planted(Mutation::CommittedBeforeWritten) => tell(replies, out),
-                Some(last) => {
-                    let groups = self.groups_mut(slot);
-                    groups.uncommitted = Some(last);
-                    groups.coordinator.unreplicated.on_append(last);
-                    self.reply_when_committed(now, slot, replies, out);
-                }
-                None => {
-                    fail(replies, FAILED, out);
-                    return self.group_appends_failed(slot, out);
-                }
-            }
-        }
-        self.mind_group_timers(slot);
     }
 
     /// Sends replies once all that was decided before them is committed.
@@ -272,103 +449,6 @@ impl Shard {
         }
     }
 
-    /// What the coordinator decided is not in the log: it begins again with what is.
-    pub(super) fn group_appends_failed(&mut self, slot: u32, out: &mut Outbox) {
-        if self.slot(slot).groups.is_some() {
-            self.unload_groups(slot, FAILED, out);
-            if !self.slot(slot).store.is_offline() {
-                self.load_groups(slot);
-            }
-        }
-    }
-
-    /// Answers all waiting callers with an error and forgets the groups.
-    fn unload_groups(&mut self, slot: u32, error: ErrorCode, out: &mut Outbox) {
-        let groups = self.groups_mut(slot);
-        let pending = std::mem::take(&mut groups.pending);
-        groups.uncommitted = None;
-        let waiting = groups.coordinator.unload();
-        let pending = pending.into_iter().flat_map(|it| it.replies);
-        fail(pending, error, out);
-        tell(waiting, out);
-        self.mind_group_timers(slot);
-    }
-
-    /// A partition goes away, with its groups.
-    pub(super) fn give_groups_up(&mut self, slot: u32, out: &mut Outbox) {
-        if self.slot(slot).groups.is_some() {
-            self.unload_groups(slot, FAILED, out);
-            self.slot(slot).groups = None;
-        }
-    }
-
-    /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
-    /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
-    pub fn give_all_groups_up(&mut self, out: &mut Outbox) {
-        self.is_leaving = true;
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = self.slots[slot as usize].as_mut() else {
-                continue;
-            };
-            let is_shared = partition.leadership.waits_for_others();
-            let Some(groups) = &mut partition.groups else {
-                continue;
-            };
-            if is_shared {
-                self.unload_groups(slot, FAILED, out);
-            } else {
-                tell(groups.coordinator.unload(), out);
-                self.mind_group_timers(slot);
-            }
-        }
-    }
-
-    // -- time, settings, topics
-
-    /// Keeps the time at which a coordinator is due where the shard looks for it, and counts its members.
-    pub(super) fn mind_group_timers(&mut self, slot: u32) {
-        let groups = self.groups_mut(slot);
-        let members = groups.coordinator.members();
-        let counted = std::mem::replace(&mut groups.members, members);
-        let due_us = match groups.loading {
-            Some(_) => None,
-            None => {
-                let late_us = groups.pending.front().and_then(|it| it.until_us);
-                groups
-                    .coordinator
-                    .poll_timeout()
-                    .into_iter()
-                    .chain(late_us)
-                    .min()
-            }
-        };
-        let before = std::mem::replace(&mut groups.due_us, due_us);
-        self.group_members = self.group_members + members - counted;
-        if before != due_us {
-            if let Some(before) = before {
-                self.group_timers.remove(&(before, slot));
-            }
-            if let Some(due_us) = due_us {
-                self.group_timers.insert((due_us, slot));
-            }
-        }
-    }
-
-    pub(super) fn do_what_is_due_of_groups(&mut self, now: Now, out: &mut Outbox) {
-        while let Some((due_us, slot)) = self.group_timers.first().copied()
-            && due_us <= now.monotonic_us
-        {
-            // Their batches are in the log, and may be committed later.
-            let is_late = |it: &mut Pending| it.until_us.is_some_and(|us| us <= now.monotonic_us);
-            while let Some(late) = self.groups_mut(slot).pending.pop_front_if(is_late) {
-                fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
-            }
-            self.with_coordinator(now, slot, out, |coordinator, context| {
-                coordinator.handle_timeout(context)
-            });
-        }
-    }
-
     /// Settings have changed.
     pub(super) fn configure_groups(&mut self) {
         for partition in self.slots.iter_mut().flatten() {
@@ -379,33 +459,18 @@ impl Shard {
         }
     }
 
-    /// Has what was committed for topics that are gone go, too, and consumer groups look at those that
-    /// are otherwise than before.
-    pub(super) fn tell_groups_of_topics(&mut self, now: Now, out: &mut Outbox) {
-        if !self.topic_news.has_any {
-            return;
-        }
-        let news = std::mem::take(&mut self.topic_news);
-        for slot in 0..self.slots.len() as u32 {
-            let serves = |partition: &Partition| {
-                let groups = partition.groups.as_ref();
-                groups.is_some_and(|groups| groups.loading.is_none())
-            };
-            if self.slots[slot as usize].as_ref().is_some_and(serves) {
-                self.with_coordinator(now, slot, out, |coordinator, context| {
-                    coordinator.topics_changed(context, news.has_created);
-                    match news.gone.as_slice() {
-                        [] => Step::default(),
-                        gone => coordinator.topics_deleted(context, gone),
-                    }
-                });
-            }
-        }
-    }
-
     pub(super) fn groups_mut(&mut self, slot: u32) -> &mut Groups {
         let groups = self.slot(slot).groups.as_mut();
         groups.expect("it coordinates groups")
+    }
+}
+
+impl Shard {
+    /// Callers that wait for other members are told to look for another coordinator, and so are all later ones.
+    /// Replies that wait for the disk leave as usual; those that wait for other brokers would wait in vain.
+    pub fn give_all_groups_up(&mut self, out: &mut Outbox) {
+        self.coordinators
+            .give_all_groups_up(&mut self.partitions, out)
     }
 }
 

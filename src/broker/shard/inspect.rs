@@ -1,7 +1,7 @@
 //! Questions about partitions that change nothing: how large they are, where an epoch ended, who
 //! produces. Shard 0 is also asked what room the log directories have.
 
-use super::{Answer, Ask, Mail, Outbox, ReaderProgress, ReturnTo, Shard, Waiting};
+use super::{Answer, Ask, Mail, Outbox, Partitions, ReaderProgress, ReturnTo, Shard, Waiting};
 use crate::controller::Observer;
 use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
@@ -120,61 +120,9 @@ pub struct TimePart {
     pub offset: Offset,
 }
 
-impl Shard {
-    pub(super) fn inspect(&mut self, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
-        let answer = match ask {
-            InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
-            InspectAsk::LogEnds => Inspected::LogEnds(self.log_ends()),
-            InspectAsk::CommittedMetadata => {
-                // The worker passes it to the observer of the metadata log.
-                let ask = Ask::Inspect(ask);
-                return out.mail.push_back((self.id, Mail::Ask { from, ask }));
-            }
-            InspectAsk::Space => {
-                let directories = self.placement.log_dirs.iter();
-                let directories = directories.map(|(path, _)| path.clone()).collect();
-                let task = Task::MeasureSpace { directories };
-                return self.submit_task(Waiting::Space(from), task, out);
-            }
-            InspectAsk::Times(parts) => return self.times(from, parts, out),
-            InspectAsk::Quorum => Inspected::Quorum(self.quorum()),
-            InspectAsk::QuorumProgress => {
-                Inspected::QuorumProgress(Box::new(self.quorum()), self.metadata_readers())
-            }
-            InspectAsk::Groups(filter) => Inspected::Groups(self.list_groups(&filter)),
-            InspectAsk::EpochEnds(parts) => {
-                let ends = parts.iter().map(|part| (part.index, self.epoch_end(part)));
-                Inspected::EpochEnds(ends.collect())
-            }
-            InspectAsk::Producers(parts) => {
-                let producers = parts.iter().map(|(index, id)| {
-                    let slot = self.check_replica(*id, LeaderEpoch::UNKNOWN);
-                    let states = slot.map(|slot| self.slot(slot).store.log().producer_states());
-                    (*index, states)
-                });
-                Inspected::Producers(producers.collect())
-            }
-        };
-        out.answer(from, Answer::Inspected(answer));
-    }
-
-    fn sizes(&self) -> Vec<LogSize> {
-        let slots = self.partitions.slots();
-        let partitions = slots.filter_map(|slot| self.slots[slot as usize].as_ref());
-        partitions
-            .map(|partition| LogSize {
-                log_dir: partition.log_dir,
-                topic: partition.topic.clone(),
-                partition: partition.id,
-                bytes: partition.store.log().size(),
-                future_lag: None,
-            })
-            .chain(self.copies())
-            .collect()
-    }
-
+impl Partitions {
     fn log_ends(&self) -> Vec<RecoveryStateLog<'static>> {
-        let slots = self.partitions.slots();
+        let slots = self.roster.slots();
         let partitions = slots.filter_map(|slot| self.slots[slot as usize].as_ref());
         partitions
             .map(|partition| {
@@ -221,5 +169,65 @@ impl Shard {
                     .filter(|_| !self.failed_dirs.contains(&log_dir))
             });
         out.answer(from, Answer::Inspected(Inspected::Space(space.collect())));
+    }
+}
+
+impl Shard {
+    pub(super) fn inspect(&mut self, from: ReturnTo, ask: InspectAsk, out: &mut Outbox) {
+        let answer = match ask {
+            InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
+            InspectAsk::LogEnds => Inspected::LogEnds(self.partitions.log_ends()),
+            InspectAsk::CommittedMetadata => {
+                // The worker passes it to the observer of the metadata log.
+                let ask = Ask::Inspect(ask);
+                return out
+                    .mail
+                    .push_back((self.partitions.id, Mail::Ask { from, ask }));
+            }
+            InspectAsk::Space => {
+                let directories = self.partitions.placement.log_dirs.iter();
+                let directories = directories.map(|(path, _)| path.clone()).collect();
+                let task = Task::MeasureSpace { directories };
+                return self.partitions.submit_task(Waiting::Space(from), task, out);
+            }
+            InspectAsk::Times(parts) => return self.partitions.times(from, parts, out),
+            InspectAsk::Quorum => Inspected::Quorum(self.control.quorum()),
+            InspectAsk::QuorumProgress => Inspected::QuorumProgress(
+                Box::new(self.control.quorum()),
+                self.control.metadata_readers(),
+            ),
+            InspectAsk::Groups(filter) => Inspected::Groups(self.partitions.list_groups(&filter)),
+            InspectAsk::EpochEnds(parts) => {
+                let ends = parts
+                    .iter()
+                    .map(|part| (part.index, self.partitions.epoch_end(part)));
+                Inspected::EpochEnds(ends.collect())
+            }
+            InspectAsk::Producers(parts) => {
+                let producers = parts.iter().map(|(index, id)| {
+                    let slot = self.partitions.check_replica(*id, LeaderEpoch::UNKNOWN);
+                    let states =
+                        slot.map(|slot| self.partitions.slot(slot).store.log().producer_states());
+                    (*index, states)
+                });
+                Inspected::Producers(producers.collect())
+            }
+        };
+        out.answer(from, Answer::Inspected(answer));
+    }
+
+    fn sizes(&self) -> Vec<LogSize> {
+        let slots = self.partitions.roster.slots();
+        let partitions = slots.filter_map(|slot| self.partitions.slots[slot as usize].as_ref());
+        partitions
+            .map(|partition| LogSize {
+                log_dir: partition.log_dir,
+                topic: partition.topic.clone(),
+                partition: partition.id,
+                bytes: partition.store.log().size(),
+                future_lag: None,
+            })
+            .chain(self.moves.copies(&self.partitions))
+            .collect()
     }
 }

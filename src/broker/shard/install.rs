@@ -12,7 +12,7 @@ use super::missing::MissingPartition;
 use super::quarantine::QuarantineEvent;
 use super::replication::ReplicaNews;
 use super::strays::{AfterQuarantine, Inventory};
-use super::{Answer, Life, Outbox, Partition, ReturnTo, Shard, Waiting};
+use super::{Answer, Life, Outbox, Partition, Partitions, ReturnTo, Shard, Waiting};
 use crate::batch::TimeSampling;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::limits;
@@ -89,10 +89,49 @@ pub struct FoundPartition {
     pub replicas: usize,
 }
 
+impl Partitions {
+    /// How many partitions of this shard lie in each log directory, or are being made there.
+    fn partitions_by_log_dir(&self) -> Vec<usize> {
+        let mut counts = vec![0; self.placement.log_dirs.len()];
+        for partition in self.slots.iter().flatten() {
+            counts[partition.log_dir] += 1;
+        }
+        for waiting in self.waiting.values() {
+            if let Waiting::Created(creation) = waiting {
+                counts[creation.partition.log_dir] += 1;
+            }
+        }
+        counts
+    }
+
+    /// The image that the partitions have their roles and settings from. It may not be in force for clients yet.
+    pub(super) fn newest_image(&self) -> &Arc<Image> {
+        &self.newest_image
+    }
+
+    /// Whether this broker has a replica of the partition, by that image.
+    pub(super) fn holds(&self, id: PartitionId) -> bool {
+        self.newest_image().has_replica(id, self.config.node_id)
+    }
+
+    pub(super) fn removed(&mut self, outcome: TaskOutcome) {
+        if let TaskOutcome::Finished(Err(error)) = outcome {
+            tracing::warn!("a deleted partition's files stay until the next start: {error}");
+        }
+    }
+
+    fn free_slot(&mut self) -> u32 {
+        self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() as u32 - 1
+        })
+    }
+}
+
 impl Shard {
     /// Takes over a partition whose log is open.
     pub fn adopt(&mut self, found: FoundPartition) {
-        let slot = self.free_slot();
+        let slot = self.partitions.free_slot();
         let config = self.topic_configs.share(found.config);
         let OpenedLog {
             mut log,
@@ -130,23 +169,23 @@ impl Shard {
             life: Life::Serving,
             is_being_opened: false,
         };
-        self.slots[slot as usize] = Some(partition);
-        self.partitions.insert(found.id, slot);
-        self.coordinate(slot);
+        self.partitions.slots[slot as usize] = Some(partition);
+        self.partitions.roster.insert(found.id, slot);
+        self.coordinators.coordinate(&mut self.partitions, slot);
     }
 
     /// A topic's settings in this image, in the copy that all who have the same share.
     pub(super) fn topic_config(&mut self, image: &Image, topic: &str) -> Arc<TopicConfig> {
-        let config = topic_config(&self.config, image, topic);
+        let config = topic_config(&self.partitions.config, image, topic);
         self.topic_configs.share(config)
     }
 
     /// Puts its topic's settings into force for a partition.
     pub(super) fn configure(&mut self, slot: u32, config: &Arc<TopicConfig>) {
-        let id = self.slot(slot).id;
-        let log_config = log_config(&self.config, config, id);
+        let id = self.partitions.slot(slot).id;
+        let log_config = log_config(&self.partitions.config, config, id);
         let log_config = self.log_configs.share(log_config);
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         partition.store.configure(log_config);
         let before = std::mem::replace(&mut partition.config, config.clone());
         if !config.has_retention_of(&before) {
@@ -161,14 +200,15 @@ impl Shard {
         change: Arc<Change>,
         out: &mut Outbox,
     ) {
+        self.partitions.newest_image = change.image.clone();
         let has_other_settings = self.take_settings(&change.image);
-        if self.image_offset.0 < 0 {
+        if self.partitions.image_offset.0 < 0 {
             self.plan_opening(now, &change.image);
         }
-        let mut crowds = self.partitions_by_log_dir();
-        self.tickets += 1;
-        let install = self.tickets;
-        let is_replayed = change.image.shares_lineage_with(&self.image);
+        let mut crowds = self.partitions.partitions_by_log_dir();
+        self.partitions.tickets += 1;
+        let install = self.partitions.tickets;
+        let is_replayed = change.image.shares_lineage_with(&self.partitions.image);
         self.installs.insert(
             install,
             Install {
@@ -189,10 +229,13 @@ impl Shard {
                 None => missing += self.remove_topic(install, *id, out),
             }
         }
-        missing += usize::from(self.forget_departed(install, &change));
+        missing += usize::from(
+            self.control
+                .forget_departed(&self.partitions, install, &change),
+        );
         self.found = Inventory::default();
-        if has_other_settings || !change.image.shares_brokers_with(&self.image) {
-            self.meet_brokers(now, &change.image, out);
+        if has_other_settings || !change.image.shares_brokers_with(&self.partitions.image) {
+            self.partitions.meet_brokers(now, &change.image, out);
         }
         self.installs
             .get_mut(&install)
@@ -208,7 +251,7 @@ impl Shard {
         topic: &Topic,
         out: &mut Outbox,
     ) -> usize {
-        let before = self.image.topic_by_id(topic.id);
+        let before = self.partitions.image.topic_by_id(topic.id);
         let Some(before) = before
             .filter(|before| before.partitions.len() > topic.partitions.len())
             .cloned()
@@ -221,7 +264,9 @@ impl Shard {
                 topic: topic.id,
                 index,
             };
-            if !topic.partitions.contains_key(&index) && self.owner(id) == self.id {
+            if !topic.partitions.contains_key(&index)
+                && self.partitions.owner(id) == self.partitions.id
+            {
                 removed += self.remove_partition(install, id, out);
             }
         }
@@ -246,14 +291,14 @@ impl Shard {
                 topic: topic.id,
                 index: *index,
             };
-            if self.owner(id) != self.id {
+            if self.partitions.owner(id) != self.partitions.id {
                 continue;
             }
-            if !assigned.replicas.contains(&self.config.node_id) {
+            if !assigned.replicas.contains(&self.partitions.config.node_id) {
                 missing += self.remove_partition(install, id, out);
                 continue;
             }
-            if let Some(slot) = self.partitions.get(id) {
+            if let Some(slot) = self.partitions.roster.get(id) {
                 self.configure(slot, &config);
                 self.take_role(now, slot, assigned, image, out);
                 continue;
@@ -264,28 +309,36 @@ impl Shard {
             // With several log directories the metadata leaves it to us where a new partition goes. The start finds
             // it by looking.
             let mut replicas = assigned.replicas.iter();
-            let place = replicas.position(|id| *id == self.config.node_id);
+            let place = replicas.position(|id| *id == self.partitions.config.node_id);
             let assigned_to = place.and_then(|at| assigned.directories.get(at));
             let assigned_to = assigned_to.copied().unwrap_or_default();
             let there = self
                 .found
-                .find(topic, id.index, self.config.node_id)
+                .find(topic, id.index, self.partitions.config.node_id)
                 .cloned();
             let log_dir = { there.as_ref() }
                 .map(|it| it.log_dir)
-                .or_else(|| self.placement.find(assigned_to))
+                .or_else(|| self.partitions.placement.find(assigned_to))
                 // A replica that the start has not found may be in a directory that it could not read.
                 .or_else(|| {
-                    self.failed_dirs
+                    self.partitions
+                        .failed_dirs
                         .first()
                         .copied()
-                        .filter(|_| self.image_offset.0 < 0)
+                        .filter(|_| self.partitions.image_offset.0 < 0)
                 })
-                .unwrap_or_else(|| emptiest(crowds, &self.config, &self.failed_dirs));
+                .unwrap_or_else(|| {
+                    emptiest(
+                        crowds,
+                        &self.partitions.config,
+                        &self.partitions.failed_dirs,
+                    )
+                });
             crowds[log_dir] += 1;
-            let directory = self
-                .placement
-                .partition_directory(log_dir, &topic.name, id.index);
+            let directory =
+                self.partitions
+                    .placement
+                    .partition_directory(log_dir, &topic.name, id.index);
             let remembered = there
                 .as_ref()
                 .map_or(Remembered::default(), |it| it.remembered);
@@ -293,7 +346,7 @@ impl Shard {
             let load = LogToLoad {
                 directory: directory.clone(),
                 topic: topic.id,
-                config: log_config(&self.config, &config, id),
+                config: log_config(&self.partitions.config, &config, id),
                 remembered,
                 is_replicated: assigned.replicas.len() > 1,
                 cut: None,
@@ -314,29 +367,17 @@ impl Shard {
                     why: String::new(),
                 },
             };
-            if self.opening.over_limit.remove(&id) || self.failed_dirs.contains(&log_dir) {
+            if self.opening.over_limit.remove(&id) || self.partitions.failed_dirs.contains(&log_dir)
+            {
                 self.keep_offline(now, creation.partition, image, out);
                 continue;
             }
             let task = Task::Load(Box::new(load));
-            self.submit_task(Waiting::Created(Box::new(creation)), task, out);
+            self.partitions
+                .submit_task(Waiting::Created(Box::new(creation)), task, out);
             missing += 1;
         }
         missing
-    }
-
-    /// How many partitions of this shard lie in each log directory, or are being made there.
-    fn partitions_by_log_dir(&self) -> Vec<usize> {
-        let mut counts = vec![0; self.placement.log_dirs.len()];
-        for partition in self.slots.iter().flatten() {
-            counts[partition.log_dir] += 1;
-        }
-        for waiting in self.waiting.values() {
-            if let Waiting::Created(creation) = waiting {
-                counts[creation.partition.log_dir] += 1;
-            }
-        }
-        counts
     }
 
     pub(super) fn created(
@@ -353,7 +394,7 @@ impl Shard {
             install,
             mut partition,
         } = creation;
-        self.opening.count_opened(self.id, now);
+        self.opening.count_opened(self.partitions.id, now);
         let image = self.installs[&install].change.image.clone();
         match *loaded {
             Ok(opened) => self.take_in(now, partition, opened, &image, out),
@@ -377,7 +418,7 @@ impl Shard {
         if opened.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
-        let config = topic_config(&self.config, image, &partition.topic);
+        let config = topic_config(&self.partitions.config, image, &partition.topic);
         let id = partition.id;
         let assigned = image.partition(id.topic, id.index);
         let (epoch, replicas) = assigned.map_or((LeaderEpoch(0), 1), |(_, assigned)| {
@@ -394,20 +435,22 @@ impl Shard {
             epoch,
             replicas,
         });
-        self.correct_checkpoints(id, partition.remembered, out);
+        self.partitions
+            .correct_checkpoints(id, partition.remembered, out);
         self.begin_role(now, id, image, out);
     }
 
     /// Lets the image say what this broker is to a partition whose log was just opened.
     fn begin_role(&mut self, now: Now, id: PartitionId, image: &Image, out: &mut Outbox) {
-        let (slot, partition) = self.find(id).expect("just adopted");
+        let (slot, partition) = self.partitions.find(id).expect("just adopted");
         // Until then it does not lead.
         partition.epoch = LeaderEpoch::UNKNOWN;
         partition.leadership = Leadership::Following {
             high_watermark: partition.store.log().high_watermark(),
         };
         let log_dir = partition.log_dir;
-        self.give_groups_up(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
         // One that was missing is shown without a leader: the next image has its role.
         if let Some((_, assigned)) = { image.partition(id.topic, id.index) }
             && assigned.leader != NO_LEADER
@@ -415,18 +458,7 @@ impl Shard {
             let assigned = assigned.clone();
             self.take_role(now, slot, &assigned, image, out);
         }
-        self.note_directory(id, Some(log_dir), image);
-    }
-
-    /// The image that the partitions have their roles and settings from. It may not be in force for clients yet.
-    pub(super) fn newest_image(&self) -> &Arc<Image> {
-        let coming = self.installs.values().next_back();
-        coming.map_or(&self.image, |install| &install.change.image)
-    }
-
-    /// Whether this broker has a replica of the partition, by that image.
-    pub(super) fn holds(&self, id: PartitionId) -> bool {
-        self.newest_image().has_replica(id, self.config.node_id)
+        self.partitions.note_directory(id, Some(log_dir), image);
     }
 
     pub(super) fn one_less(&mut self, install: u64, out: &mut Outbox) {
@@ -442,15 +474,21 @@ impl Shard {
 
     fn in_force(&mut self, install: u64, out: &mut Outbox) {
         let done = self.installs.remove(&install).expect("installs end once");
-        let before = std::mem::replace(&mut self.image, done.change.image.clone());
-        self.image_offset = done.change.offset;
+        let before = std::mem::replace(&mut self.partitions.image, done.change.image.clone());
+        self.partitions.image_offset = done.change.offset;
         for id in &done.change.touched {
-            self.topic_news.has_any = true;
-            match (before.topic_by_id(*id), self.image.topic_by_id(*id)) {
+            self.coordinators.topic_news.has_any = true;
+            match (
+                before.topic_by_id(*id),
+                self.partitions.image.topic_by_id(*id),
+            ) {
                 (Some(gone), None) => {
-                    self.topic_news.gone.push(gone.name.to_string());
+                    self.coordinators
+                        .topic_news
+                        .gone
+                        .push(gone.name.to_string());
                 }
-                (None, Some(_)) => self.topic_news.has_created = true,
+                (None, Some(_)) => self.coordinators.topic_news.has_created = true,
                 _ => {}
             }
         }
@@ -460,7 +498,7 @@ impl Shard {
     /// Takes the partitions of a topic out of service; returns how many directories are on their way
     /// out of the way. The deletion is answered when they are: a topic of the same name may come next.
     fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
-        let gone = self.partitions.remove(topic);
+        let gone = self.partitions.roster.remove(topic);
         for slot in &gone {
             self.retire(install, *slot, out);
         }
@@ -470,27 +508,28 @@ impl Shard {
     /// Takes a partition that others hold now out of service; returns how many directories are on their way out
     /// of the way.
     fn remove_partition(&mut self, install: u64, id: PartitionId, out: &mut Outbox) -> usize {
-        let Some(slot) = self.partitions.get(id) else {
+        let Some(slot) = self.partitions.roster.get(id) else {
             return self.remove_missing_if(install, |it| it == id, out);
         };
-        self.partitions.remove_one(id);
+        self.partitions.roster.remove_one(id);
         self.retire(install, slot, out);
         1
     }
 
     fn retire(&mut self, install: u64, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         partition.life = Life::Dying { install };
         let id = partition.id;
-        self.replica_news.push(ReplicaNews::Unfollow(id));
-        self.wake_watchers(slot, out);
-        self.give_groups_up(slot, out);
+        self.partitions.replica_news.push(ReplicaNews::Unfollow(id));
+        self.partitions.wake_watchers(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
         self.bury_when_quiet(slot, out);
     }
 
     /// Sets the directory of a dying partition aside once nothing of it is in flight.
     pub(super) fn bury_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         let Life::Dying { install } = partition.life else {
             return;
         };
@@ -514,15 +553,18 @@ impl Shard {
         if let Some(now) = self.installs[&install].inferred_at {
             let logs = vec![(directory, Reason::Unassigned)];
             let waiting = Waiting::Quarantined(AfterQuarantine::Install(install));
-            return self.submit_task(waiting, Task::Quarantine { logs, now }, out);
+            return self
+                .partitions
+                .submit_task(waiting, Task::Quarantine { logs, now }, out);
         }
-        let name = deleted_name(topic, id, self.tickets);
+        let name = deleted_name(topic, id, self.partitions.tickets);
         let renamed = directory.with_file_name(name);
         let waiting = Waiting::SetAside {
             install,
             renamed: renamed.clone(),
         };
-        self.submit_task(waiting, Task::SetAside { directory, renamed }, out);
+        self.partitions
+            .submit_task(waiting, Task::SetAside { directory, renamed }, out);
     }
 
     pub(super) fn set_aside(
@@ -534,7 +576,11 @@ impl Shard {
     ) {
         match outcome {
             TaskOutcome::Finished(Ok(())) => {
-                self.submit_task(Waiting::Removed, Task::Remove { directory: renamed }, out);
+                self.partitions.submit_task(
+                    Waiting::Removed,
+                    Task::Remove { directory: renamed },
+                    out,
+                );
             }
             // One that could never be made.
             TaskOutcome::Finished(Err(error)) if error.kind() == ErrorKind::NotFound => {}
@@ -547,26 +593,15 @@ impl Shard {
         self.one_less(install, out);
     }
 
-    pub(super) fn removed(&mut self, outcome: TaskOutcome) {
-        if let TaskOutcome::Finished(Err(error)) = outcome {
-            tracing::warn!("a deleted partition's files stay until the next start: {error}");
-        }
-    }
-
     /// Takes a partition out of its slot. No client is left waiting for it.
     pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
         self.send_clients_away(slot, out);
-        let partition = self.slots[slot as usize].take().expect("a slot in use");
-        self.metrics.forget(partition.traffic);
-        self.free_slots.push(slot);
+        let partition = self.partitions.slots[slot as usize]
+            .take()
+            .expect("a slot in use");
+        self.partitions.metrics.forget(partition.traffic);
+        self.partitions.free_slots.push(slot);
         partition
-    }
-
-    fn free_slot(&mut self) -> u32 {
-        self.free_slots.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            self.slots.len() as u32 - 1
-        })
     }
 }
 

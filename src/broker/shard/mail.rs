@@ -87,6 +87,7 @@ pub enum Mail {
         address: IpAddr,
     },
     /// A log is durable up to there, sent to shard 0, which keeps the checkpoint.
+    #[deprecated = "shards send `Mail::Control`"]
     Durable {
         /// Its log directory's index.
         log_dir: usize,
@@ -98,6 +99,7 @@ pub enum Mail {
         recovery_point: Offset,
     },
     /// A log is compacted up to there, sent to shard 0, which keeps the checkpoint.
+    #[deprecated = "shards send `Mail::Control`"]
     Cleaned {
         /// Its log directory's index.
         log_dir: usize,
@@ -109,6 +111,7 @@ pub enum Mail {
         cleaned: Offset,
     },
     /// A log of the sender is about to be cut: the checkpoints forget what goes (to shard 0).
+    #[deprecated = "shards send `Mail::Control`"]
     Cut {
         /// The owner, which waits for [`Mail::CutNoted`].
         from: ShardId,
@@ -116,6 +119,7 @@ pub enum Mail {
         log: CutLog,
     },
     /// A log of the sender is about to lie in another log directory, whose checkpoints are to know it (to shard 0).
+    #[deprecated = "shards send `Mail::Control`"]
     Place {
         /// The owner, which waits for [`Mail::PlaceNoted`].
         from: ShardId,
@@ -135,6 +139,7 @@ pub enum Mail {
         partition: PartitionId,
     },
     /// How far partitions with several replicas are committed, sent to shard 0, which keeps the checkpoint.
+    #[deprecated = "shards send `Mail::Control`"]
     HighWatermarks(Vec<HighWatermark>),
     /// A request or response about a checkpoint that must be on disk.
     Checkpoint(Box<CheckpointMail>),
@@ -160,6 +165,7 @@ pub enum Mail {
         is_missing: bool,
     },
     /// A log begins there, sent to shard 0, which keeps the checkpoint.
+    #[deprecated = "shards send `Mail::Control`"]
     LogStart {
         /// Its log directory's index.
         log_dir: usize,
@@ -174,8 +180,8 @@ pub enum Mail {
     },
     /// The stop of the broker goes on to its next step.
     Stop(StopStep),
-    /// To shard 0: the quarantine is to be swept.
-    Quarantine(super::QuarantineEvent),
+    /// For the state that exists once per broker.
+    Control(super::ControlMessage),
 }
 
 /// The steps of a clean stop. Shard 0 leads: it hears from every shard that a step is done before

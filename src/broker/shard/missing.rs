@@ -6,7 +6,7 @@
 
 use super::install::{log_config, topic_config};
 use super::mail::{ClosedLog, Mail};
-use super::{Outbox, Shard, Waiting};
+use super::{Outbox, Partitions, Shard, Waiting};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
 use crate::store::{LoadFault, LogToLoad, Remembered, Task, TaskOutcome};
@@ -114,6 +114,21 @@ impl Missing {
     }
 }
 
+impl Partitions {
+    pub(super) fn tell_of_missing(
+        &self,
+        partition: PartitionId,
+        is_missing: bool,
+        out: &mut Outbox,
+    ) {
+        let mail = Mail::Missing {
+            partition,
+            is_missing,
+        };
+        out.mail.push_back((ShardId(0), mail));
+    }
+}
+
 impl Shard {
     /// Takes note of a partition that the start could not open.
     pub fn miss(&mut self, partition: MissingPartition) {
@@ -125,7 +140,7 @@ impl Shard {
     /// comes only when one of these goes.
     pub fn limit_partitions(&mut self) {
         let tried = self.missing.waiting.len();
-        self.missing.partitions_max = Some(self.partitions.slots().count() + tried);
+        self.missing.partitions_max = Some(self.partitions.roster.slots().count() + tried);
     }
 
     /// A partition could not be made.
@@ -157,10 +172,10 @@ impl Shard {
         // The attempt may have quarantined records before it failed.
         super::QuarantineEvent::Admitted.send(out);
         super::QuarantineEvent::WriteFailed.send(out);
-        self.tell_of_missing(partition.id, true, out);
+        self.partitions.tell_of_missing(partition.id, true, out);
         // The controller knows of a failed directory, and its assignment tells where the records are.
-        if !self.failed_dirs.contains(&partition.log_dir) {
-            self.note_directory(partition.id, None, image);
+        if !self.partitions.failed_dirs.contains(&partition.log_dir) {
+            self.partitions.note_directory(partition.id, None, image);
         }
         self.missing.waiting.push_back(partition);
         if self.missing.due_us.is_none() && self.missing.trying.is_none() {
@@ -168,44 +183,34 @@ impl Shard {
         }
     }
 
-    pub(super) fn tell_of_missing(
-        &self,
-        partition: PartitionId,
-        is_missing: bool,
-        out: &mut Outbox,
-    ) {
-        let mail = Mail::Missing {
-            partition,
-            is_missing,
-        };
-        out.mail.push_back((ShardId(0), mail));
-    }
-
     /// Tries the next one.
     pub(super) fn try_missing(&mut self, now: Now, out: &mut Outbox) {
         self.missing.due_us = None;
         let is_idle = self.missing.trying.is_none() && !self.missing.waiting.is_empty();
-        if self.is_stopping() || !is_idle {
+        if self.partitions.is_stopping() || !is_idle {
             return;
         }
-        let has = self.slots.len() - self.free_slots.len();
+        let has = self.partitions.slots.len() - self.partitions.free_slots.len();
         if self.missing.partitions_max.is_some_and(|max| has >= max) {
             return self.missing.pause(now);
         }
         let waiting = &mut self.missing.waiting;
         let usable = waiting
             .iter()
-            .position(|partition| !self.failed_dirs.contains(&partition.log_dir));
+            .position(|partition| !self.partitions.failed_dirs.contains(&partition.log_dir));
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
             return;
         };
         self.missing.trying = Some((next.id, None));
-        let config = topic_config(&self.config, &self.image, &next.topic);
-        let assigned = self.image.partition(next.id.topic, next.id.index);
+        let config = topic_config(&self.partitions.config, &self.partitions.image, &next.topic);
+        let assigned = self
+            .partitions
+            .image
+            .partition(next.id.topic, next.id.index);
         let load = LogToLoad {
             directory: next.directory.clone(),
             topic: next.id.topic,
-            config: log_config(&self.config, &config, next.id),
+            config: log_config(&self.partitions.config, &config, next.id),
             remembered: Remembered {
                 // Of a log that no checkpoint knows, it is not known either how it was closed.
                 clean: next.remembered.clean && next.remembered.recovery_point > Offset(0),
@@ -215,7 +220,7 @@ impl Shard {
             cut: None,
             now: now.wall,
         };
-        self.submit_task(
+        self.partitions.submit_task(
             Waiting::Loaded(Box::new(next)),
             Task::Load(Box::new(load)),
             out,
@@ -239,7 +244,7 @@ impl Shard {
             self.missing.due_us = Some(0);
             return self.remove_missing(install, partition, out);
         }
-        if self.is_stopping() {
+        if self.partitions.is_stopping() {
             return self.missing.waiting.push_back(partition);
         }
         let directory = partition.directory.display();
@@ -257,9 +262,9 @@ impl Shard {
         };
         tracing::info!(%directory, "the partition is there now");
         let id = partition.id;
-        let image = self.newest_image().clone();
+        let image = self.partitions.newest_image().clone();
         self.take_in(now, partition, opened, &image, out);
-        self.tell_of_missing(id, false, out);
+        self.partitions.tell_of_missing(id, false, out);
         // Where there is room for one there is room for more, as a rule.
         self.missing.pause_ms = 0;
         self.missing.due_us = Some(0);
@@ -291,7 +296,7 @@ impl Shard {
     }
 
     fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
-        self.tell_of_missing(partition.id, false, out);
+        self.partitions.tell_of_missing(partition.id, false, out);
         self.put_aside(
             install,
             partition.directory,

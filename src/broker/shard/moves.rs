@@ -9,12 +9,12 @@
 
 use super::inspect::LogSize;
 use super::install::deleted_name;
-use super::mail::{ClosedLog, Mail, Produced};
-use super::{Answer, Life, Outbox, ReturnTo, Shard, Waiting};
+use super::mail::{ClosedLog, Produced};
+use super::{Answer, ControlMessage, Life, Outbox, Partitions, ReturnTo, Shard, Waiting};
 use crate::metadata::Partition as Assigned;
 use crate::sorted::SortedMap;
 use crate::store::{CopyStep, LogToLoad, Placed, Relocation, TakePlace, Task, TaskOutcome};
-use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
 
@@ -88,6 +88,337 @@ impl Moves {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         self.due_us.filter(|_| self.copying == Copying::Nothing)
     }
+
+    /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
+    pub(super) fn resume_move(&mut self, id: PartitionId, to: usize, found: Option<PathBuf>) {
+        let moving = Move {
+            to,
+            found,
+            relocation: None,
+            generation: 0,
+            bytes: 0,
+            is_noted: false,
+        };
+        self.all.insert(id, moving);
+        self.due_us = self.due_us.or(Some(0));
+    }
+
+    /// The replica stays where it is.
+    fn cancel_move(&mut self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
+        if self.copying == Copying::Of(id) {
+            self.copying = Copying::InVain;
+        }
+        let Some(cancelled) = self.all.remove(&id) else {
+            return;
+        };
+        if let Some(directory) = cancelled.found {
+            partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
+        }
+        if let Some(relocation) = cancelled.relocation {
+            partitions.remove_copy(&relocation, out);
+        }
+    }
+
+    /// Whether it is to lie elsewhere: its segments stay as they are meanwhile.
+    pub(super) fn is_to_move(&self, id: PartitionId) -> bool {
+        !self.all.is_empty() && self.all.contains_key(&id)
+    }
+
+    /// The copies that are made, each with about as many offsets to go as its share of bytes.
+    pub(super) fn copies(&self, partitions: &Partitions) -> impl Iterator<Item = LogSize> {
+        self.all.iter().filter_map(|(id, moving)| {
+            let slot = partitions.roster.get(*id)?;
+            let partition = partitions.slots[slot as usize].as_ref()?;
+            let log = partition.store.log();
+            let missing = log.size().saturating_sub(moving.bytes);
+            let records = log.log_end().0.abs_diff(log.log_start().0);
+            let lag = u128::from(records) * u128::from(missing);
+            let lag = lag.div_ceil(u128::from(log.size().max(1)));
+            Some(LogSize {
+                log_dir: moving.to,
+                topic: partition.topic.clone(),
+                partition: *id,
+                bytes: moving.bytes,
+                future_lag: Some(lag as u64),
+            })
+        })
+    }
+
+    /// Does the next step of a move.
+    /// Returns the slot of a partition whose copy is ready to replace it.
+    pub(super) fn go_on_moving(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Option<u32> {
+        self.due_us = None;
+        if partitions.is_stopping() || self.all.is_empty() {
+            return None;
+        }
+        let ids: Vec<PartitionId> = self.all.keys().copied().collect();
+        let mut next = None;
+        for id in ids {
+            let Some(slot) = partitions.roster.get(id) else {
+                // Before the first image it is not known what is here.
+                let assigned = partitions.image.partition(id.topic, id.index);
+                let is_ours = |it: &Assigned| it.replicas.contains(&partitions.config.node_id);
+                let is_known = partitions.image_offset >= Offset(0);
+                if is_known && !assigned.is_some_and(|(_, it)| is_ours(it)) {
+                    self.cancel_move(partitions, id, out);
+                }
+                continue;
+            };
+            let partition = partitions.slot(slot);
+            let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
+            let to = self.all[&id].to;
+            if is_there == to || is_offline || partitions.failed_dirs.contains(&to) {
+                self.cancel_move(partitions, id, out);
+            } else if partitions.slot(slot).life == Life::Serving {
+                let relocation = self.all[&id].relocation.as_ref();
+                let is_made = relocation.is_some_and(Relocation::is_made);
+                // First each gets its directory, so that a start knows of all.
+                if !is_made {
+                    next = Some((slot, id));
+                    break;
+                }
+                next = next.or(Some((slot, id)));
+            }
+        }
+        if let Some((slot, id)) = next {
+            return self.copy_on(partitions, now, slot, id, out).then_some(slot);
+        }
+        let is_waiting = !self.all.is_empty();
+        self.due_us = is_waiting.then_some(now.monotonic_us + AGAIN_US);
+        None
+    }
+
+    /// Returns whether the copy is ready to replace the log.
+    fn copy_on(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) -> bool {
+        let partition = partitions.slot(slot);
+        let (parts, generation) = (partition.store.live_parts(), partition.store.generation());
+        let moving = self.all.get_mut(&id).expect("it moves");
+        let before = moving.relocation.take();
+        let relocation = match before {
+            Some(relocation) if moving.generation == generation => relocation,
+            // Of a log that was cut since, or compacted, nothing is certain.
+            before => {
+                (moving.generation, moving.is_noted) = (generation, false);
+                let known = before.map(|it| it.directory().to_owned());
+                let known = known.or_else(|| moving.found.take());
+                let to = known.unwrap_or_else(|| self.future_directory(partitions, slot, id));
+                Relocation::new(partitions.slot(slot).store.directory().to_owned(), to)
+            }
+        };
+        let is_close = relocation.is_made()
+            && relocation.is_close(&parts)
+            && relocation.missing_bytes(&parts) <= LAST_BYTES;
+        let moving = self.all.get_mut(&id).expect("it moves");
+        match is_close {
+            true if moving.is_noted => {
+                moving.relocation = Some(relocation);
+                return true;
+            }
+            true => {
+                let to = moving.to;
+                moving.relocation = Some(relocation);
+                partitions.tell_of_place(slot, to, out);
+            }
+            false => {
+                self.begun_us = now.monotonic_us;
+                self.copying = Copying::Of(id);
+                let (least, most) = STEP_BYTES;
+                let step = CopyStep {
+                    relocation,
+                    parts,
+                    bytes_max: ((partitions.move_bytes_per_second() / 4.0) as u64)
+                        .clamp(least, most),
+                };
+                let task = Task::CopyLog(Box::new(step));
+                partitions.submit_task(Waiting::Copied, task, out);
+            }
+        }
+        false
+    }
+
+    /// `<topic>-<partition>.<32 hex>-future` in the new log directory.
+    fn future_directory(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        id: PartitionId,
+    ) -> PathBuf {
+        let unique = u128::from_be_bytes(partitions.random.bytes());
+        let (to, topic) = (self.all[&id].to, partitions.slot(slot).topic.clone());
+        let place = partitions
+            .placement
+            .partition_directory(to, &topic, id.index);
+        let name = format!("{topic}-{}.{unique:032x}-future", id.index);
+        place.with_file_name(name)
+    }
+
+    /// A step has ended: the next follows when what this one has copied is within the rate.
+    pub(super) fn copied(
+        &mut self,
+        partitions: &mut Partitions,
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
+        let TaskOutcome::Copied(copied) = outcome else {
+            unreachable!("a log was to be copied")
+        };
+        let (relocation, result) = *copied;
+        let rate = partitions.move_bytes_per_second();
+        let mut pause_us = 0;
+        match std::mem::take(&mut self.copying) {
+            Copying::Of(id) => {
+                let moving = self.all.get_mut(&id).expect("it moves");
+                moving.bytes = relocation.bytes();
+                moving.relocation = Some(relocation);
+                match result {
+                    Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
+                    Err(error) => self.give_move_up(partitions, id, &error.to_string(), out),
+                }
+            }
+            _ => partitions.remove_copy(&relocation, out),
+        }
+        self.due_us = Some(self.begun_us.saturating_add(pause_us));
+    }
+
+    fn give_move_up(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        why: &str,
+        out: &mut Outbox,
+    ) {
+        if let Some((_, partition)) = partitions.find(id) {
+            let directory = partition.store.directory().display();
+            tracing::error!(%directory, "the partition stays in its log directory: {why}");
+        }
+        self.cancel_move(partitions, id, out);
+    }
+
+    /// They know it, or could not be written.
+    pub(super) fn place_noted(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        is_written: bool,
+        out: &mut Outbox,
+    ) {
+        let moving = self.all.get_mut(&id);
+        match moving {
+            Some(moving) if is_written => moving.is_noted = true,
+            Some(_) => self.give_move_up(
+                partitions,
+                id,
+                "the checkpoints there cannot be written",
+                out,
+            ),
+            None => {}
+        }
+        self.due_us = Some(0);
+    }
+
+    /// Nothing of the partition is in flight.
+    pub(super) fn go_on_placing(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        step: Step,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        if partition.store.is_offline() {
+            partition.life = Life::Serving;
+            return;
+        }
+        let (Step::Emptying(now) | Step::Closing(now)) = step;
+        if matches!(step, Step::Emptying(_)) {
+            // What is in the log is acknowledged when it lies in its new place.
+            let end = partition.store.log().log_end();
+            for ack in partition.waiters.take_from(end) {
+                let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                partitions.produced(ack.place, refused, out);
+            }
+            let partition = partitions.slot(slot);
+            partition.life = Life::Moving(Step::Closing(now));
+            if partition.store.close(&mut out.operations) {
+                return;
+            }
+        }
+        let partition = partitions.slot(slot);
+        let (id, topic) = (partition.id, partition.topic.clone());
+        partition.is_being_opened = true;
+        let from = partition.store.directory().to_owned();
+        let load = LogToLoad {
+            directory: from.clone(),
+            topic: id.topic,
+            config: partition.store.log().config().clone(),
+            remembered: partition.store.remembered(),
+            is_replicated: partition.leadership.is_shared(),
+            cut: None,
+            now,
+        };
+        let parts = partition.store.live_parts();
+        let mut moving = self.all.remove(&id).expect("it moves");
+        let relocation = moving.relocation.take().expect("no step is under way");
+        let log_dir = moving.to;
+        let directory = partitions
+            .placement
+            .partition_directory(log_dir, &topic, id.index);
+        let aside = from.with_file_name(deleted_name(&topic, id, partitions.tickets));
+        let take_place = TakePlace {
+            relocation,
+            parts,
+            directory,
+            aside,
+            load,
+        };
+        let task = Task::TakePlace(Box::new(take_place));
+        partitions.submit_task(Waiting::Placed { slot, log_dir }, task, out);
+    }
+}
+
+impl Partitions {
+    fn remove_copy(&mut self, relocation: &Relocation, out: &mut Outbox) {
+        if relocation.is_made() {
+            let directory = relocation.directory().to_owned();
+            self.submit_task(Waiting::Removed, Task::Remove { directory }, out);
+        }
+    }
+
+    /// This shard's share.
+    fn move_bytes_per_second(&self) -> f64 {
+        let rate = self
+            .config
+            .value(RATE)
+            .and_then(|it| it.trim().parse().ok());
+        rate.unwrap_or(f64::MAX).max(1.0) / f64::from(self.shards)
+    }
+
+    /// The checkpoints of the new log directory are to know the replica before it lies there: what they say of one that
+    /// lay there long ago may be wrong.
+    fn tell_of_place(&mut self, slot: u32, to: usize, out: &mut Outbox) {
+        let partition = self.slot(slot);
+        let log = ClosedLog {
+            log_dir: to,
+            topic: partition.topic.clone(),
+            partition: partition.id,
+            first_segment: partition.store.first_segment(),
+            remembered: partition.store.remembered(),
+        };
+        let (from, log) = (self.id, Box::new(log));
+        out.send_control(ControlMessage::Place { from, log });
+    }
 }
 
 impl Shard {
@@ -115,9 +446,12 @@ impl Shard {
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
         let known = self.moves.all.get(&id).map(|it| it.to);
-        let is_cordoned = self.config.cordoned_log_dirs.contains(&to);
-        let has_failed = self.failed_dirs.contains(&to);
-        let (slot, partition) = self.find(id).ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
+        let is_cordoned = self.partitions.config.cordoned_log_dirs.contains(&to);
+        let has_failed = self.partitions.failed_dirs.contains(&to);
+        let (slot, partition) = self
+            .partitions
+            .find(id)
+            .ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?;
         let is_there = partition.log_dir == to;
         if has_failed || partition.store.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -132,10 +466,11 @@ impl Shard {
         if is_cordoned && !is_there {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
-        self.cancel_move(id, out);
+        self.moves.cancel_move(&mut self.partitions, id, out);
         if !is_there {
-            self.give_compaction_up(slot, out);
-            self.resume_move(id, to, None);
+            self.cleaner
+                .give_compaction_up(&mut self.partitions, slot, out);
+            self.moves.resume_move(id, to, None);
             self.moves.due_us = self.moves.due_us.or(Some(now.monotonic_us));
         }
         Ok(())
@@ -143,294 +478,21 @@ impl Shard {
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
     pub fn resume_move(&mut self, id: PartitionId, to: usize, found: Option<PathBuf>) {
-        let moving = Move {
-            to,
-            found,
-            relocation: None,
-            generation: 0,
-            bytes: 0,
-            is_noted: false,
-        };
-        self.moves.all.insert(id, moving);
-        self.moves.due_us = self.moves.due_us.or(Some(0));
-    }
-
-    /// The replica stays where it is.
-    fn cancel_move(&mut self, id: PartitionId, out: &mut Outbox) {
-        if self.moves.copying == Copying::Of(id) {
-            self.moves.copying = Copying::InVain;
-        }
-        let Some(cancelled) = self.moves.all.remove(&id) else {
-            return;
-        };
-        if let Some(directory) = cancelled.found {
-            self.submit_task(Waiting::Removed, Task::Remove { directory }, out);
-        }
-        if let Some(relocation) = cancelled.relocation {
-            self.remove_copy(&relocation, out);
-        }
-    }
-
-    fn remove_copy(&mut self, relocation: &Relocation, out: &mut Outbox) {
-        if relocation.is_made() {
-            let directory = relocation.directory().to_owned();
-            self.submit_task(Waiting::Removed, Task::Remove { directory }, out);
-        }
-    }
-
-    /// Whether it is to lie elsewhere: its segments stay as they are meanwhile.
-    pub(super) fn is_to_move(&self, id: PartitionId) -> bool {
-        !self.moves.all.is_empty() && self.moves.all.contains_key(&id)
-    }
-
-    /// The copies that are made, each with about as many offsets to go as its share of bytes.
-    pub(super) fn copies(&self) -> impl Iterator<Item = LogSize> {
-        self.moves.all.iter().filter_map(|(id, moving)| {
-            let slot = self.partitions.get(*id)?;
-            let partition = self.slots[slot as usize].as_ref()?;
-            let log = partition.store.log();
-            let missing = log.size().saturating_sub(moving.bytes);
-            let records = log.log_end().0.abs_diff(log.log_start().0);
-            let lag = u128::from(records) * u128::from(missing);
-            let lag = lag.div_ceil(u128::from(log.size().max(1)));
-            Some(LogSize {
-                log_dir: moving.to,
-                topic: partition.topic.clone(),
-                partition: *id,
-                bytes: moving.bytes,
-                future_lag: Some(lag as u64),
-            })
-        })
-    }
-
-    /// Does the next step of a move.
-    pub(super) fn go_on_moving(&mut self, now: Now, out: &mut Outbox) {
-        self.moves.due_us = None;
-        if self.is_stopping() || self.moves.all.is_empty() {
-            return;
-        }
-        let ids: Vec<PartitionId> = self.moves.all.keys().copied().collect();
-        let mut next = None;
-        for id in ids {
-            let Some(slot) = self.partitions.get(id) else {
-                // Before the first image it is not known what is here.
-                let assigned = self.image.partition(id.topic, id.index);
-                let is_ours = |it: &Assigned| it.replicas.contains(&self.config.node_id);
-                let is_known = self.image_offset >= Offset(0);
-                if is_known && !assigned.is_some_and(|(_, it)| is_ours(it)) {
-                    self.cancel_move(id, out);
-                }
-                continue;
-            };
-            let partition = self.slot(slot);
-            let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
-            let to = self.moves.all[&id].to;
-            if is_there == to || is_offline || self.failed_dirs.contains(&to) {
-                self.cancel_move(id, out);
-            } else if self.slot(slot).life == Life::Serving {
-                let relocation = self.moves.all[&id].relocation.as_ref();
-                let is_made = relocation.is_some_and(Relocation::is_made);
-                // First each gets its directory, so that a start knows of all.
-                if !is_made {
-                    next = Some((slot, id));
-                    break;
-                }
-                next = next.or(Some((slot, id)));
-            }
-        }
-        if let Some((slot, id)) = next {
-            return self.copy_on(now, slot, id, out);
-        }
-        let is_waiting = !self.moves.all.is_empty();
-        self.moves.due_us = is_waiting.then_some(now.monotonic_us + AGAIN_US);
-    }
-
-    fn copy_on(&mut self, now: Now, slot: u32, id: PartitionId, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        let (parts, generation) = (partition.store.live_parts(), partition.store.generation());
-        let moving = self.moves.all.get_mut(&id).expect("it moves");
-        let before = moving.relocation.take();
-        let relocation = match before {
-            Some(relocation) if moving.generation == generation => relocation,
-            // Of a log that was cut since, or compacted, nothing is certain.
-            before => {
-                (moving.generation, moving.is_noted) = (generation, false);
-                let known = before.map(|it| it.directory().to_owned());
-                let known = known.or_else(|| moving.found.take());
-                let to = known.unwrap_or_else(|| self.future_directory(slot, id));
-                Relocation::new(self.slot(slot).store.directory().to_owned(), to)
-            }
-        };
-        let is_close = relocation.is_made()
-            && relocation.is_close(&parts)
-            && relocation.missing_bytes(&parts) <= LAST_BYTES;
-        let moving = self.moves.all.get_mut(&id).expect("it moves");
-        match is_close {
-            true if moving.is_noted => {
-                moving.relocation = Some(relocation);
-                self.close_to_move(now, slot, out);
-            }
-            true => {
-                let to = moving.to;
-                moving.relocation = Some(relocation);
-                self.tell_of_place(slot, to, out);
-            }
-            false => {
-                self.moves.begun_us = now.monotonic_us;
-                self.moves.copying = Copying::Of(id);
-                let (least, most) = STEP_BYTES;
-                let step = CopyStep {
-                    relocation,
-                    parts,
-                    bytes_max: ((self.move_bytes_per_second() / 4.0) as u64).clamp(least, most),
-                };
-                let task = Task::CopyLog(Box::new(step));
-                self.submit_task(Waiting::Copied, task, out);
-            }
-        }
-    }
-
-    /// `<topic>-<partition>.<32 hex>-future` in the new log directory.
-    fn future_directory(&mut self, slot: u32, id: PartitionId) -> PathBuf {
-        let unique = u128::from_be_bytes(self.random.bytes());
-        let (to, topic) = (self.moves.all[&id].to, self.slot(slot).topic.clone());
-        let place = self.placement.partition_directory(to, &topic, id.index);
-        let name = format!("{topic}-{}.{unique:032x}-future", id.index);
-        place.with_file_name(name)
-    }
-
-    /// This shard's share.
-    fn move_bytes_per_second(&self) -> f64 {
-        let rate = self
-            .config
-            .value(RATE)
-            .and_then(|it| it.trim().parse().ok());
-        rate.unwrap_or(f64::MAX).max(1.0) / f64::from(self.shards)
-    }
-
-    /// A step has ended: the next follows when what this one has copied is within the rate.
-    pub(super) fn copied(&mut self, outcome: TaskOutcome, out: &mut Outbox) {
-        let TaskOutcome::Copied(copied) = outcome else {
-            unreachable!("a log was to be copied")
-        };
-        let (relocation, result) = *copied;
-        let rate = self.move_bytes_per_second();
-        let mut pause_us = 0;
-        match std::mem::take(&mut self.moves.copying) {
-            Copying::Of(id) => {
-                let moving = self.moves.all.get_mut(&id).expect("it moves");
-                moving.bytes = relocation.bytes();
-                moving.relocation = Some(relocation);
-                match result {
-                    Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
-                    Err(error) => self.give_move_up(id, &error.to_string(), out),
-                }
-            }
-            _ => self.remove_copy(&relocation, out),
-        }
-        self.moves.due_us = Some(self.moves.begun_us.saturating_add(pause_us));
-    }
-
-    fn give_move_up(&mut self, id: PartitionId, why: &str, out: &mut Outbox) {
-        if let Some((_, partition)) = self.find(id) {
-            let directory = partition.store.directory().display();
-            tracing::error!(%directory, "the partition stays in its log directory: {why}");
-        }
-        self.cancel_move(id, out);
-    }
-
-    // -- the new place
-
-    /// The checkpoints of the new log directory are to know the replica before it lies there: what they say of one that
-    /// lay there long ago may be wrong.
-    fn tell_of_place(&mut self, slot: u32, to: usize, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        let log = ClosedLog {
-            log_dir: to,
-            topic: partition.topic.clone(),
-            partition: partition.id,
-            first_segment: partition.store.first_segment(),
-            remembered: partition.store.remembered(),
-        };
-        let (from, log) = (self.id, Box::new(log));
-        out.mail.push_back((ShardId(0), Mail::Place { from, log }));
-    }
-
-    /// They know it, or could not be written.
-    pub(super) fn place_noted(&mut self, id: PartitionId, is_written: bool, out: &mut Outbox) {
-        let moving = self.moves.all.get_mut(&id);
-        match moving {
-            Some(moving) if is_written => moving.is_noted = true,
-            Some(_) => self.give_move_up(id, "the checkpoints there cannot be written", out),
-            None => {}
-        }
-        self.moves.due_us = Some(0);
+        self.moves.resume_move(id, to, found)
     }
 
     /// Closes the log, for whose last bytes appends wait: clients and followers come again.
-    fn close_to_move(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
+    pub(super) fn close_to_move(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
         partition.life = Life::Moving(Step::Emptying(now.wall));
         partition.store.shut();
         if partition.store.log().staged() == 0 {
-            self.follower_failed(slot);
+            self.partitions.follower_failed(slot);
         }
-        self.wake_watchers(slot, out);
-        self.give_groups_up(slot, out);
+        self.partitions.wake_watchers(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
         self.slot_is_quiet(slot, out);
-    }
-
-    /// Nothing of the partition is in flight.
-    pub(super) fn go_on_placing(&mut self, slot: u32, step: Step, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        if partition.store.is_offline() {
-            partition.life = Life::Serving;
-            return;
-        }
-        let (Step::Emptying(now) | Step::Closing(now)) = step;
-        if matches!(step, Step::Emptying(_)) {
-            // What is in the log is acknowledged when it lies in its new place.
-            let end = partition.store.log().log_end();
-            for ack in partition.waiters.take_from(end) {
-                let refused = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                self.produced(ack.place, refused, out);
-            }
-            let partition = self.slot(slot);
-            partition.life = Life::Moving(Step::Closing(now));
-            if partition.store.close(&mut out.operations) {
-                return;
-            }
-        }
-        let partition = self.slot(slot);
-        let (id, topic) = (partition.id, partition.topic.clone());
-        partition.is_being_opened = true;
-        let from = partition.store.directory().to_owned();
-        let load = LogToLoad {
-            directory: from.clone(),
-            topic: id.topic,
-            config: partition.store.log().config().clone(),
-            remembered: partition.store.remembered(),
-            is_replicated: partition.leadership.is_shared(),
-            cut: None,
-            now,
-        };
-        let parts = partition.store.live_parts();
-        let mut moving = self.moves.all.remove(&id).expect("it moves");
-        let relocation = moving.relocation.take().expect("no step is under way");
-        let log_dir = moving.to;
-        let directory = self
-            .placement
-            .partition_directory(log_dir, &topic, id.index);
-        let aside = from.with_file_name(deleted_name(&topic, id, self.tickets));
-        let take_place = TakePlace {
-            relocation,
-            parts,
-            directory,
-            aside,
-            load,
-        };
-        let task = Task::TakePlace(Box::new(take_place));
-        self.submit_task(Waiting::Placed { slot, log_dir }, task, out);
     }
 
     /// The log lies in its new place; or it does not, and goes on where it was.
@@ -451,7 +513,7 @@ impl Shard {
             directory,
             left,
         } = *placed;
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         partition.is_being_opened = false;
         let (id, shown) = (partition.id, directory.display());
         match moved {
@@ -463,25 +525,27 @@ impl Shard {
                 tracing::error!("{shown}: the partition stays in its log directory: {error}");
             }
         }
-        self.submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
+        self.partitions
+            .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
         self.moves.due_us = Some(0);
         match opened {
             Ok(opened) => self.replace_store(now, slot, directory, opened, out),
-            Err(_) if matches!(self.slot(slot).life, Life::Dying { .. }) => {
+            Err(_) if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) => {
                 self.slot_is_quiet(slot, out);
             }
             Err(fault) => {
-                let remembered = self.slot(slot).store.remembered();
+                let remembered = self.partitions.slot(slot).store.remembered();
                 self.lose_store(now, slot, (directory, remembered), &fault, out);
             }
         }
-        if let Some((slot, partition)) = self.find(id) {
+        if let Some((slot, partition)) = self.partitions.find(id) {
             let (log_dir, log) = (partition.log_dir, partition.store.log());
             // It may have moved on since the checkpoints there were written.
             let flushed = log.flushed();
-            out.mail.push_back((ShardId(0), partition.log_start()));
-            self.durable(slot, flushed, out);
-            self.note_directory(id, Some(log_dir), &self.image.clone());
+            out.send_control(partition.log_start());
+            self.partitions.durable(slot, flushed, out);
+            self.partitions
+                .note_directory(id, Some(log_dir), &self.partitions.image.clone());
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::commit::Leadership;
 use super::mail::{OffsetPart, OffsetResult};
-use super::{Outbox, Parts, ReturnTo, Shard, Waiting};
+use super::{Outbox, Partitions, Parts, ReturnTo, Waiting};
 use crate::log::{Isolation, TimeFound, TimeTarget};
 use crate::store::TaskOutcome;
 use crate::types::{Few, LeaderEpoch, Offset, Timestamp};
@@ -36,7 +36,7 @@ fn end_told(leadership: &Leadership, isolation: Isolation) -> ErrorCode {
     }
 }
 
-impl Shard {
+impl Partitions {
     pub(super) fn offsets(
         &mut self,
         from: ReturnTo,

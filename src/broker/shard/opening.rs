@@ -37,7 +37,7 @@ impl Shard {
     /// Sets what the start has found: the limit of open files, and the log directories that are unusable.
     pub(crate) fn set_start_conditions(&mut self, files_max: usize, failed_dirs: SortedSet<usize>) {
         self.opening.files_max = Some(files_max);
-        self.failed_dirs = failed_dirs;
+        self.partitions.failed_dirs = failed_dirs;
     }
 
     pub(crate) fn open_files_max(&self) -> usize {
@@ -48,7 +48,7 @@ impl Shard {
     pub(super) fn plan_opening(&mut self, now: Now, image: &Image) {
         let mut replicas: Vec<(bool, PartitionId)> = image
             .partitions()
-            .filter(|(.., partition)| partition.replicas.contains(&self.config.node_id))
+            .filter(|(.., partition)| partition.replicas.contains(&self.partitions.config.node_id))
             .map(|(topic, index, _)| {
                 (
                     topic.name.starts_with("__"),
@@ -62,14 +62,15 @@ impl Shard {
         // Internal topics come first, because groups depend on them.
         replicas.sort_by_key(|(is_internal, _)| !is_internal);
         let files = self.open_files_max();
-        let max =
-            files.saturating_sub(limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.shards));
+        let max = files.saturating_sub(
+            limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.partitions.shards),
+        );
         let (within, over) = replicas.split_at(max.min(replicas.len()));
         let owned = |replicas: &[(bool, PartitionId)]| -> SortedSet<PartitionId> {
             replicas
                 .iter()
                 .map(|(_, id)| *id)
-                .filter(|id| self.owner(*id) == self.id)
+                .filter(|id| self.partitions.owner(*id) == self.partitions.id)
                 .collect()
         };
         (self.opening.expected, self.opening.over_limit) = (owned(within).len(), owned(over));
@@ -78,7 +79,7 @@ impl Shard {
             return;
         }
         self.missing.partitions_max = Some(self.opening.expected);
-        if self.id == ShardId(0) {
+        if self.partitions.id == ShardId(0) {
             tracing::error!(
                 "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
                  open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",

@@ -2,7 +2,7 @@
 
 use super::commit::Acks;
 use super::mail::{Answer, ProduceAsk, ProducePart, Produced, WhyRefused};
-use super::{Outbox, Partition, Parts, ReturnTo, Shard, Waiting};
+use super::{Outbox, Partition, Partitions, Parts, ReturnTo, Shard, Waiting};
 use crate::batch::{self, Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
@@ -52,7 +52,7 @@ pub(super) struct Converting {
     ready: Option<Result<(Checked, Pieces), Fault>>,
 }
 
-impl Shard {
+impl Partitions {
     pub(super) fn produce(&mut self, now: Now, from: ReturnTo, ask: ProduceAsk, out: &mut Outbox) {
         let gather = match ask.parts.len() {
             1 => None,
@@ -298,25 +298,6 @@ impl Shard {
         self.await_commit(slot, ack, out);
     }
 
-    /// Answers those that wait for a batch that is not in the log, for that reason. What is in it waits on for other
-    /// replicas, unless its log is not to be had any more.
-    pub(super) fn appends_failed(&mut self, slot: u32, why: &str, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        let log_end = match partition.store.is_offline() {
-            true => Offset(0),
-            false => partition.store.log().log_end(),
-        };
-        for ack in partition.waiters.take_from(log_end) {
-            let mut failed = Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR);
-            failed.why = Some(Box::new(WhyRefused {
-                records: Vec::new(),
-                message: format!("the broker cannot write to its disk: {why}"),
-            }));
-            self.produced(ack.place, failed, out);
-        }
-        self.group_appends_failed(slot, out);
-    }
-
     pub(super) fn produced(&mut self, place: Place, produced: Produced, out: &mut Outbox) {
         match place {
             Place::Alone { to, index } => {
@@ -327,6 +308,28 @@ impl Shard {
                 _ => unreachable!("a produce gathers produces"),
             }),
         }
+    }
+}
+
+impl Shard {
+    /// Answers those that wait for a batch that is not in the log, for that reason. What is in it waits on for other
+    /// replicas, unless its log is not to be had any more.
+    pub(super) fn appends_failed(&mut self, slot: u32, why: &str, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let log_end = match partition.store.is_offline() {
+            true => Offset(0),
+            false => partition.store.log().log_end(),
+        };
+        for ack in partition.waiters.take_from(log_end) {
+            let mut failed = Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+            failed.why = Some(Box::new(WhyRefused {
+                records: Vec::new(),
+                message: format!("the broker cannot write to its disk: {why}"),
+            }));
+            self.partitions.produced(ack.place, failed, out);
+        }
+        self.coordinators
+            .group_appends_failed(&mut self.partitions, slot, out);
     }
 }
 

@@ -3,7 +3,7 @@
 //! A broker that has committed metadata which this log lacks proves that the controller runs on an outdated disk. The
 //! node then stops, because it would elect leaders, its own broker among them, by outdated ISRs.
 
-use super::{Answer, Controller, Outbox, ReturnTo, Shard};
+use super::{Answer, ControlPlane, Controller, Outbox, ReturnTo};
 use crate::limits;
 use crate::log::Epochs;
 use crate::metadata::{self, LogPosition, State};
@@ -246,7 +246,7 @@ impl Controller {
     }
 }
 
-impl Shard {
+impl ControlPlane {
     /// The observers that have fetched the metadata log from this controller.
     pub(super) fn metadata_readers(&self) -> Vec<ReaderProgress> {
         let controller = self.controller.as_ref().expect("shard 0 is asked");

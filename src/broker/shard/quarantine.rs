@@ -3,12 +3,12 @@
 //! Any shard adds entries and tells shard 0, which runs one sweep at a time for the whole broker. An empty quarantine
 //! has no timer.
 
-use super::{Mail, Outbox, Shard, Waiting};
+use super::{ControlMessage, ControlPlane, ControlTask, Outbox, Partitions, Shard, Waiting};
 use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
 use crate::metrics::QuarantineReport;
 use crate::store::quarantine::Sweep;
 use crate::store::{Task, TaskOutcome};
-use crate::types::{Now, ShardId, Timestamp};
+use crate::types::{Now, Timestamp};
 
 /// A reason to sweep the quarantine ahead of time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ pub enum QuarantineEvent {
 impl QuarantineEvent {
     /// Tells shard 0.
     pub(super) fn send(self, out: &mut Outbox) {
-        out.mail.push_back((ShardId(0), Mail::Quarantine(self)));
+        out.send_control(ControlMessage::Quarantine(self));
     }
 }
 
@@ -98,38 +98,49 @@ impl Sweeper {
     }
 }
 
-impl Shard {
-    /// The start has found a `-stray` directory (shard 0).
-    pub(crate) fn note_quarantine_entry(&mut self) {
-        self.sweeper.handle_event(QuarantineEvent::Admitted);
-    }
-
-    pub(super) fn sweep_quarantine_if_due(&mut self, now: Now, out: &mut Outbox) {
+impl ControlPlane {
+    pub(super) fn sweep_quarantine_if_due(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let due = self
             .sweeper
             .due_us
             .take_if(|due_us| now.monotonic_us >= *due_us);
-        if due.is_none() || self.is_stopping() {
+        if due.is_none() || partitions.is_stopping() {
             return;
         }
         // As with retention, a clock that is corrected soon after the machine's start deletes nothing.
-        let delay_ms = self
+        let delay_ms = partitions
             .config
             .initial_task_delay_ms
-            .min(self.config.retention_check_ms);
+            .min(partitions.config.retention_check_ms);
         let first_us = *self.sweeper.first_sweep_us.get_or_insert(now.monotonic_us);
         let trusts_clock = (now.monotonic_us - first_us) / 1000 >= delay_ms;
-        let limits = self.config.quarantine;
+        let limits = partitions.config.quarantine;
         let retention_ms = limits.retention_ms.filter(|_| trusts_clock);
         let mut sweep = self.sweeper.begin();
         sweep.expired_before =
             retention_ms.map(|ms| Timestamp(now.wall.0.saturating_sub_unsigned(ms)));
         sweep.bytes_max = limits.retention_bytes;
-        let log_dirs = self.placement.log_dirs.iter().enumerate();
+        let log_dirs = partitions.placement.log_dirs.iter().enumerate();
         sweep.log_dirs = log_dirs
-            .filter(|(index, _)| !self.failed_dirs.contains(index))
+            .filter(|(index, _)| !partitions.failed_dirs.contains(index))
             .map(|(_, (path, _))| path.clone())
             .collect();
-        self.submit_task(Waiting::QuarantineSwept, Task::SweepQuarantine(sweep), out);
+        partitions.submit_task(
+            Waiting::Control(ControlTask::QuarantineSwept),
+            Task::SweepQuarantine(sweep),
+            out,
+        );
+    }
+}
+
+impl Shard {
+    /// The start has found a `-stray` directory (shard 0).
+    pub(crate) fn note_quarantine_entry(&mut self) {
+        self.control.sweeper.handle_event(QuarantineEvent::Admitted);
     }
 }

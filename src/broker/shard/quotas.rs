@@ -6,7 +6,7 @@
 //! Throttled partitions are counted there, too: after each answer to a follower, and from a leader, that has records
 //! of them.
 
-use super::{Answer, Outbox, ReturnTo, Shard};
+use super::{Answer, ControlPlane, Outbox, Partitions, ReturnTo};
 use crate::config::BrokerConfig;
 use crate::metadata::QuotaOwner;
 use crate::quota::{Least, Ledger, Window};
@@ -71,7 +71,7 @@ impl Ledgers {
     }
 }
 
-impl Shard {
+impl ControlPlane {
     /// Notes what has gone that way, and says for how long no more of it may go to, or come for, replicas out of sync.
     pub(super) fn charge_replicas(
         &mut self,
@@ -89,7 +89,14 @@ impl Shard {
     }
 
     /// Notes what a request has used and says for how long its client is held back.
-    pub(super) fn charge(&mut self, now: Now, from: ReturnTo, debits: &[Debit], out: &mut Outbox) {
+    pub(super) fn charge(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        from: ReturnTo,
+        debits: &[Debit],
+        out: &mut Outbox,
+    ) {
         let now_ms = now.monotonic_us / 1000;
         let held_ms = debits.iter().map(|debit| {
             let owner = (debit.resource, debit.owner.clone());
@@ -97,7 +104,7 @@ impl Shard {
             let held_ms = self.ledgers.clients.charge(owner, amount, bound, now_ms);
             match debit.resource {
                 // As Kafka, which never holds a client back for longer than one sample for its time.
-                Resource::Time => held_ms.min(self.config.quota_window_ms),
+                Resource::Time => held_ms.min(partitions.config.quota_window_ms),
                 Resource::Produced | Resource::Fetched => held_ms,
             }
         });

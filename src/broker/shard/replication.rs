@@ -6,7 +6,7 @@
 
 use super::commit::Leadership;
 use super::mail::{Elsewhere, ReadResult, ReplicaPart};
-use super::{Life, Outbox, Parts, ReturnTo, Shard, fetch};
+use super::{Life, Outbox, Partitions, Parts, ReturnTo, Shard, fetch};
 use crate::config::Address;
 use crate::io::Pieces;
 use crate::log::{Isolation, Misplaced};
@@ -86,56 +86,7 @@ pub(super) enum Turn {
     Follow(NodeId, Option<Address>),
 }
 
-impl Shard {
-    /// Takes the role that the metadata give this broker.
-    pub(super) fn take_role(
-        &mut self,
-        now: Now,
-        slot: u32,
-        assigned: &metadata::Partition,
-        image: &Image,
-        out: &mut Outbox,
-    ) {
-        let me = self.config.node_id;
-        let partition = self.slot(slot);
-        let (id, log_dir) = (partition.id, partition.log_dir);
-        if !partition.store.is_offline() {
-            self.note_directory(id, Some(log_dir), image);
-        }
-        let partition = self.slot(slot);
-        if assigned.leader_epoch < partition.epoch {
-            return;
-        }
-        if assigned.leader_epoch == partition.epoch {
-            let gets_followers =
-                assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
-            if gets_followers || matches!(partition.turn, Some(Turn::Lead(_))) {
-                partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
-                self.take_turn(now, slot, image, out);
-            } else {
-                self.take_followers(now, slot, assigned, image, out);
-            }
-            return;
-        }
-        let turn = match assigned.leader {
-            NO_LEADER => None,
-            leader if leader == me => Some(Turn::Lead(Box::new(assigned.clone()))),
-            leader => {
-                let address = address_of(image, leader, &self.config.inter_broker_listener);
-                Some(Turn::Follow(leader, address))
-            }
-        };
-        let partition = self.slot(slot);
-        partition.epoch = assigned.leader_epoch;
-        partition.turn = turn;
-        let id = partition.id;
-        self.replica_news.push(ReplicaNews::Unfollow(id));
-        if assigned.leader != me {
-            self.step_down(slot, out);
-        }
-        self.take_turn(now, slot, image, out);
-    }
-
+impl Partitions {
     /// A leader takes in what the metadata say of its followers and its settings, in the epoch in which it leads.
     fn take_followers(
         &mut self,
@@ -180,102 +131,6 @@ impl Shard {
             }
         }
     }
-
-    /// The broker starts as its own controller: partitions that other brokers have, too, take their roles.
-    pub fn take_roles(&mut self, now: Now, out: &mut Outbox) {
-        let image = self.image.clone();
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = &mut self.slots[slot as usize] else {
-                continue;
-            };
-            let id = partition.id;
-            let assigned = image.partition(id.topic, id.index);
-            let Some((_, assigned)) = assigned.filter(|(_, it)| it.replicas.len() > 1) else {
-                continue;
-            };
-            partition.epoch = LeaderEpoch::UNKNOWN;
-            self.take_role(now, slot, assigned, &image, out);
-        }
-        for id in self.missing.ids() {
-            self.note_directory(id, None, &image);
-        }
-    }
-
-    /// Another broker leads, or nobody: what waits for this one ends with an error that has clients look for the
-    /// leader.
-    fn step_down(&mut self, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        let high_watermark = partition.store.log().high_watermark();
-        partition.leadership = Leadership::Following { high_watermark };
-        self.send_clients_away(slot, out);
-    }
-
-    /// Something that was on its way into a partition's log, or the log itself, has arrived: the role that waits for
-    /// that may be taken up.
-    pub(super) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
-        let partition = self.slots[slot as usize].as_ref();
-        if partition.is_some_and(|it| it.turn.is_some()) {
-            let image = self.newest_image().clone();
-            self.take_turn(now, slot, &image, out);
-        }
-    }
-
-    /// Takes up the role that a partition waits for, if nothing is on its way into its log.
-    pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
-        let config = self.leadership_config(slot);
-        let me = self.config.node_id;
-        let partition = self.slot(slot);
-        let is_at_rest = partition.store.log().staged() == 0 && partition.converting.is_empty();
-        if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
-            return;
-        }
-        let (id, epoch) = (partition.id, partition.epoch);
-        match partition.turn.take().expect("just seen") {
-            // Nothing can be appended until the next start.
-            Turn::Follow(..) if partition.store.is_offline() => {}
-            Turn::Follow(leader, address) => {
-                let position = position(partition.store.log());
-                self.replica_news.push(ReplicaNews::Follow {
-                    id,
-                    leader,
-                    address,
-                    epoch,
-                    position,
-                });
-            }
-            Turn::Lead(assigned) => {
-                partition.store.lead(epoch, &mut out.operations);
-                partition.leadership = match assigned.replicas.len() {
-                    0 | 1 => Leadership::Alone,
-                    _ => {
-                        let log = partition.store.log();
-                        let (end, committed) = (log.replica_end(), log.high_watermark());
-                        Leadership::Leading(Box::new(replica::Leadership::new(
-                            now, me, &assigned, image, config, end, committed,
-                        )))
-                    }
-                };
-                self.followers_due_us = self
-                    .followers_due_us
-                    .min(now.monotonic_us + FOLLOWERS_LOOK_US);
-                self.coordinate(slot);
-                self.commit(now, slot, out);
-            }
-        }
-    }
-
-    /// What has become of partitions that other brokers have, since this was last asked.
-    pub fn take_replica_news(&mut self) -> Vec<ReplicaNews> {
-        std::mem::take(&mut self.replica_news)
-    }
-
-    /// Whether there are any.
-    #[inline]
-    pub fn has_replica_news(&self) -> bool {
-        !self.replica_news.is_empty()
-    }
-
-    // -- leading
 
     /// Answers a follower's fetch: first what it asks for tells how far it has come.
     pub(super) fn read_replica(
@@ -406,95 +261,6 @@ impl Shard {
         };
     }
 
-    /// The controller has answered a change that was made on that partition epoch.
-    pub fn change_answered(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        partition_epoch: i32,
-        answer: ChangeAnswer,
-        out: &mut Outbox,
-    ) {
-        let Some((slot, partition)) = self.find(id) else {
-            return;
-        };
-        if let Leadership::Leading(leadership) = &mut partition.leadership {
-            leadership.change_answered(now, partition_epoch, answer);
-            let changes = leadership.take_changes();
-            self.metrics.in_sync_sets_changed(changes);
-            self.commit(now, slot, out);
-        }
-    }
-
-    // -- following
-
-    /// Appends what was fetched from the leader of that epoch.
-    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
-        let is_stopping = self.is_stopping();
-        let serving = self.serving(id).ok();
-        // A log that is closed, or about to be, takes nothing more.
-        let Some((slot, partition)) = serving.filter(|_| !is_stopping) else {
-            return self.replica_news.push(ReplicaNews::Failed(id));
-        };
-        let epoch = partition.epoch;
-        match partition.store.append_fetched(records, epoch, now) {
-            Ok(fetched) => {
-                let is_throttled = partition.config.fetched_throttled.contains(id.index);
-                self.note_drive(slot);
-                self.gathered_bytes += fetched.bytes;
-                let moves_here = self.image.partition(id.topic, id.index);
-                let moves_here =
-                    moves_here.is_some_and(|(_, it)| it.adding.contains(&self.config.node_id));
-                self.metrics.replicated(Replicated {
-                    bytes: fetched.bytes,
-                    bytes_for_moves: if moves_here { fetched.bytes } else { 0 },
-                    bytes_throttled: if is_throttled { fetched.bytes } else { 0 },
-                });
-                self.follower_appended(slot);
-            }
-            Err(FetchFault::Misplaced(Misplaced { first, last, next }))
-                if (Offset(0)..next).contains(&first) && last >= next =>
-            {
-                self.replica_news
-                    .push(ReplicaNews::BeginsEarlier(id, first));
-            }
-            Err(fault) => {
-                let directory = partition.store.directory().display();
-                tracing::error!(%directory, "what the leader sent is not appended: {fault}");
-                self.replica_news.push(ReplicaNews::Failed(id));
-            }
-        }
-    }
-
-    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
-    /// the leader has already removed.
-    pub(crate) fn may_miss_tombstones(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        records: &Pieces,
-    ) -> bool {
-        self.serving(id).is_ok_and(|(_, partition)| {
-            let retention_ms = partition.config.delete_retention_ms;
-            partition.config.cleanup_policy.compact
-                && partition
-                    .store
-                    .may_miss_tombstones(records, retention_ms, now)
-        })
-    }
-
-    /// Whether this broker fetches only so much a second of that partition and others.
-    pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
-        let slot = self.partitions.get(id);
-        let partition = slot.and_then(|slot| self.slots[slot as usize].as_ref());
-        partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
-    }
-
-    /// Bytes of throttled partitions that were fetched since the start.
-    pub fn bytes_fetched_throttled(&self) -> u64 {
-        self.metrics.all_replicated().bytes_throttled
-    }
-
     /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
     /// disk where `flush.messages` demands that: the next fetch confirms these records.
     pub(super) fn follower_appended(&mut self, slot: u32) {
@@ -527,30 +293,277 @@ impl Shard {
         }
     }
 
+    /// A log that was cut is there again.
+    pub(super) fn follower_moved(&mut self, slot: u32) {
+        let partition = self.slot(slot);
+        let position = position(partition.store.log());
+        let id = partition.id;
+        self.replica_news.push(ReplicaNews::Moved { id, position });
+    }
+}
+
+impl Shard {
+    /// Takes the role that the metadata give this broker.
+    pub(super) fn take_role(
+        &mut self,
+        now: Now,
+        slot: u32,
+        assigned: &metadata::Partition,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        let me = self.partitions.config.node_id;
+        let partition = self.partitions.slot(slot);
+        let (id, log_dir) = (partition.id, partition.log_dir);
+        if !partition.store.is_offline() {
+            self.partitions.note_directory(id, Some(log_dir), image);
+        }
+        let partition = self.partitions.slot(slot);
+        if assigned.leader_epoch < partition.epoch {
+            return;
+        }
+        if assigned.leader_epoch == partition.epoch {
+            let gets_followers =
+                assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
+            if gets_followers || matches!(partition.turn, Some(Turn::Lead(_))) {
+                partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
+                self.take_turn(now, slot, image, out);
+            } else {
+                self.partitions
+                    .take_followers(now, slot, assigned, image, out);
+            }
+            return;
+        }
+        let turn = match assigned.leader {
+            NO_LEADER => None,
+            leader if leader == me => Some(Turn::Lead(Box::new(assigned.clone()))),
+            leader => {
+                let address =
+                    address_of(image, leader, &self.partitions.config.inter_broker_listener);
+                Some(Turn::Follow(leader, address))
+            }
+        };
+        let partition = self.partitions.slot(slot);
+        partition.epoch = assigned.leader_epoch;
+        partition.turn = turn;
+        let id = partition.id;
+        self.partitions.replica_news.push(ReplicaNews::Unfollow(id));
+        if assigned.leader != me {
+            self.step_down(slot, out);
+        }
+        self.take_turn(now, slot, image, out);
+    }
+
+    /// The broker starts as its own controller: partitions that other brokers have, too, take their roles.
+    pub fn take_roles(&mut self, now: Now, out: &mut Outbox) {
+        let image = self.partitions.image.clone();
+        for slot in 0..self.partitions.slots.len() as u32 {
+            let Some(partition) = &mut self.partitions.slots[slot as usize] else {
+                continue;
+            };
+            let id = partition.id;
+            let assigned = image.partition(id.topic, id.index);
+            let Some((_, assigned)) = assigned.filter(|(_, it)| it.replicas.len() > 1) else {
+                continue;
+            };
+            partition.epoch = LeaderEpoch::UNKNOWN;
+            self.take_role(now, slot, assigned, &image, out);
+        }
+        for id in self.missing.ids() {
+            self.partitions.note_directory(id, None, &image);
+        }
+    }
+
+    /// Another broker leads, or nobody: what waits for this one ends with an error that has clients look for the
+    /// leader.
+    fn step_down(&mut self, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let high_watermark = partition.store.log().high_watermark();
+        partition.leadership = Leadership::Following { high_watermark };
+        self.send_clients_away(slot, out);
+    }
+
+    /// Something that was on its way into a partition's log, or the log itself, has arrived: the role that waits for
+    /// that may be taken up.
+    pub(super) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slots[slot as usize].as_ref();
+        if partition.is_some_and(|it| it.turn.is_some()) {
+            let image = self.partitions.newest_image().clone();
+            self.take_turn(now, slot, &image, out);
+        }
+    }
+
+    /// Takes up the role that a partition waits for, if nothing is on its way into its log.
+    pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
+        let config = self.partitions.leadership_config(slot);
+        let me = self.partitions.config.node_id;
+        let partition = self.partitions.slot(slot);
+        let is_at_rest = partition.store.log().staged() == 0 && partition.converting.is_empty();
+        if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
+            return;
+        }
+        let (id, epoch) = (partition.id, partition.epoch);
+        match partition.turn.take().expect("just seen") {
+            // Nothing can be appended until the next start.
+            Turn::Follow(..) if partition.store.is_offline() => {}
+            Turn::Follow(leader, address) => {
+                let position = position(partition.store.log());
+                self.partitions.replica_news.push(ReplicaNews::Follow {
+                    id,
+                    leader,
+                    address,
+                    epoch,
+                    position,
+                });
+            }
+            Turn::Lead(assigned) => {
+                partition.store.lead(epoch, &mut out.operations);
+                partition.leadership = match assigned.replicas.len() {
+                    0 | 1 => Leadership::Alone,
+                    _ => {
+                        let log = partition.store.log();
+                        let (end, committed) = (log.replica_end(), log.high_watermark());
+                        Leadership::Leading(Box::new(replica::Leadership::new(
+                            now, me, &assigned, image, config, end, committed,
+                        )))
+                    }
+                };
+                self.partitions.followers_due_us = self
+                    .partitions
+                    .followers_due_us
+                    .min(now.monotonic_us + FOLLOWERS_LOOK_US);
+                self.coordinators.coordinate(&mut self.partitions, slot);
+                self.partitions.commit(now, slot, out);
+            }
+        }
+    }
+
+    /// What has become of partitions that other brokers have, since this was last asked.
+    pub fn take_replica_news(&mut self) -> Vec<ReplicaNews> {
+        std::mem::take(&mut self.partitions.replica_news)
+    }
+
+    /// Whether there are any.
+    #[inline]
+    pub fn has_replica_news(&self) -> bool {
+        !self.partitions.replica_news.is_empty()
+    }
+
+    /// The controller has answered a change that was made on that partition epoch.
+    pub fn change_answered(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        partition_epoch: i32,
+        answer: ChangeAnswer,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, partition)) = self.partitions.find(id) else {
+            return;
+        };
+        if let Leadership::Leading(leadership) = &mut partition.leadership {
+            leadership.change_answered(now, partition_epoch, answer);
+            let changes = leadership.take_changes();
+            self.partitions.metrics.in_sync_sets_changed(changes);
+            self.partitions.commit(now, slot, out);
+        }
+    }
+
+    /// Appends what was fetched from the leader of that epoch.
+    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
+        let is_stopping = self.partitions.is_stopping();
+        let serving = self.partitions.serving(id).ok();
+        // A log that is closed, or about to be, takes nothing more.
+        let Some((slot, partition)) = serving.filter(|_| !is_stopping) else {
+            return self.partitions.replica_news.push(ReplicaNews::Failed(id));
+        };
+        let epoch = partition.epoch;
+        match partition.store.append_fetched(records, epoch, now) {
+            Ok(fetched) => {
+                let is_throttled = partition.config.fetched_throttled.contains(id.index);
+                self.partitions.note_drive(slot);
+                self.partitions.gathered_bytes += fetched.bytes;
+                let moves_here = self.partitions.image.partition(id.topic, id.index);
+                let moves_here = moves_here
+                    .is_some_and(|(_, it)| it.adding.contains(&self.partitions.config.node_id));
+                self.partitions.metrics.replicated(Replicated {
+                    bytes: fetched.bytes,
+                    bytes_for_moves: if moves_here { fetched.bytes } else { 0 },
+                    bytes_throttled: if is_throttled { fetched.bytes } else { 0 },
+                });
+                self.partitions.follower_appended(slot);
+            }
+            Err(FetchFault::Misplaced(Misplaced { first, last, next }))
+                if (Offset(0)..next).contains(&first) && last >= next =>
+            {
+                self.partitions
+                    .replica_news
+                    .push(ReplicaNews::BeginsEarlier(id, first));
+            }
+            Err(fault) => {
+                let directory = partition.store.directory().display();
+                tracing::error!(%directory, "what the leader sent is not appended: {fault}");
+                self.partitions.replica_news.push(ReplicaNews::Failed(id));
+            }
+        }
+    }
+
+    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
+    /// the leader has already removed.
+    pub(crate) fn may_miss_tombstones(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        records: &Pieces,
+    ) -> bool {
+        self.partitions.serving(id).is_ok_and(|(_, partition)| {
+            let retention_ms = partition.config.delete_retention_ms;
+            partition.config.cleanup_policy.compact
+                && partition
+                    .store
+                    .may_miss_tombstones(records, retention_ms, now)
+        })
+    }
+
+    /// Whether this broker fetches only so much a second of that partition and others.
+    pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
+        let slot = self.partitions.roster.get(id);
+        let partition = slot.and_then(|slot| self.partitions.slots[slot as usize].as_ref());
+        partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
+    }
+
+    /// Bytes of throttled partitions that were fetched since the start.
+    pub fn bytes_fetched_throttled(&self) -> u64 {
+        self.partitions.metrics.all_replicated().bytes_throttled
+    }
+
     /// The leader's marks hold for this follower, too.
     pub fn follow_marks(&mut self, now: Now, id: PartitionId, marks: Marks, out: &mut Outbox) {
-        let Ok((slot, partition)) = self.serving(id) else {
+        let Ok((slot, partition)) = self.partitions.serving(id) else {
             return;
         };
         if let Leadership::Following { high_watermark } = &mut partition.leadership {
             *high_watermark = marks.high_watermark;
-            self.commit(now, slot, out);
+            self.partitions.commit(now, slot, out);
         }
-        let partition = self.slot(slot);
+        let partition = self.partitions.slot(slot);
         let log = partition.store.log();
         if marks.log_start > log.log_start() && marks.log_start <= log.high_watermark() {
             let moved = partition
                 .store
                 .delete_records(marks.log_start, &mut out.operations);
             if moved == Ok(true) {
-                self.checkpoint_log_start(slot, out);
+                self.partitions.checkpoint_log_start(slot, out);
             }
         }
     }
 
     /// Where the records of that epoch, or of the next older one, end in the log here.
     pub fn epoch_end_here(&mut self, id: PartitionId, epoch: LeaderEpoch) -> EpochEnd {
-        let log = self.find(id).map(|(_, partition)| partition.store.log());
+        let log = self
+            .partitions
+            .find(id)
+            .map(|(_, partition)| partition.store.log());
         let found = log.map(|log| log.epochs().end_offset_for(epoch, log.log_end()));
         let (epoch, end) = found.unwrap_or((LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
         EpochEnd { epoch, end }
@@ -558,15 +571,9 @@ impl Shard {
 
     /// Where the log here stands.
     pub fn position_here(&mut self, id: PartitionId) -> Option<Position> {
-        self.find(id).map(|(_, it)| position(it.store.log()))
-    }
-
-    /// A log that was cut is there again.
-    pub(super) fn follower_moved(&mut self, slot: u32) {
-        let partition = self.slot(slot);
-        let position = position(partition.store.log());
-        let id = partition.id;
-        self.replica_news.push(ReplicaNews::Moved { id, position });
+        self.partitions
+            .find(id)
+            .map(|(_, it)| position(it.store.log()))
     }
 }
 

@@ -1,52 +1,58 @@
 //! A shard's figures of its partitions, for the console.
 
 use super::retention::rules;
-use super::{Partition, Shard};
+use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{ClusterReport, LogReport, MemberReport, Report, Row, Unsynced};
 use crate::types::{Now, ShardId};
 
+impl Partitions {
+    fn served(&self) -> impl Iterator<Item = &Partition> {
+        let slots = self.roster.slots();
+        slots.filter_map(|slot| self.slots[slot as usize].as_ref())
+    }
+}
+
 impl Shard {
     /// Has checks of record sets timed with that clock, which tells nanoseconds.
     pub fn measure_with(&mut self, clock: fn() -> u64) {
-        self.metrics.measure_with(clock);
+        self.partitions.metrics.measure_with(clock);
     }
 
     /// How long things took here.
     pub fn stages(&self) -> Vec<Row> {
-        self.metrics.rows()
+        self.partitions.metrics.rows()
     }
 
     /// Adds its partitions, their topics' traffic and the cluster to a report.
     pub fn report(&self, now: Now, report: &mut Report) {
-        report.gone += self.metrics.gone();
-        report.segments_deleted = self.metrics.deleted_segments();
-        for partition in self.served() {
+        report.gone += self.partitions.metrics.gone();
+        report.segments_deleted = self.partitions.metrics.deleted_segments();
+        for partition in self.partitions.served() {
             *report.topics.entry(partition.topic.clone()).or_default() += partition.traffic;
         }
         report.logs = self.log_reports(now);
-        report.replicated = self.metrics.all_replicated();
-        report.in_sync_changes = self.metrics.in_sync_changes();
-        if self.id == ShardId(0) {
+        report.replicated = self.partitions.metrics.all_replicated();
+        report.in_sync_changes = self.partitions.metrics.in_sync_changes();
+        if self.partitions.id == ShardId(0) {
             report.member = Some(self.member_report());
         }
-        report.cluster = self.controller.as_ref().map(|_| self.cluster_report());
-    }
-
-    fn served(&self) -> impl Iterator<Item = &Partition> {
-        let slots = self.partitions.slots();
-        slots.filter_map(|slot| self.slots[slot as usize].as_ref())
+        report.cluster = self
+            .control
+            .controller
+            .as_ref()
+            .map(|_| self.cluster_report());
     }
 
     /// The figures of each of its logs.
     pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
-        let clock = self.config.retention_clock;
+        let clock = self.partitions.config.retention_clock;
         let mut logs = Vec::new();
-        for partition in self.served() {
+        for partition in self.partitions.served() {
             let log = partition.store.log();
             let (topic, id) = (&partition.topic, partition.id);
             let unsynced = partition.store.unsynced();
-            let known = self.image.partition(id.topic, id.index);
+            let known = self.partitions.image.partition(id.topic, id.index);
             let replicas = known.map_or(1, |(_, it)| it.replicas.len() - it.adding.len());
             logs.push(LogReport {
                 topic: topic.clone(),
@@ -81,7 +87,10 @@ impl Shard {
                 outlook: log.outlook(rules(&partition.config, clock).as_ref(), now.wall),
             });
         }
-        logs.extend(self.missing.reports(&self.image, self.config.node_id));
+        logs.extend(
+            self.missing
+                .reports(&self.partitions.image, self.partitions.config.node_id),
+        );
         logs
     }
 
@@ -89,27 +98,33 @@ impl Shard {
         const STARTING: u8 = 1;
         const RUNNING: u8 = 3;
         const LEAVING: u8 = 6;
-        let own = self.image.broker(self.config.node_id);
+        let own = self.partitions.image.broker(self.partitions.config.node_id);
         MemberReport {
             state: match own {
                 None => STARTING,
                 Some(broker) if broker.in_controlled_shutdown => LEAVING,
                 Some(_) => RUNNING,
             },
-            log_dirs_offline: self.failed_dirs.len(),
-            quarantine: self.sweeper.report(),
+            log_dirs_offline: self.partitions.failed_dirs.len(),
+            quarantine: self.control.sweeper.report(),
         }
     }
 
     fn cluster_report(&self) -> ClusterReport {
-        let quorum = self.quorum();
-        let fenced = self.image.brokers().filter(|broker| broker.fenced).count();
+        let quorum = self.control.quorum();
+        let fenced = self
+            .partitions
+            .image
+            .brokers()
+            .filter(|broker| broker.fenced)
+            .count();
         let controller = self
+            .control
             .controller
             .as_ref()
             .expect("only the controller reports the cluster");
         let mut report = ClusterReport {
-            brokers_active: self.image.brokers().count() - fenced,
+            brokers_active: self.partitions.image.brokers().count() - fenced,
             brokers_fenced: fenced,
             topics: 0,
             partitions: 0,
@@ -120,7 +135,7 @@ impl Shard {
             unclean_elections: controller.unclean_elections,
             metadata_errors: controller.write_errors,
         };
-        for topic in self.image.topics() {
+        for topic in self.partitions.image.topics() {
             report.topics += 1;
             report.partitions += topic.partitions.len();
             for partition in topic.partitions.values() {

@@ -8,7 +8,7 @@
 //! A deleted segment's files are renamed at once and unlinked after `file.delete.delay.ms`, off the shard;
 //! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait.
 
-use super::{Mail, Outbox, Partition, Shard, Waiting};
+use super::{ControlMessage, Outbox, Partition, Partitions, Waiting};
 use crate::config::{RetentionClock, TopicConfig};
 use crate::limits::{
     RETENTION_NEED_US, RETENTION_PARTITIONS_PER_TURN, RETENTION_RETRY_US, RETENTION_TURN_PAUSE_US,
@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::log::{AgeClock, RetentionRules};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Task, TaskOutcome};
-use crate::types::{Now, Offset, ShardId};
+use crate::types::{Now, Offset};
 use std::path::PathBuf;
 
 /// How far a shard's look at its partitions has come.
@@ -61,76 +61,83 @@ impl Retention {
     pub(super) fn look_again(&mut self, slot: u32) {
         self.again.insert(slot);
     }
-}
 
-impl Shard {
     /// Does what is due of retention.
-    pub(super) fn retain(&mut self, now: Now, out: &mut Outbox) {
-        if self.is_stopping() {
-            return self.retention = Retention {
+    pub(super) fn retain(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        if partitions.is_stopping() {
+            return *self = Retention {
                 due_us: Some(u64::MAX),
                 ..Retention::default()
             };
         }
-        match self.retention.due_us {
+        match self.due_us {
             // A clock that is put right soon after the machine's start deletes nothing.
             None => {
-                let delay_ms = self.config.initial_task_delay_ms;
-                let delay_us = delay_ms.min(self.config.retention_check_ms) * 1000;
-                self.retention.due_us = Some(now.monotonic_us + delay_us);
+                let delay_ms = partitions.config.initial_task_delay_ms;
+                let delay_us = delay_ms.min(partitions.config.retention_check_ms) * 1000;
+                self.due_us = Some(now.monotonic_us + delay_us);
             }
-            Some(due_us) if now.monotonic_us >= due_us => self.go_on_retaining(now, out),
+            Some(due_us) if now.monotonic_us >= due_us => {
+                self.go_on_retaining(partitions, now, out)
+            }
             Some(_) => {}
         }
-        if now.monotonic_us >= self.retention.again_us {
-            self.retention.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
-            for slot in std::mem::take(&mut self.retention.again) {
-                self.trim(slot, now, out);
+        if now.monotonic_us >= self.again_us {
+            self.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
+            for slot in std::mem::take(&mut self.again) {
+                self.trim(partitions, slot, now, out);
             }
         }
-        self.unlink_deleted(now, out);
+        self.unlink_deleted(partitions, now, out);
     }
 
     /// A log directory has no room for its log starts: the segments before them are deleted without delay.
-    pub(super) fn free_deleted_segments(&mut self, now: Now, log_dir: usize) {
-        self.retention.make_room(now);
-        for (slot, partition) in (0..).zip(&self.slots) {
+    pub(super) fn free_deleted_segments(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        log_dir: usize,
+    ) {
+        self.make_room(now);
+        for (slot, partition) in (0..).zip(&partitions.slots) {
             if let Some(partition) = partition
                 && partition.log_dir == log_dir
                 && partition.store.durable_log_start() < partition.store.log().log_start()
             {
-                self.retention.look_again(slot);
+                self.look_again(slot);
             }
         }
     }
 
     /// Looks at the next partitions of the round.
-    fn go_on_retaining(&mut self, now: Now, out: &mut Outbox) {
-        let retention = &mut self.retention;
-        if retention.next_slot == 0 {
-            retention.is_begun = true;
-            retention.begun_us = now.monotonic_us;
+    fn go_on_retaining(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        if self.next_slot == 0 {
+            self.is_begun = true;
+            self.begun_us = now.monotonic_us;
         }
-        let first = retention.next_slot;
-        let end = (first + RETENTION_PARTITIONS_PER_TURN).min(self.slots.len() as u32);
-        let is_over = end == self.slots.len() as u32;
-        let interval_us = self.config.retention_check_ms.saturating_mul(1000);
+        let first = self.next_slot;
+        let end = (first + RETENTION_PARTITIONS_PER_TURN).min(partitions.slots.len() as u32);
+        let is_over = end == partitions.slots.len() as u32;
+        let interval_us = partitions.config.retention_check_ms.saturating_mul(1000);
         let due_us;
-        (retention.next_slot, due_us) = match is_over {
-            true => (0, retention.begun_us.saturating_add(interval_us)),
+        (self.next_slot, due_us) = match is_over {
+            true => (0, self.begun_us.saturating_add(interval_us)),
             false => (end, now.monotonic_us + RETENTION_TURN_PAUSE_US),
         };
-        retention.due_us = Some(due_us);
+        self.due_us = Some(due_us);
         for slot in first..end {
-            self.trim(slot, now, out);
+            self.trim(partitions, slot, now, out);
         }
     }
 
-    fn trim(&mut self, slot: u32, now: Now, out: &mut Outbox) {
-        let clock = self.config.retention_clock;
-        let idle_ms = i64::try_from(self.config.retention_check_ms).unwrap_or(i64::MAX);
-        let is_begun = self.retention.is_begun;
-        let partition = self.slots.get_mut(slot as usize).and_then(Option::as_mut);
+    fn trim(&mut self, partitions: &mut Partitions, slot: u32, now: Now, out: &mut Outbox) {
+        let clock = partitions.config.retention_clock;
+        let idle_ms = i64::try_from(partitions.config.retention_check_ms).unwrap_or(i64::MAX);
+        let is_begun = self.is_begun;
+        let partition = partitions
+            .slots
+            .get_mut(slot as usize)
+            .and_then(Option::as_mut);
         let Some(partition) = partition.filter(|partition| partition.allows_retention()) else {
             return;
         };
@@ -140,10 +147,10 @@ impl Shard {
             // Settings may change before the first round, too, but only deleted records go.
             store.trim(None, i64::MAX, now, &mut out.operations);
         } else if store.trim(rules.as_ref(), idle_ms, now, &mut out.operations) {
-            out.mail.push_back((ShardId(0), partition.log_start()));
+            out.send_control(partition.log_start());
         }
         if partition.store.is_to_trim() {
-            self.retention.look_again(slot);
+            self.look_again(slot);
         }
     }
 
@@ -151,29 +158,30 @@ impl Shard {
     /// start: with the segments still there, it is what keeps their records deleted.
     pub(super) fn segments_deleted(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         slot: u32,
         segments: Vec<Offset>,
         out: &mut Outbox,
     ) {
-        let partition = self.slot(slot);
-        out.mail.push_back((ShardId(0), partition.log_start()));
+        let partition = partitions.slot(slot);
+        out.send_control(partition.log_start());
         let delay_us = partition.config.file_delete_delay_ms.unsigned_abs() * 1000;
         let directory = partition.store.directory().to_owned();
-        self.metrics.segments_deleted(segments.len());
-        let retention = &mut self.retention;
-        retention.deletions += 1;
-        let due_us = match now.monotonic_us < retention.in_need_until_us {
+        partitions.metrics.segments_deleted(segments.len());
+
+        self.deletions += 1;
+        let due_us = match now.monotonic_us < self.in_need_until_us {
             true => now.monotonic_us,
             false => now.monotonic_us.saturating_add(delay_us),
         };
-        let key = (due_us, retention.deletions);
-        retention.deleted.insert(key, (directory, segments));
+        let key = (due_us, self.deletions);
+        self.deleted.insert(key, (directory, segments));
     }
 
     /// Each deletion is a task of its own, so that other tasks get their turn between them.
-    fn unlink_deleted(&mut self, now: Now, out: &mut Outbox) {
-        while let Some(first) = self.retention.deleted.first_entry()
+    fn unlink_deleted(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        while let Some(first) = self.deleted.first_entry()
             && first.key().0 <= now.monotonic_us
         {
             let (directory, segments) = first.remove();
@@ -181,10 +189,12 @@ impl Shard {
                 directory,
                 segments,
             };
-            self.submit_task(Waiting::Unlinked, task, out);
+            partitions.submit_task(Waiting::Unlinked, task, out);
         }
     }
+}
 
+impl Partitions {
     pub(super) fn unlinked(&mut self, outcome: TaskOutcome) {
         if let TaskOutcome::Finished(Err(error)) = outcome {
             tracing::warn!("files of deleted segments stay until the next start: {error}");
@@ -194,8 +204,8 @@ impl Shard {
 
 impl Partition {
     /// Tells shard 0 where the log begins.
-    pub(super) fn log_start(&self) -> Mail {
-        Mail::LogStart {
+    pub(super) fn log_start(&self) -> ControlMessage {
+        ControlMessage::LogStart {
             log_dir: self.log_dir,
             topic: self.topic.clone(),
             partition: self.id,

@@ -127,17 +127,17 @@ impl Shard {
     /// Puts the dynamic settings of a broker into force: for what it does itself, and as defaults of
     /// every topic's. Says whether they have changed.
     pub(super) fn take_settings(&mut self, image: &Image) -> bool {
-        let config = effective(&self.config, image);
-        if Arc::ptr_eq(&config, &self.config) {
+        let config = effective(&self.partitions.config, image);
+        if Arc::ptr_eq(&config, &self.partitions.config) {
             return false;
         }
-        if config.cleaner != self.config.cleaner {
-            self.hurry_compaction();
+        if config.cleaner != self.partitions.config.cleaner {
+            self.cleaner.hurry_compaction();
         }
-        self.config = config;
+        self.partitions.config = config;
         let mut by_topic = SortedMap::new();
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = &self.slots[slot as usize] else {
+        for slot in 0..self.partitions.slots.len() as u32 {
+            let Some(partition) = &self.partitions.slots[slot as usize] else {
                 continue;
             };
             let config = by_topic
@@ -145,7 +145,7 @@ impl Shard {
                 .or_insert_with_key(|topic| self.topic_config(image, topic));
             self.configure(slot, config);
         }
-        self.configure_groups();
+        self.partitions.configure_groups();
         true
     }
 }

@@ -3,7 +3,7 @@
 //! The shard only copies the state, whose parts are shared, and has the file made and written elsewhere.
 //! Where a snapshot ends, a segment ends too, so that the log can be cut there: only whole segments go.
 
-use super::{Outbox, Shard, Waiting};
+use super::{ControlPlane, ControlTask, Outbox, Partitions, Waiting};
 use crate::metadata::{self, LogPosition, Snapshot, SnapshotRules, State};
 use crate::store::{Content, Task, TaskOutcome};
 use crate::types::{Now, Offset, Timestamp};
@@ -18,27 +18,23 @@ impl Content for Unwritten {
     }
 }
 
-impl Shard {
-    fn snapshot_rules(&self) -> SnapshotRules {
-        SnapshotRules {
-            bytes_between: self.config.metadata_bytes_between_snapshots,
-            interval_ms: self.config.metadata_snapshot_interval_ms,
-            retention_bytes: self.config.metadata_retention_bytes,
-            retention_ms: self.config.metadata_retention_ms,
-        }
-    }
-
+impl ControlPlane {
     /// When the next snapshot is to be begun.
-    pub(super) fn metadata_snapshot_due_us(&self) -> Option<u64> {
+    pub(super) fn metadata_snapshot_due_us(&self, partitions: &Partitions) -> Option<u64> {
         let controller = self.controller.as_ref()?;
         if controller.is_snapshotting || controller.failed || self.is_closing() {
             return None;
         }
-        controller.snapshots.due_us(&self.snapshot_rules())
+        controller.snapshots.due_us(&partitions.snapshot_rules())
     }
 
     /// Has what the metadata log says written down as a snapshot.
-    pub(super) fn snapshot_metadata(&mut self, now: Now, out: &mut Outbox) {
+    pub(super) fn snapshot_metadata(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let controller = self.controller.as_mut().expect("shard 0 has it due");
         controller.is_snapshotting = true;
         controller.snapshots.begin(now);
@@ -50,18 +46,23 @@ impl Shard {
             path: controller.store.directory().join(name),
             content: Box::new(Unwritten(state)),
         };
-        self.submit_task(Waiting::MetadataSnapshot(position, now.wall), task, out);
+        partitions.submit_task(
+            Waiting::Control(ControlTask::MetadataSnapshot(position, now.wall)),
+            task,
+            out,
+        );
     }
 
     /// The snapshot is durable: older ones may go, and the log before the oldest one that stays.
     pub(super) fn metadata_snapshotted(
         &mut self,
+        partitions: &mut Partitions,
         now: Now,
         (position, made): (LogPosition, Timestamp),
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        let rules = self.snapshot_rules();
+        let rules = partitions.snapshot_rules();
         let controller = self.controller.as_mut().expect("shard 0 has begun it");
         controller.is_snapshotting = false;
         let TaskOutcome::Written(written) = outcome else {
@@ -96,7 +97,11 @@ impl Shard {
         let unlink = gone.into_iter().map(metadata::snapshot_name);
         let unlink = unlink.map(|name| directory.join(name)).collect();
         let files = Vec::new();
-        self.submit_task(Waiting::MetadataCut, Task::Replace { files, unlink }, out);
+        partitions.submit_task(
+            Waiting::Control(ControlTask::MetadataCut),
+            Task::Replace { files, unlink },
+            out,
+        );
         self.cut_metadata_log(out);
     }
 
@@ -107,13 +112,29 @@ impl Shard {
     }
 
     /// Nothing reads them any more: their files go at once.
-    pub(super) fn metadata_segments_deleted(&mut self, segments: Vec<Offset>, out: &mut Outbox) {
+    pub(super) fn metadata_segments_deleted(
+        &mut self,
+        partitions: &mut Partitions,
+        segments: Vec<Offset>,
+        out: &mut Outbox,
+    ) {
         let controller = self.controller.as_ref().expect("shard 0 has the log");
         let task = Task::UnlinkDeleted {
             directory: controller.store.directory().to_owned(),
             segments,
         };
-        self.submit_task(Waiting::MetadataCut, task, out);
+        partitions.submit_task(Waiting::Control(ControlTask::MetadataCut), task, out);
+    }
+}
+
+impl Partitions {
+    fn snapshot_rules(&self) -> SnapshotRules {
+        SnapshotRules {
+            bytes_between: self.config.metadata_bytes_between_snapshots,
+            interval_ms: self.config.metadata_snapshot_interval_ms,
+            retention_bytes: self.config.metadata_retention_bytes,
+            retention_ms: self.config.metadata_retention_ms,
+        }
     }
 
     /// What stays of the old files goes with the next ones.

@@ -4,7 +4,7 @@
 use super::fetch::{LookUp, To};
 use super::inspect::{Inspected, TimePart};
 use super::mail::{Answer, ReadResult};
-use super::{Outbox, Parts, ReturnTo, Shard, Waiting};
+use super::{Outbox, Partitions, Parts, ReturnTo, Shard, Waiting};
 use crate::group::{Bookmark, StandingPage};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::log::Isolation;
@@ -12,50 +12,7 @@ use crate::metadata::OFFSETS_TOPIC_NAME;
 use crate::store::{Task, TaskOutcome, Want};
 use crate::types::{Now, Offset, PartitionIndex, Timestamp};
 
-impl Shard {
-    /// The groups that are coordinated here, from that place on. Those that are still being loaded are
-    /// left out.
-    pub fn group_standings(&self, now: Now, from: Option<Bookmark>) -> StandingPage {
-        let mut page = StandingPage {
-            at: now.wall,
-            standings: Vec::new(),
-            next: None,
-        };
-        let Some(topic) = self.image.topic(OFFSETS_TOPIC_NAME) else {
-            return page;
-        };
-        let (first, mut told) = match from {
-            Some(Bookmark { coordinator, told }) => (coordinator, told),
-            None => (PartitionIndex(0), None),
-        };
-        let mut room = GROUP_STANDINGS_PER_PAGE;
-        for (index, slot) in self.partitions.of_topic(topic.id, first) {
-            let told = told.take().filter(|_| index == first);
-            let partition = self.slots[slot as usize].as_ref();
-            let groups = partition.and_then(|it| it.groups.as_ref());
-            let Some(groups) = groups.filter(|groups| groups.loading.is_none()) else {
-                continue;
-            };
-            let mut stopped = None;
-            if room > 0 {
-                let coordinator = &groups.coordinator;
-                let (standings, left) =
-                    coordinator.standings(&self.image, told.as_ref(), &mut room);
-                page.standings.extend(standings);
-                if left.is_none() {
-                    continue;
-                }
-                stopped = left;
-            }
-            page.next = Some(Bookmark {
-                coordinator: index,
-                told: stopped,
-            });
-            break;
-        }
-        page
-    }
-
+impl Partitions {
     /// Answers when the records at these places were written.
     pub(super) fn times(&mut self, from: ReturnTo, parts: Vec<TimePart>, out: &mut Outbox) {
         // Logs that are being closed are not read any more.
@@ -123,5 +80,50 @@ impl Shard {
             Parts::Times(parts) => parts.push((index, time)),
             _ => unreachable!("times are gathered"),
         });
+    }
+}
+
+impl Shard {
+    /// The groups that are coordinated here, from that place on. Those that are still being loaded are
+    /// left out.
+    pub fn group_standings(&self, now: Now, from: Option<Bookmark>) -> StandingPage {
+        let mut page = StandingPage {
+            at: now.wall,
+            standings: Vec::new(),
+            next: None,
+        };
+        let Some(topic) = self.partitions.image.topic(OFFSETS_TOPIC_NAME) else {
+            return page;
+        };
+        let (first, mut told) = match from {
+            Some(Bookmark { coordinator, told }) => (coordinator, told),
+            None => (PartitionIndex(0), None),
+        };
+        let mut room = GROUP_STANDINGS_PER_PAGE;
+        for (index, slot) in self.partitions.roster.of_topic(topic.id, first) {
+            let told = told.take().filter(|_| index == first);
+            let partition = self.partitions.slots[slot as usize].as_ref();
+            let groups = partition.and_then(|it| it.groups.as_ref());
+            let Some(groups) = groups.filter(|groups| groups.loading.is_none()) else {
+                continue;
+            };
+            let mut stopped = None;
+            if room > 0 {
+                let coordinator = &groups.coordinator;
+                let (standings, left) =
+                    coordinator.standings(&self.partitions.image, told.as_ref(), &mut room);
+                page.standings.extend(standings);
+                if left.is_none() {
+                    continue;
+                }
+                stopped = left;
+            }
+            page.next = Some(Bookmark {
+                coordinator: index,
+                told: stopped,
+            });
+            break;
+        }
+        page
     }
 }

@@ -4,7 +4,7 @@
 
 use super::checkpoints::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::mail::{ClosedLog, Mail, StopStep};
-use super::{Controller, Life, Outbox, Shard, Waiting};
+use super::{ControlPlane, ControlTask, Controller, Life, Outbox, Partitions, Shard, Waiting};
 use crate::log::{self, OffsetCheckpoint};
 use crate::metadata::CleanShutdown;
 use crate::store::{Task, TaskOutcome};
@@ -34,68 +34,7 @@ pub(super) struct StopReports {
     logs: Vec<ClosedLog>,
 }
 
-impl Shard {
-    /// The broker stops, and its connections are about to end. What waits for other brokers or for members of
-    /// groups would wait in vain.
-    pub fn begin_leaving(&mut self, out: &mut Outbox) {
-        self.is_leaving = true;
-        self.give_all_groups_up(out);
-        self.give_shared_acks_up(out);
-    }
-
-    /// This shard has no connection left.
-    pub fn drained(&mut self, out: &mut Outbox) {
-        // No further image is installed, and other shards' clients must not wait for one.
-        self.release_admin_responses(Offset(i64::MAX), out);
-        out.mail
-            .push_back((ShardId(0), Mail::Stop(StopStep::Drained)));
-    }
-
-    /// The epoch of this broker's registration, for the next start (shard 0).
-    pub fn set_broker_epoch(&mut self, epoch: i64) {
-        self.broker_epoch = epoch;
-    }
-
-    /// Whether the thread may end.
-    pub fn has_ended(&self) -> bool {
-        matches!(self.stopping, Stopping::Ended)
-    }
-
-    pub(super) fn stop_step(&mut self, now: Now, step: StopStep, out: &mut Outbox) {
-        match step {
-            StopStep::Drained => {
-                self.stop_reports.drained += 1;
-                self.close_when_idle(out);
-            }
-            StopStep::Close => {
-                self.stopping = Stopping::Closing;
-                let slots: Vec<u32> = self.partitions.slots().collect();
-                for slot in slots {
-                    self.give_compaction_up(slot, out);
-                    self.close_when_quiet(slot, out);
-                }
-                self.report_closed(out);
-            }
-            StopStep::Closed(logs) => {
-                self.stop_reports.closed += 1;
-                self.stop_reports.logs.extend(logs);
-                if self.stop_reports.closed == self.shards {
-                    match self.controller {
-                        Some(_) => self.leave_cluster(now, out),
-                        None => self.metadata_closed(out),
-                    }
-                }
-            }
-            StopStep::Drain => unreachable!("connections are the worker's"),
-            StopStep::End => self.stopping = Stopping::Ended,
-        }
-    }
-
-    /// Whether this shard closes its logs, or has.
-    pub(super) fn is_stopping(&self) -> bool {
-        !matches!(self.stopping, Stopping::No)
-    }
-
+impl ControlPlane {
     /// Whether logs are being closed: nothing is changed any more.
     pub(super) fn is_closing(&self) -> bool {
         self.stop_reports.closing
@@ -103,103 +42,33 @@ impl Shard {
 
     /// Has the logs closed once no connection is left and no change is on its way to the shards (its
     /// client may be gone).
-    pub(super) fn close_when_idle(&mut self, out: &mut Outbox) {
-        let drained = self.stop_reports.drained == self.shards;
+    pub(super) fn close_when_idle(&mut self, partitions: &Partitions, out: &mut Outbox) {
+        let drained = self.stop_reports.drained == partitions.shards;
         let idle = self.controller.as_ref().is_none_or(Controller::is_idle);
         if drained && idle && !self.is_closing() {
             self.stop_reports.closing = true;
             self.checkpoints.stop();
-            self.tell_all(|| Mail::Stop(StopStep::Close), out);
+            partitions.tell_all(|| Mail::Stop(StopStep::Close), out);
         }
-    }
-
-    /// Goes on with what waited for this partition to have nothing in flight.
-    pub(super) fn slot_is_quiet(&mut self, slot: u32, out: &mut Outbox) {
-        let stopping = matches!(self.stopping, Stopping::Closing);
-        let partition = self.slot(slot);
-        if !partition.is_quiet() {
-            return;
-        }
-        match partition.life {
-            Life::Serving | Life::Cutting(_) | Life::Moving(_) if stopping => {
-                self.close_when_quiet(slot, out);
-                self.report_closed(out);
-            }
-            Life::Serving => {}
-            Life::Cutting(_) => self.go_on_cutting(slot, out),
-            Life::Moving(step) => self.go_on_placing(slot, step, out),
-            // A read was begun before, or went on, when its log was closed already.
-            Life::Closed => self.report_closed(out),
-            Life::Closing => {
-                partition.life = Life::Closed;
-                self.report_closed(out);
-            }
-            Life::Dying { .. } => {
-                self.bury_when_quiet(slot, out);
-                self.report_closed(out);
-            }
-        }
-    }
-
-    fn close_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
-        let partition = self.slot(slot);
-        if !partition.is_quiet() {
-            return;
-        }
-        partition.life = match partition.store.close(&mut out.operations) {
-            true => Life::Closing,
-            false => Life::Closed,
-        };
-    }
-
-    /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
-    pub(super) fn report_closed(&mut self, out: &mut Outbox) {
-        let all_closed = self
-            .slots
-            .iter()
-            .flatten()
-            .all(|partition| matches!(partition.life, Life::Closed) && partition.is_quiet());
-        if !matches!(self.stopping, Stopping::Closing) || !all_closed || !self.waiting.is_empty() {
-            return;
-        }
-        let logs = self.slots.drain(..).flatten().map(|partition| {
-            let first_segment = partition.store.first_segment();
-            ClosedLog {
-                log_dir: partition.log_dir,
-                topic: partition.topic.clone(),
-                partition: partition.id,
-                first_segment,
-                remembered: partition.store.remembered(),
-            }
-        });
-        // Before the first image no log was opened: the files go on saying what they said.
-        let found = std::mem::take(&mut self.found);
-        let found = found.into_iter().map(|(id, found)| ClosedLog {
-            log_dir: found.log_dir,
-            topic: found.topic,
-            partition: id,
-            first_segment: Offset(0),
-            remembered: found.remembered,
-        });
-        let logs = logs.chain(self.missing.closed()).chain(found).collect();
-        self.partitions.clear();
-        self.stopping = Stopping::No;
-        out.mail
-            .push_back((ShardId(0), Mail::Stop(StopStep::Closed(logs))));
     }
 
     /// The metadata log has heard the last of this broker: what is left are the files that tell the
     /// next start that all is well. The marker comes last, because Kafka believes it blindly, and
     /// only into log directories where every log was closed without an error.
-    pub(super) fn metadata_closed(&mut self, out: &mut Outbox) {
+    pub(super) fn metadata_closed(&mut self, partitions: &mut Partitions, out: &mut Outbox) {
         let logs = std::mem::take(&mut self.stop_reports.logs);
         let broker_epoch = self.broker_epoch;
         let mut files = Vec::new();
         let mut markers = Vec::new();
         let mut unlink = Vec::new();
-        for (log_dir, (path, _)) in self.placement.log_dirs.iter().enumerate() {
+        for (log_dir, (path, _)) in partitions.placement.log_dirs.iter().enumerate() {
             // Of what lies on a failed disk nothing is known for sure: the next start looks itself.
-            if self.failed_dirs.contains(&log_dir) {
+            let has_failed_metadata = *path == partitions.config.metadata_log_dir
+                && self
+                    .controller
+                    .as_ref()
+                    .is_some_and(|controller| controller.failed);
+            if has_failed_metadata || partitions.failed_dirs.contains(&log_dir) {
                 continue;
             }
             unlink.push(path.join(LOCK));
@@ -227,7 +96,29 @@ impl Shard {
             }
         }
         files.extend(markers);
-        self.submit_task(Waiting::Farewell, Task::Replace { files, unlink }, out);
+        partitions.submit_task(
+            Waiting::Control(ControlTask::Farewell),
+            Task::Replace { files, unlink },
+            out,
+        );
+    }
+}
+
+impl Partitions {
+    /// Whether this shard closes its logs, or has.
+    pub(super) fn is_stopping(&self) -> bool {
+        !matches!(self.stopping, Stopping::No)
+    }
+
+    fn close_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
+        let partition = self.slot(slot);
+        if !partition.is_quiet() {
+            return;
+        }
+        partition.life = match partition.store.close(&mut out.operations) {
+            true => Life::Closing,
+            false => Life::Closed,
+        };
     }
 
     pub(super) fn farewell_said(&mut self, outcome: TaskOutcome, out: &mut Outbox) {
@@ -241,5 +132,135 @@ impl Shard {
         for shard in 0..self.shards {
             out.mail.push_back((ShardId(shard), mail()));
         }
+    }
+}
+
+impl Shard {
+    /// The broker stops, and its connections are about to end. What waits for other brokers or for members of
+    /// groups would wait in vain.
+    pub fn begin_leaving(&mut self, out: &mut Outbox) {
+        self.partitions.is_leaving = true;
+        self.coordinators
+            .give_all_groups_up(&mut self.partitions, out);
+        self.partitions.give_shared_acks_up(out);
+    }
+
+    /// This shard has no connection left.
+    pub fn drained(&mut self, out: &mut Outbox) {
+        // No further image is installed, and other shards' clients must not wait for one.
+        self.release_admin_responses(Offset(i64::MAX), out);
+        out.mail
+            .push_back((ShardId(0), Mail::Stop(StopStep::Drained)));
+    }
+
+    /// The epoch of this broker's registration, for the next start (shard 0).
+    pub fn set_broker_epoch(&mut self, epoch: i64) {
+        self.control.broker_epoch = epoch;
+    }
+
+    /// Whether the thread may end.
+    pub fn has_ended(&self) -> bool {
+        matches!(self.partitions.stopping, Stopping::Ended)
+    }
+
+    pub(super) fn stop_step(&mut self, now: Now, step: StopStep, out: &mut Outbox) {
+        match step {
+            StopStep::Drained => {
+                self.control.stop_reports.drained += 1;
+                self.control.close_when_idle(&self.partitions, out);
+            }
+            StopStep::Close => {
+                self.partitions.stopping = Stopping::Closing;
+                let slots: Vec<u32> = self.partitions.roster.slots().collect();
+                for slot in slots {
+                    self.cleaner
+                        .give_compaction_up(&mut self.partitions, slot, out);
+                    self.partitions.close_when_quiet(slot, out);
+                }
+                self.report_closed(out);
+            }
+            StopStep::Closed(logs) => {
+                self.control.stop_reports.closed += 1;
+                self.control.stop_reports.logs.extend(logs);
+                if self.control.stop_reports.closed == self.partitions.shards {
+                    match self.control.controller {
+                        Some(_) => self.control.leave_cluster(&mut self.partitions, now, out),
+                        None => self.control.metadata_closed(&mut self.partitions, out),
+                    }
+                }
+            }
+            StopStep::Drain => unreachable!("connections are the worker's"),
+            StopStep::End => self.partitions.stopping = Stopping::Ended,
+        }
+    }
+
+    /// Goes on with what waited for this partition to have nothing in flight.
+    pub(super) fn slot_is_quiet(&mut self, slot: u32, out: &mut Outbox) {
+        let stopping = matches!(self.partitions.stopping, Stopping::Closing);
+        let partition = self.partitions.slot(slot);
+        if !partition.is_quiet() {
+            return;
+        }
+        match partition.life {
+            Life::Serving | Life::Cutting(_) | Life::Moving(_) if stopping => {
+                self.partitions.close_when_quiet(slot, out);
+                self.report_closed(out);
+            }
+            Life::Serving => {}
+            Life::Cutting(_) => self.partitions.go_on_cutting(slot, out),
+            Life::Moving(step) => self
+                .moves
+                .go_on_placing(&mut self.partitions, slot, step, out),
+            // A read was begun before, or went on, when its log was closed already.
+            Life::Closed => self.report_closed(out),
+            Life::Closing => {
+                partition.life = Life::Closed;
+                self.report_closed(out);
+            }
+            Life::Dying { .. } => {
+                self.bury_when_quiet(slot, out);
+                self.report_closed(out);
+            }
+        }
+    }
+
+    /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
+    pub(super) fn report_closed(&mut self, out: &mut Outbox) {
+        let all_closed = self
+            .partitions
+            .slots
+            .iter()
+            .flatten()
+            .all(|partition| matches!(partition.life, Life::Closed) && partition.is_quiet());
+        if !matches!(self.partitions.stopping, Stopping::Closing)
+            || !all_closed
+            || !self.partitions.waiting.is_empty()
+        {
+            return;
+        }
+        let logs = self.partitions.slots.drain(..).flatten().map(|partition| {
+            let first_segment = partition.store.first_segment();
+            ClosedLog {
+                log_dir: partition.log_dir,
+                topic: partition.topic.clone(),
+                partition: partition.id,
+                first_segment,
+                remembered: partition.store.remembered(),
+            }
+        });
+        // Before the first image no log was opened: the files go on saying what they said.
+        let found = std::mem::take(&mut self.found);
+        let found = found.into_iter().map(|(id, found)| ClosedLog {
+            log_dir: found.log_dir,
+            topic: found.topic,
+            partition: id,
+            first_segment: Offset(0),
+            remembered: found.remembered,
+        });
+        let logs = logs.chain(self.missing.closed()).chain(found).collect();
+        self.partitions.roster.clear();
+        self.partitions.stopping = Stopping::No;
+        out.mail
+            .push_back((ShardId(0), Mail::Stop(StopStep::Closed(logs))));
     }
 }

@@ -95,7 +95,7 @@ impl Shard {
         for (stored, found) in inventory.by_name.values().flatten() {
             let index = stored.index;
             if let Some(topic) = change.image.topic(&found.topic)
-                && inventory.find(topic, index, self.config.node_id) == Some(found)
+                && inventory.find(topic, index, self.partitions.config.node_id) == Some(found)
             {
                 self.note_found(
                     PartitionId {
@@ -112,17 +112,20 @@ impl Shard {
                 Reason::Unassigned
             };
             logs.push((
-                self.placement
+                self.partitions
+                    .placement
                     .partition_directory(found.log_dir, &found.topic, index),
                 reason,
             ));
         }
         self.found = inventory;
         if logs.is_empty() {
-            return self.forget_strays(from, &change.image, out);
+            return self
+                .control
+                .forget_strays(&self.partitions, from, &change.image, out);
         }
         let waiting = Waiting::Quarantined(AfterQuarantine::FirstImage(from, change));
-        self.submit_task(
+        self.partitions.submit_task(
             waiting,
             Task::Quarantine {
                 logs,
@@ -148,7 +151,8 @@ impl Shard {
         QuarantineEvent::Admitted.send(out);
         match next {
             AfterQuarantine::FirstImage(from, change) => {
-                self.forget_strays(from, &change.image, out)
+                self.control
+                    .forget_strays(&self.partitions, from, &change.image, out)
             }
             AfterQuarantine::Install(install) => self.one_less(install, out),
         }

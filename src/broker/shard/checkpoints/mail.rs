@@ -2,20 +2,15 @@
 
 use super::writer::Awaiting;
 use super::{CutLog, Kind};
-use crate::shard::{Mail, Outbox, Shard};
+use crate::shard::{ControlMessage, ControlPlane, Mail, Outbox, Partitions, Shard};
 use crate::store::Remembered;
 use crate::types::{Now, Offset, PartitionId, ShardId};
 
 /// A message about checkpoints.
 #[derive(Debug)]
 pub enum CheckpointMail {
-    /// Write the log starts of a directory now. The response is `LogStartWritten`.
-    WriteLogStart {
-        from: ShardId,
-        log_dir: usize,
-        partition: PartitionId,
-        log_start: Offset,
-    },
+    /// The replicas that this install removes are out of the files.
+    DepartedForgotten { install: u64 },
     /// This log start survives a crash.
     LogStartWritten {
         partition: PartitionId,
@@ -23,12 +18,6 @@ pub enum CheckpointMail {
     },
     /// The log starts of a directory cannot be written: free the segments before them.
     MakeRoom { log_dir: usize },
-    /// Lower a log's entries to its end. The response is `Lowered`.
-    Lower {
-        from: ShardId,
-        slot: u32,
-        log: CutLog,
-    },
     /// The entries are lowered on disk, or could not be.
     Lowered { slot: u32, is_written: bool },
 }
@@ -39,21 +28,46 @@ impl From<CheckpointMail> for Mail {
     }
 }
 
-impl Shard {
+impl ControlPlane {
+    pub(in crate::shard) fn write_log_start(
+        &mut self,
+        from: ShardId,
+        log_dir: usize,
+        partition: PartitionId,
+        log_start: Offset,
+        out: &mut Outbox,
+    ) {
+        let operation = Awaiting::LogStart(from, partition, log_start);
+        self.await_checkpoints(vec![Kind::LogStarts.of(log_dir)], operation, out);
+    }
+
+    pub(in crate::shard) fn lower_checkpoints(
+        &mut self,
+        from: ShardId,
+        slot: u32,
+        log: &CutLog,
+        out: &mut Outbox,
+    ) {
+        let files = self.checkpoints.lower(log);
+        self.await_checkpoints(files, Awaiting::Appends(from, slot), out);
+    }
+}
+
+impl Partitions {
     /// Makes the start of a log durable without waiting for the checkpoint's interval.
     pub(in crate::shard) fn checkpoint_log_start(&mut self, slot: u32, out: &mut Outbox) {
         let from = self.id;
         let partition = self.slot(slot);
         let log_start = partition.store.log().log_start();
         if partition.store.durable_log_start() < log_start {
-            let request = CheckpointMail::WriteLogStart {
+            let request = ControlMessage::WriteLogStart {
                 from,
                 log_dir: partition.log_dir,
                 partition: partition.id,
                 log_start,
             };
-            out.mail.push_back((ShardId(0), partition.log_start()));
-            out.mail.push_back((ShardId(0), request.into()));
+            out.send_control(partition.log_start());
+            out.send_control(request);
         }
     }
 
@@ -81,11 +95,13 @@ impl Shard {
                 partition: id,
                 at: end,
             };
-            let request = CheckpointMail::Lower { from, slot, log };
-            out.mail.push_back((ShardId(0), request.into()));
+            let request = ControlMessage::Lower { from, slot, log };
+            out.send_control(request);
         }
     }
+}
 
+impl Shard {
     pub(in crate::shard) fn handle_checkpoint_mail(
         &mut self,
         now: Now,
@@ -93,27 +109,18 @@ impl Shard {
         out: &mut Outbox,
     ) {
         match mail {
-            CheckpointMail::WriteLogStart {
-                from,
-                log_dir,
-                partition,
-                log_start,
-            } => {
-                let operation = Awaiting::LogStart(from, partition, log_start);
-                self.await_checkpoints(vec![Kind::LogStarts.of(log_dir)], operation, out);
-            }
+            CheckpointMail::DepartedForgotten { install } => self.one_less(install, out),
             CheckpointMail::LogStartWritten {
                 partition,
                 log_start,
             } => {
-                if let Some((_, partition)) = self.find(partition) {
+                if let Some((_, partition)) = self.partitions.find(partition) {
                     partition.store.log_start_checkpointed(log_start);
                 }
             }
-            CheckpointMail::MakeRoom { log_dir } => self.free_deleted_segments(now, log_dir),
-            CheckpointMail::Lower { from, slot, log } => {
-                let files = self.checkpoints.lower(&log);
-                self.await_checkpoints(files, Awaiting::Appends(from, slot), out);
+            CheckpointMail::MakeRoom { log_dir } => {
+                self.retention
+                    .free_deleted_segments(&self.partitions, now, log_dir)
             }
             CheckpointMail::Lowered { slot, is_written } => {
                 self.checkpoints_corrected(slot, is_written, out);
@@ -122,7 +129,7 @@ impl Shard {
     }
 
     fn checkpoints_corrected(&mut self, slot: u32, is_written: bool, out: &mut Outbox) {
-        let store = &mut self.slot(slot).store;
+        let store = &mut self.partitions.slot(slot).store;
         store.resume_appends();
         if !is_written && !store.is_offline() {
             let why = "its checkpoints point beyond its end and cannot be written";
@@ -130,7 +137,7 @@ impl Shard {
             store.take_offline();
             self.partition_failed(slot, why, false, out);
         }
-        self.note_drive(slot);
+        self.partitions.note_drive(slot);
         self.slot_is_quiet(slot, out);
     }
 }

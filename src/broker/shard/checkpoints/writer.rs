@@ -2,7 +2,9 @@
 //! own, and an operation waits only for the files that it has changed, so a full disk delays nothing on other disks.
 
 use super::{CheckpointMail, Checkpoints, FileId, Kind};
-use crate::shard::{Answer, Mail, Outbox, ReturnTo, Shard, Waiting};
+use crate::shard::{
+    Answer, ControlPlane, ControlTask, Mail, Outbox, Partitions, ReturnTo, Waiting,
+};
 use crate::store::{self, Task, TaskOutcome};
 use crate::types::{Now, Offset, PartitionId, ShardId};
 
@@ -63,24 +65,31 @@ impl Checkpoints {
     }
 }
 
-impl Shard {
-    pub(in crate::shard) fn write_checkpoints(&mut self, now: Now, out: &mut Outbox) {
+impl ControlPlane {
+    pub(in crate::shard) fn write_checkpoints(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let due_us = &mut self.checkpoints.due_us;
         if due_us.take_if(|due| *due <= now.monotonic_us).is_none() {
             return;
         }
         for id in self.checkpoints.file_ids() {
             match self.checkpoints.file(id).due_us() {
-                Some(due_us) if due_us <= now.monotonic_us => self.write_checkpoint(id, out),
+                Some(due_us) if due_us <= now.monotonic_us => {
+                    self.write_checkpoint(partitions, id, out)
+                }
                 Some(due_us) => self.checkpoints.is_due(due_us),
                 None => {}
             }
         }
     }
 
-    fn write_checkpoint(&mut self, id: FileId, out: &mut Outbox) {
-        if self.failed_dirs.contains(&id.log_dir) {
-            return self.resume_checkpoint_waiters(id, u64::MAX, false, out);
+    fn write_checkpoint(&mut self, partitions: &mut Partitions, id: FileId, out: &mut Outbox) {
+        if partitions.failed_dirs.contains(&id.log_dir) {
+            return self.resume_checkpoint_waiters(partitions, id, u64::MAX, false, out);
         }
         let checkpoints = &mut self.checkpoints;
         // A log whose appends are suspended cannot close, so this write ends before the clean stop's begins.
@@ -90,7 +99,9 @@ impl Shard {
         }
         checkpoints.file(id).begin_write();
         let checkpoint = &checkpoints.all[id.kind as usize];
-        let path = self.placement.log_dirs[id.log_dir].0.join(checkpoint.name);
+        let path = partitions.placement.log_dirs[id.log_dir]
+            .0
+            .join(checkpoint.name);
         let content = checkpoint.text(id.log_dir).into_bytes();
         let task = if checkpoints.is_awaited_by(id, Awaiting::is_lowering) {
             Task::LowerCheckpoint { path, content }
@@ -100,11 +111,12 @@ impl Shard {
                 unlink: Vec::new(),
             }
         };
-        self.submit_task(Waiting::Checkpoint(id), task, out);
+        partitions.submit_task(Waiting::Control(ControlTask::Checkpoint(id)), task, out);
     }
 
     pub(in crate::shard) fn checkpoint_written(
         &mut self,
+        partitions: &Partitions,
         now: Now,
         id: FileId,
         outcome: TaskOutcome,
@@ -114,7 +126,7 @@ impl Shard {
             unreachable!("a checkpoint was to be written")
         };
         let name = self.checkpoints.all[id.kind as usize].name;
-        let path = self.placement.log_dirs[id.log_dir].0.join(name);
+        let path = partitions.placement.log_dirs[id.log_dir].0.join(name);
         let path = path.display();
         let file = self.checkpoints.file(id);
         let was_failing = file.is_failing();
@@ -125,7 +137,7 @@ impl Shard {
         match &result {
             Ok(()) if was_failing => tracing::info!("{path} is written again"),
             Err(error) if store::is_of_the_disk(error) => {
-                self.tell_of_log_dir(id.log_dir, &format!("writing {name}: {error}"), out);
+                partitions.tell_of_log_dir(id.log_dir, &format!("writing {name}: {error}"), out);
             }
             Err(error) if !was_failing => {
                 tracing::warn!("failed to write {path}, will retry: {error}");
@@ -134,20 +146,21 @@ impl Shard {
         }
         if result.is_err() && id.kind == Kind::LogStarts {
             let log_dir = id.log_dir;
-            self.tell_all(|| CheckpointMail::MakeRoom { log_dir }.into(), out);
+            partitions.tell_all(|| CheckpointMail::MakeRoom { log_dir }.into(), out);
         }
-        self.resume_checkpoint_waiters(id, version, result.is_ok(), out);
+        self.resume_checkpoint_waiters(partitions, id, version, result.is_ok(), out);
     }
 
     /// The write of a version of a file has ended.
     fn resume_checkpoint_waiters(
         &mut self,
+        partitions: &Partitions,
         id: FileId,
         version: u64,
         is_written: bool,
         out: &mut Outbox,
     ) {
-        let is_final = is_written || self.failed_dirs.contains(&id.log_dir);
+        let is_final = is_written || partitions.failed_dirs.contains(&id.log_dir);
         for mut waiter in std::mem::take(&mut self.checkpoints.waiters) {
             let mut files = waiter.files.iter();
             if let Some(at) = files.position(|(file, wanted)| *file == id && *wanted <= version)
@@ -157,7 +170,7 @@ impl Shard {
                 waiter.has_failed |= !is_written;
             }
             if waiter.files.is_empty() {
-                self.resume_after_checkpoint(waiter.operation, !waiter.has_failed, out);
+                resume_after_checkpoint(waiter.operation, !waiter.has_failed, out);
             } else {
                 self.checkpoints.waiters.push(waiter);
             }
@@ -172,36 +185,39 @@ impl Shard {
         out: &mut Outbox,
     ) {
         if !self.checkpoints.wait_for(files, operation) {
-            self.resume_after_checkpoint(operation, true, out);
+            resume_after_checkpoint(operation, true, out);
         }
     }
+}
 
-    fn resume_after_checkpoint(&mut self, operation: Awaiting, is_written: bool, out: &mut Outbox) {
-        let mail = match operation {
-            Awaiting::Install(install) => return self.one_less(install, out),
-            Awaiting::FirstImage(to) => return out.answer(to, Answer::StraysForgotten),
-            // Their directory has failed, and its partitions are offline.
-            Awaiting::Cut(..) | Awaiting::LogStart(..) if !is_written => return,
-            Awaiting::Cut(shard, partition) => (shard, Mail::CutNoted { partition }),
-            Awaiting::Place(shard, partition) => (
-                shard,
-                Mail::PlaceNoted {
-                    partition,
-                    is_written,
-                },
-            ),
-            Awaiting::LogStart(shard, partition, log_start) => (
-                shard,
-                CheckpointMail::LogStartWritten {
-                    partition,
-                    log_start,
-                }
-                .into(),
-            ),
-            Awaiting::Appends(shard, slot) => {
-                (shard, CheckpointMail::Lowered { slot, is_written }.into())
+fn resume_after_checkpoint(operation: Awaiting, is_written: bool, out: &mut Outbox) {
+    let mail = match operation {
+        Awaiting::Install(install) => (
+            ShardId(0),
+            CheckpointMail::DepartedForgotten { install }.into(),
+        ),
+        Awaiting::FirstImage(to) => return out.answer(to, Answer::StraysForgotten),
+        // Their directory has failed, and its partitions are offline.
+        Awaiting::Cut(..) | Awaiting::LogStart(..) if !is_written => return,
+        Awaiting::Cut(shard, partition) => (shard, Mail::CutNoted { partition }),
+        Awaiting::Place(shard, partition) => (
+            shard,
+            Mail::PlaceNoted {
+                partition,
+                is_written,
+            },
+        ),
+        Awaiting::LogStart(shard, partition, log_start) => (
+            shard,
+            CheckpointMail::LogStartWritten {
+                partition,
+                log_start,
             }
-        };
-        out.mail.push_back(mail);
-    }
+            .into(),
+        ),
+        Awaiting::Appends(shard, slot) => {
+            (shard, CheckpointMail::Lowered { slot, is_written }.into())
+        }
+    };
+    out.mail.push_back(mail);
 }
