@@ -120,6 +120,7 @@ fn appends_wait_until_checkpoints_beyond_the_log_end_are_lowered() {
         },
     );
     alone.take_records(&[topic(), partition(&[1], &[1], 1, 1)]);
+    #[allow(deprecated, reason = "its successor is private to the broker")]
     let entry = Mail::Durable {
         log_dir: 0,
         topic: "t".into(),
