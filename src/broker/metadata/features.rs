@@ -2,7 +2,7 @@
 //! request or none. A metadata.version goes down only where no level between has changed the records;
 //! kraft.version, which is not a record but a control record of the quorum, stays as it is.
 
-use super::image::{ELR_VERSION, METADATA_VERSION, Resource};
+use super::image::{Broker, ELR_VERSION, METADATA_VERSION, Resource};
 use super::log::State;
 use super::topics::{Decision, Refusal};
 use super::versions::{self, FEATURES, KRAFT_VERSION};
@@ -40,10 +40,23 @@ const CHANGED_AT: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 /// What a feature needs besides metadata.version at all: the feature, its level, metadata.version's.
 const DEPENDS: [(&str, i16, i16); 1] = [(ELR_VERSION, 1, versions::ELR)];
 
-/// Changes the finalized levels. `node` is this node, its own controller.
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// Changes the finalized levels. `node` is the controller, which has the default of `min.insync.replicas`.
 pub fn update_features(
     state: &State,
     node: NodeId,
+    updates: &[FeatureUpdate],
+    validate_only: bool,
+) -> Decision<Result<(), Refusal>> {
+    update_features_for(state, node, 1, updates, validate_only)
+}
+
+/// [`update_features`] for a controller whose file sets `min.insync.replicas` to `min_isr`.
+pub(crate) fn update_features_for(
+    state: &State,
+    node: NodeId,
+    min_isr: u32,
     updates: &[FeatureUpdate],
     validate_only: bool,
 ) -> Decision<Result<(), Refusal>> {
@@ -59,7 +72,7 @@ pub fn update_features(
     let mut records = Vec::new();
     for update in updates.values() {
         match check(state, node, update, proposed) {
-            Ok(true) => put(state, update, &mut records),
+            Ok(true) => put(state, update, min_isr, &mut records),
             Ok(false) => {}
             Err(why) => {
                 let refusal = Refusal {
@@ -127,6 +140,13 @@ fn check(
         }
         Some(_) => {}
     }
+    if let Some(why) = state
+        .image
+        .brokers()
+        .find_map(|broker| unsupported_by(broker, name, level))
+    {
+        return invalid(&why);
+    }
     if level < current && *upgrade == UpgradeType::Upgrade {
         return invalid(
             "Can't downgrade the version of this feature without setting the upgrade type to \
@@ -157,6 +177,20 @@ fn check(
     }
 }
 
+/// Why a registered broker could not run at that level. A feature that it does not name is at level 0 for it.
+fn unsupported_by(broker: &Broker, name: &str, level: i16) -> Option<String> {
+    let named = broker.features.iter().find(|(known, ..)| known == name);
+    let (min, max) = named.map_or((0, 0), |(_, min, max)| (*min, *max));
+    let id = broker.id;
+    if (min..=max).contains(&level) {
+        None
+    } else if max == 0 {
+        Some(format!("Broker {id} does not support this feature."))
+    } else {
+        Some(format!("Broker {id} only supports versions {min}-{max}"))
+    }
+}
+
 fn check_metadata_version(current: i16, level: i16, upgrade: UpgradeType) -> Result<bool, String> {
     let changed = CHANGED_AT.iter().any(|at| level < *at && *at <= current);
     if level >= current || !changed {
@@ -176,19 +210,34 @@ fn check_metadata_version(current: i16, level: i16, upgrade: UpgradeType) -> Res
     ))
 }
 
-fn put(state: &State, update: &FeatureUpdate, records: &mut Vec<MetadataRecord<'static>>) {
+fn put(
+    state: &State,
+    update: &FeatureUpdate,
+    min_isr: u32,
+    records: &mut Vec<MetadataRecord<'static>>,
+) {
     let enables_elr = update.name == ELR_VERSION && update.level > 0;
     let is_news = state.image.feature(ELR_VERSION) == 0;
     if enables_elr && is_news {
         // With ELR the minimum must be the cluster's, known to the controller (KIP-966).
-        let set = state.image.cluster_config();
-        if !set.contains_key("min.insync.replicas") {
-            records.push(MetadataRecord::Config(ConfigRecord {
+        let set_min_isr = |broker: &str, value: Option<String>| {
+            MetadataRecord::Config(ConfigRecord {
                 resource_type: Resource::BROKER,
-                resource_name: "".into(),
-                name: "min.insync.replicas".into(),
-                value: Some("1".into()),
-            }));
+                resource_name: broker.to_owned().into(),
+                name: MIN_ISR.into(),
+                value: value.map(Into::into),
+            })
+        };
+        if !state.image.cluster_config().contains_key(MIN_ISR) {
+            records.push(set_min_isr("", Some(min_isr.to_string())));
+        }
+        for (resource, settings) in state.image.configs() {
+            if resource.kind == Resource::BROKER
+                && !resource.name.is_empty()
+                && settings.contains_key(MIN_ISR)
+            {
+                records.push(set_min_isr(&resource.name, None));
+            }
         }
     }
     records.push(MetadataRecord::FeatureLevel(FeatureLevelRecord {
@@ -200,6 +249,7 @@ fn put(state: &State, update: &FeatureUpdate, records: &mut Vec<MetadataRecord<'
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::{RegisterBrokerRecord, RegisteredFeature};
 
     /// A cluster at that metadata.version, with one feature.
     fn state(metadata_version: i16, elr: i16) -> State {
@@ -299,6 +349,61 @@ mod tests {
         assert_eq!(decide(&old, &both).map(|records| records.len()), Ok(2));
         let decision = update_features(&old, NodeId(1), &both, false);
         assert_eq!(decision.records.len(), 3, "with the cluster's minimum");
+    }
+
+    #[test]
+    fn every_registered_broker_must_support_the_level() {
+        let mut state = state(25, 0);
+        let older = RegisterBrokerRecord {
+            broker_id: 7,
+            features: vec![RegisteredFeature {
+                name: METADATA_VERSION.into(),
+                min_supported_version: 7,
+                max_supported_version: 29,
+            }],
+            ..Default::default()
+        };
+        state
+            .image
+            .replay(&MetadataRecord::RegisterBroker(older))
+            .unwrap();
+        assert_eq!(one(&state, METADATA_VERSION, 29, Upgrade), Ok(1));
+        let why = one(&state, METADATA_VERSION, 30, Upgrade).unwrap_err();
+        assert!(
+            why.ends_with("Broker 7 only supports versions 7-29"),
+            "{why}"
+        );
+        let why = one(&state, "group.version", 1, Upgrade).unwrap_err();
+        assert!(why.contains("Broker 7 does not support"), "{why}");
+    }
+
+    #[test]
+    fn enabling_elr_gives_all_brokers_the_controllers_min_isr() {
+        let mut state = state(25, 0);
+        let of_broker = ConfigRecord {
+            resource_type: Resource::BROKER,
+            resource_name: "7".into(),
+            name: MIN_ISR.into(),
+            value: Some("1".into()),
+        };
+        state
+            .image
+            .replay(&MetadataRecord::Config(of_broker))
+            .unwrap();
+        let updates = [update(ELR_VERSION, 1, Upgrade)];
+        for record in update_features_for(&state, NodeId(1), 2, &updates, false).records {
+            state.image.replay(&record).unwrap();
+        }
+        assert_eq!(
+            state.image.config_value(&Resource::cluster(), MIN_ISR),
+            Some("2")
+        );
+        assert_eq!(
+            state
+                .image
+                .config_value(&Resource::broker(NodeId(7)), MIN_ISR),
+            None
+        );
     }
 
     #[test]

@@ -42,6 +42,7 @@ pub use configs::{
     alter_configs,
 };
 pub use coordination::coordinating_partition;
+pub(crate) use features::update_features_for;
 pub use features::{FeatureUpdate, UpgradeType, update_features};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};
 pub use image::{

@@ -248,7 +248,7 @@ impl Controller {
                 (records, Then::Answer(from, AdminAnswer::Deleted(deleted)))
             }
             AdminAsk::Alter(alteration) => {
-                let (records, results) = self.alter(alteration);
+                let (records, results) = self.alter(config, alteration);
                 (records, Then::Answer(from, AdminAnswer::Altered(results)))
             }
             AdminAsk::AlterConfigs {
@@ -283,12 +283,25 @@ impl Controller {
         }
     }
 
-    fn alter(&mut self, alteration: Alteration) -> (Vec<Record>, Vec<Result<(), Refusal>>) {
+    fn alter(
+        &mut self,
+        config: &BrokerConfig,
+        alteration: Alteration,
+    ) -> (Vec<Record>, Vec<Result<(), Refusal>>) {
         let decision = match alteration {
             Alteration::Features {
                 updates,
                 validate_only,
-            } => metadata::update_features(&self.state, self.node, &updates, validate_only),
+            } => {
+                let min_isr = config.topic_defaults.insync_replicas_min;
+                metadata::update_features_for(
+                    &self.state,
+                    self.node,
+                    min_isr,
+                    &updates,
+                    validate_only,
+                )
+            }
             Alteration::Quotas {
                 changes,
                 validate_only,
