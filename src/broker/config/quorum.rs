@@ -67,7 +67,7 @@ impl BrokerConfig {
 
     /// A controller's bootstrap server, unless its settings show that this is the node itself.
     pub(crate) fn unrecognized_bootstrap_server(&self) -> Option<Address> {
-        let server = Address::parse(list_elements(self.value(SERVERS)?).first()?)?;
+        let server = parse_address(list_elements(self.value(SERVERS)?).first()?)?;
         let own = ["listeners", "advertised.listeners", VOTERS].into_iter();
         let is_own = own
             .flat_map(|name| list_elements(self.value(name).unwrap_or("")))
@@ -146,7 +146,7 @@ fn alone(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<(), Conf
 fn voters(settings: &Settings) -> Result<Vec<(NodeId, Address)>, ConfigError> {
     let parse = |voter: &str| {
         let (id, address) = voter.split_once('@')?;
-        Some((NodeId(id.parse().ok()?), Address::parse(address)?))
+        Some((NodeId(id.parse().ok()?), parse_address(address)?))
     };
     let voters = list_elements(settings.get(VOTERS).unwrap_or("")).into_iter();
     let voters = voters.map(|voter| {
@@ -159,8 +159,13 @@ fn voters(settings: &Settings) -> Result<Vec<(NodeId, Address)>, ConfigError> {
 fn servers(settings: &Settings) -> Result<Vec<Address>, ConfigError> {
     let servers = list_elements(settings.get(SERVERS).unwrap_or("")).into_iter();
     let servers = servers.map(|server| {
-        Address::parse(server)
+        parse_address(server)
             .ok_or_else(|| settings.refuse(SERVERS, format!("'{server}' is not host:port")))
     });
     servers.collect()
+}
+
+/// Reads `host:port`. As in Kafka, a listener name before it is ignored.
+fn parse_address(text: &str) -> Option<Address> {
+    Address::parse(text.split_once("://").map_or(text, |(_, address)| address))
 }

@@ -126,3 +126,16 @@ fn ignored_policy_classes_cause_a_warning() {
         );
     }
 }
+
+#[test]
+fn controller_address_may_begin_with_a_listener_name() {
+    let controllers = |setting| {
+        config(&format!(
+            "process.roles=broker\ncontroller.quorum.{setting}"
+        ))
+        .controllers
+    };
+    for setting in ["bootstrap.servers=C://one:3", "voters=9@C://one:3"] {
+        assert_eq!(controllers(setting), controllers("voters=9@one:3"));
+    }
+}
