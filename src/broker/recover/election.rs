@@ -101,6 +101,30 @@ pub(super) fn elect(
                 is_leader,
             )
         })?;
+    // A stopped broker's copy lacks its own removal from the ISR, after which the controller's node may have
+    // acknowledged records alone.
+    let is_isr_confirmed = candidates
+        .iter()
+        .any(|candidate| was_in_sync(candidate) && candidate.is_active);
+    let own = candidates
+        .iter()
+        .find(|candidate| candidate.node == controller);
+    if outcome == Outcome::Complete
+        && !is_isr_confirmed
+        && (partition.isr.contains(&controller) || partition.elr.contains(&controller))
+        && let Some(own) = own.filter(|own| own.log > best.log)
+    {
+        // A later epoch may also stem from a backup that ran apart from the cluster.
+        let is_known_epoch = last_epoch(own) <= current;
+        return Some(Election {
+            eligible: vec![controller],
+            outcome: if is_known_epoch {
+                Outcome::Complete
+            } else {
+                Outcome::Uncertain
+            },
+        });
+    }
     let equals = candidates
         .iter()
         .filter(|other| other.node != best.node && other.log == best.log && was_in_sync(other));
@@ -123,6 +147,10 @@ mod tests {
 
     /// Replicas 1 to 3 in leader epoch 5. The first of `isr` leads, and node 1 is the controller.
     fn elected(isr: &[i32], logs: [LogState; 3]) -> (Vec<i32>, Outcome) {
+        elected_among(&[2, 3], isr, logs)
+    }
+
+    fn elected_among(running: &[i32], isr: &[i32], logs: [LogState; 3]) -> (Vec<i32>, Outcome) {
         let partition = Partition {
             replicas: (1..=3).map(NodeId).collect(),
             directories: Vec::new(),
@@ -139,7 +167,7 @@ mod tests {
         let candidate = |(id, log)| Candidate {
             node: NodeId(id),
             log,
-            is_active: id != 1 && log != Unknown,
+            is_active: running.contains(&id) && log != Unknown,
         };
         let candidates: Vec<Candidate> = (1..).zip(logs).map(candidate).collect();
         let election = elect(&partition, &candidates, NodeId(1)).unwrap();
@@ -157,6 +185,14 @@ mod tests {
         );
         assert_eq!(elected(&[1, 2, 3], [ends(5, 9); 3]), (vec![2, 3], Complete));
         assert_eq!(elected(&[1], [ends(5, 9); 3]), (vec![2], Uncertain));
+    }
+
+    #[test]
+    fn the_controllers_replica_leads_if_it_has_outlived_the_others() {
+        let elected = |own| elected_among(&[], &[1, 2], [own, ends(5, 7), Lost]);
+        assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
+        assert_eq!(elected(ends(6, 9)), (vec![1], Uncertain));
+        assert_eq!(elected(ends(5, 6)), (vec![2], Complete));
     }
 
     #[test]
