@@ -255,6 +255,19 @@ fn running_broker_stops_when_the_cluster_starts_to_use_transactions() {
 }
 
 #[test]
+fn controller_of_running_brokers_does_not_start_without_its_listener() {
+    let cluster = Growing::start(&[]);
+    let second = cluster.join(2, &[]);
+    cluster.first.kill();
+    let in_use = format!(
+        "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{}",
+        second.port()
+    );
+    let error = failure(&cluster.directories[0].data(), &[NAMES, &in_use]);
+    assert!(error.contains("which broker 2 needs"), "{error}");
+}
+
+#[test]
 fn controller_refuses_to_create_the_transaction_log() {
     let three = Three::start(&[]);
     let refused = three.run("topics create __transaction_state", "");

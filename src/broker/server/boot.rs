@@ -56,10 +56,15 @@ pub fn boot(
     _progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
     let mut traces = Traces::default();
+    let is_unreachable =
+        !config.controller_listeners.is_empty() && listeners.len() == config.listeners.len();
     let surveyed =
         Node::survey(config, disk, None, listeners, seed, &mut traces).and_then(|node| {
             let metadata = MetadataLog::read(config, disk, node.home.id, &node.identity, now)?;
             check_against_metadata(config, disk, &node, &metadata)?;
+            if is_unreachable {
+                check_alone(config, metadata.image())?;
+            }
             Ok((node, metadata))
         });
     let (node, metadata) = surveyed.inspect_err(|_| traces.remove(disk))?;
@@ -72,6 +77,18 @@ pub fn boot(
         tracing::warn!("{line}");
     }
     node.start(config, disk, Vec::new(), Some(metadata))
+}
+
+/// A controller without a listener would fence running brokers and take over their partitions without their knowing.
+fn check_alone(config: &BrokerConfig, image: &metadata::Image) -> Result<(), StartError> {
+    let mut brokers = image.brokers();
+    match brokers.find(|broker| broker.id != config.node_id && !broker.fenced) {
+        Some(broker) => Err(StartError(format!(
+            "cannot open the controller listener (see above), which broker {} needs",
+            broker.id
+        ))),
+        None => Ok(()),
+    }
 }
 
 // -- log directories
@@ -262,9 +279,20 @@ pub(super) fn look_at_directories(
         (None, Some(id)) => id.to_owned(),
         (None, None) => Uuid::from_random(random.bytes()).to_string(),
     };
-    let mut directories = Vec::new();
+    let mut directories: Vec<Directory> = Vec::new();
+    let home_index = config.log_dirs.iter().position(|path| path == home);
+    let home_id = home_index.and_then(|index| metas[index].as_ref()?.directory_id);
     for (path, meta) in config.log_dirs.iter().zip(metas) {
-        let id = meta.as_ref().and_then(|meta| meta.directory_id);
+        let mut id = meta.as_ref().and_then(|meta| meta.directory_id);
+        // No controller registers an id twice. The metadata log's directory keeps it, because the quorum names it.
+        let is_taken =
+            |id: &mut Uuid| Some(*id) == home_id || directories.iter().any(|other| other.id == *id);
+        if path != home && id.take_if(is_taken).is_some() {
+            tracing::warn!(
+                "log directory {} gets a new directory.id: another log directory has the same",
+                path.display()
+            );
+        }
         let is_failed = failed.contains(&path);
         let mut checkpoints = SortedMap::new();
         for name in [RECOVERY_POINTS, LOG_STARTS, CLEANED, HIGH_WATERMARKS] {
