@@ -58,6 +58,8 @@ pub enum Mutation {
     CancelDropsEligibleReplica,
     /// A change of `min.insync.replicas` leaves a leaderless partition without candidates, and any replica is elected.
     ElectedWithoutCandidates,
+    /// A broker does not report that it has lost a log, and is elected with an empty one.
+    LostLogElected,
 }
 
 #[cfg(feature = "mutations")]

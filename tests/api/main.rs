@@ -14,6 +14,7 @@ mod api_versions;
 mod behaviours;
 mod broker;
 mod callers;
+mod changed_disks;
 mod client;
 mod cluster_clients;
 mod cluster_commands;

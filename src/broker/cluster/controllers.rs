@@ -14,6 +14,7 @@ use super::membership::{LogDirs, Membership, Phase, Said};
 use super::peers::{PeerContext, PeerId, Peers};
 use super::unsupported::FeatureGate;
 use crate::config::BrokerConfig;
+use crate::controller::{NO_LOG_DIRECTORY, is_fallback_leader};
 use crate::io::Pieces;
 use crate::metadata::versions;
 use crate::mutation::{Mutation, planted};
@@ -35,6 +36,7 @@ pub struct Controllers {
     in_sync: InSyncSets,
     decisions: Decisions,
     directories: Directories,
+    has_reported_lost_logs: bool,
     /// The error of the last heartbeat, which is logged once.
     heartbeat_error: ErrorCode,
     /// When [`Controllers::drive`] is next due, in microseconds.
@@ -59,6 +61,7 @@ impl Controllers {
             in_sync: InSyncSets::default(),
             decisions: Decisions::default(),
             directories: Directories::default(),
+            has_reported_lost_logs: false,
             heartbeat_error: ErrorCode::NONE,
             due_us: None,
             failure: None,
@@ -178,7 +181,7 @@ impl Controllers {
         if self.failure.is_none() {
             self.failure = self.check(context.now).err();
         }
-        if self.failure.is_none() && self.is_caught_up() {
+        if self.failure.is_none() && self.is_caught_up() && self.report_lost_logs(shard) {
             let (image, offset) = self.link.committed();
             self.installer.install(image, offset, context.out);
         }
@@ -203,6 +206,36 @@ impl Controllers {
     /// Whether the committed image includes this process's registration, before which no role is its to take.
     fn is_caught_up(&self) -> bool {
         !matches!(self.phase(), Some(Phase::Registering | Phase::CatchingUp))
+    }
+
+    /// Tells the controller of lost logs before the first image creates empty ones, so that a crash cannot hide the
+    /// loss. Returns whether images may be installed.
+    fn report_lost_logs(&mut self, shard: &Shard) -> bool {
+        let (image, _) = self.link.committed();
+        if self.installer.has_image()
+            || !self.installer.wants(image)
+            || planted(Mutation::LostLogElected)
+        {
+            return true;
+        }
+        if !std::mem::replace(&mut self.has_reported_lost_logs, true) {
+            for (topic, index, partition) in image.partitions() {
+                if is_fallback_leader(partition, self.node) && shard.has_lost_log(topic, index) {
+                    tracing::warn!(
+                        "the log of {}-{index} is in no log directory: asking the controller to elect another replica",
+                        topic.name
+                    );
+                    self.directories.note(
+                        PartitionId {
+                            topic: topic.id,
+                            index,
+                        },
+                        NO_LOG_DIRECTORY,
+                    );
+                }
+            }
+        }
+        self.directories.is_idle()
     }
 
     /// Checks that this node may stay in the cluster.

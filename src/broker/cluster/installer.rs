@@ -56,6 +56,11 @@ impl Installer {
         &self.image
     }
 
+    /// Whether the shards have their first image.
+    pub(super) fn has_image(&self) -> bool {
+        self.offset.is_some()
+    }
+
     /// The offset up to which clients see the metadata on every connection; `None` before the first image.
     pub(super) fn settled(&self) -> Option<Offset> {
         (self.settled.0 >= 0).then_some(self.settled)

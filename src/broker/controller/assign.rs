@@ -1,7 +1,7 @@
 //! What brokers are given, or say that they have: blocks of producer ids, and the log directories of their
 //! replicas.
 
-use super::{Answer, Cluster, Draft, refused};
+use super::{Answer, Cluster, Draft, NO_LOG_DIRECTORY, refused};
 use crate::metadata::{
     NO_LEADER, PartitionChange, Refusal, allocate_producer_ids, assign_directories, versions,
 };
@@ -110,8 +110,15 @@ impl Draft {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let has_leader = partition.leader != NO_LEADER;
-        let records = assign_directories(&self.image, id, &[(topic, index, directory)]);
-        self.add(records);
+        if directory == NO_LOG_DIRECTORY {
+            self.withdraw_candidate(id, topic, index);
+        } else {
+            self.add(assign_directories(
+                &self.image,
+                id,
+                &[(topic, index, directory)],
+            ));
+        }
         if !has_leader && let Some((known, partition)) = self.image.partition(topic, index) {
             // The replica may be the one that it has waited for.
             let record = PartitionChange::new(&self.image, known, index, partition).record();

@@ -23,6 +23,7 @@ mod capacity;
 mod elect;
 mod heartbeat;
 mod in_sync;
+mod lost_logs;
 mod offsets_topic;
 mod reassign;
 mod register;
@@ -32,6 +33,7 @@ mod tests;
 
 pub(crate) use capacity::open_files_feature;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
+pub(crate) use lost_logs::{NO_LOG_DIRECTORY, is_fallback_leader};
 pub use reassign::Reassignment;
 pub use register::Registration;
 pub use sessions::{Observer, Sessions};

@@ -30,11 +30,19 @@ impl Cluster<'_> {
         draft.add(heartbeat.records);
         let plan = plan(&draft.image, factor);
         if !is_fenced(&draft.image) && !plan.is_empty() {
+            let records = draft.cluster(self.rules).reassign(&plan, true).records;
+            // The broker joins even if the replicas do not fit.
+            if let Err(refusal) = self.check_capacity(&records) {
+                tracing::warn!(
+                    "cannot grow {OFFSETS_TOPIC_NAME} to {factor} replicas: {}",
+                    refusal.message
+                );
+                return draft.decide(heartbeat.outcome);
+            }
             tracing::info!(
                 "growing {} partitions of {OFFSETS_TOPIC_NAME} to offsets.topic.replication.factor={factor}: broker {broker} has joined",
                 plan.len()
             );
-            let records = draft.cluster(self.rules).reassign(&plan, true).records;
             draft.add(records);
         }
         draft.decide(heartbeat.outcome)

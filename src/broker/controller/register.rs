@@ -2,12 +2,12 @@
 
 use super::{Answer, Cluster, Draft, Record, Sessions, refused};
 use crate::metadata::{
-    Broker, BrokerEvent, Decision, LOST_DIRECTORY, METADATA_VERSION, PartitionChange, Refusal,
-    change_partitions, register_broker, registered_endpoints, registered_features, versions,
+    Broker, BrokerEvent, Decision, METADATA_VERSION, Refusal, change_partitions, register_broker,
+    registered_endpoints, registered_features, versions,
 };
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, Now, Offset, Uuid};
-use crate::wire::{BrokerRegistrationRequest, ErrorCode, PartitionChangeRecord};
+use crate::wire::{BrokerRegistrationRequest, ErrorCode};
 
 /// A broker that wants to belong to the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,9 +88,6 @@ impl Cluster<'_> {
         broker.epoch = end.0;
         let mut draft = Draft::new(self.image);
         draft.after(self.rules, event);
-        if !was_clean && known.is_some_and(|known| has_other_directory(&broker, known)) {
-            draft.withdraw_emptied_candidates(&broker);
-        }
         let mut records = draft.records;
         let registered_at = end.0 + records.len() as i64;
         records.push(register_broker(&broker, version));
@@ -131,6 +128,13 @@ impl Cluster<'_> {
                     "Expected cluster ID {}, but got cluster ID {}",
                     self.rules.cluster_id, asked.cluster_id
                 ),
+            ));
+        }
+        // Negative ids mean "no leader" and "leader unchanged" in the metadata log.
+        if broker.id.0 < 0 {
+            return Err(Refusal::new(
+                ErrorCode::INVALID_REGISTRATION,
+                format!("Broker ID {} is negative", broker.id),
             ));
         }
         let is_duplicate = if broker.id == self.rules.node {
@@ -217,38 +221,6 @@ impl Cluster<'_> {
         }
         let mut unnamed = in_use.iter().filter(|(name, _)| !names(name));
         unnamed.try_for_each(|(name, _)| check(name, 0, 0))
-    }
-}
-
-impl Draft {
-    /// A broker has registered with a replaced disk. Where it is the last known leader of a partition that was on
-    /// that disk, electing it would truncate the other replicas to nothing, so they become the candidates.
-    fn withdraw_emptied_candidates(&mut self, broker: &Broker) {
-        let before = self.image.clone();
-        for (topic, index, partition) in before.partitions() {
-            let mut placed = partition.replicas.iter().zip(&partition.directories);
-            let is_emptied = placed.any(|(id, directory)| {
-                *id == broker.id && *directory != LOST_DIRECTORY && !broker.has_online(*directory)
-            });
-            if !is_emptied
-                || partition.replicas.len() == 1
-                || partition.last_known_elr != [broker.id]
-            {
-                continue;
-            }
-            let others = partition.replicas.iter().filter(|id| **id != broker.id);
-            self.add([Record::PartitionChange(PartitionChangeRecord {
-                partition_id: index.0,
-                topic_id: topic.id,
-                last_known_elr: Some(others.map(|id| id.0).collect()),
-                ..Default::default()
-            })]);
-            let changed = self.image.partition(topic.id, index);
-            let election = changed.and_then(|(topic, partition)| {
-                PartitionChange::new(&self.image, topic, index, partition).record()
-            });
-            self.add(election);
-        }
     }
 }
 

@@ -106,7 +106,7 @@ impl Sessions {
     pub fn observers(&self) -> impl Iterator<Item = Observer> {
         self.remote().map(|(id, session)| Observer {
             id: *id,
-            log_end: Offset(session.offset + 1),
+            log_end: Offset(session.offset.saturating_add(1)),
             heard_us: session.heard_us,
         })
     }

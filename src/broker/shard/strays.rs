@@ -82,6 +82,19 @@ impl Shard {
             .push((id, found));
     }
 
+    /// Whether the start has not found a replica's log, and no failed directory may hold it (shard 0, before the first
+    /// image).
+    pub(crate) fn has_lost_log(&self, topic: &Topic, index: PartitionIndex) -> bool {
+        let node = self.partitions.config.node_id;
+        let partition = &topic.partitions[&index];
+        let mut assigned = partition.replicas.iter().zip(&partition.directories);
+        let was_searched = self.partitions.failed_dirs.is_empty()
+            || assigned.any(|(id, directory)| {
+                *id == node && self.partitions.placement.find(*directory).is_some()
+            });
+        was_searched && self.found.find(topic, index, node).is_none()
+    }
+
     /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).
     pub(super) fn quarantine_strays(
         &mut self,

@@ -1,10 +1,15 @@
 //! Operators' mistakes that must not cost committed records.
 
 use super::{World, directory, nodes, registration};
-use crate::controller::Reassignment;
-use crate::metadata::{ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Resource, alter_configs};
-use crate::types::PartitionIndex;
-use crate::wire::ErrorCode;
+use crate::controller::{NO_LOG_DIRECTORY, Reassignment};
+use crate::metadata::{
+    ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, OFFSETS_TOPIC_NAME, Resource,
+    alter_configs, registration_change,
+};
+use crate::types::{NodeId, Offset, PartitionIndex};
+use crate::wire::{
+    AssignReplicasToDirsRequest, AssignedDirectory, AssignedPartition, AssignedTopic, ErrorCode,
+};
 
 fn reassign(world: &mut World, replicas: Option<&[i32]>) -> Result<(), ErrorCode> {
     let wanted = Reassignment {
@@ -25,6 +30,26 @@ fn restart(world: &mut World, id: i32, disk: i32, is_clean: bool) {
     request.broker.log_dirs = vec![directory(disk)];
     request.previous_epoch = if is_clean { world.epoch(id) } else { -1 };
     world.register(&request).expect("registered");
+    world.beat(id, |_| {}).expect("unfenced");
+}
+
+/// Restarts a broker that reports the loss of its log, although its shutdown was clean.
+fn restart_without_log(world: &mut World, id: i32) {
+    let mut request = registration(id, 1);
+    request.previous_epoch = world.epoch(id);
+    let report = AssignReplicasToDirsRequest {
+        broker_id: id,
+        broker_epoch: world.register(&request).expect("registered"),
+        directories: vec![AssignedDirectory {
+            id: NO_LOG_DIRECTORY,
+            topics: vec![AssignedTopic {
+                topic_id: world.image.topic("t").unwrap().id,
+                partitions: vec![AssignedPartition { partition_index: 0 }],
+            }],
+        }],
+    };
+    let decision = world.cluster().assign_replicas(&report);
+    world.apply(decision).expect("reported");
     world.beat(id, |_| {}).expect("unfenced");
 }
 
@@ -85,11 +110,11 @@ fn a_broker_that_lost_a_log_directory_is_not_eligible_despite_a_clean_shutdown()
 }
 
 #[test]
-fn the_last_known_leader_is_not_elected_with_a_replaced_disk() {
+fn the_last_known_leader_is_not_elected_without_its_log() {
     let mut world = World::of(2);
     world.lose(&[2]);
     world.lose(&[1]);
-    restart(&mut world, 1, 9, false);
+    restart_without_log(&mut world, 1);
     assert_eq!(world.partition().last_known_elr, nodes(&[2]));
     restart(&mut world, 2, 2, true);
     assert_eq!(world.standing().0, 2);
@@ -102,4 +127,70 @@ fn an_only_replica_is_elected_cleanly_after_a_crash() {
     restart(&mut world, 1, 1, false);
     assert_eq!(world.standing(), (1, vec![1], vec![]));
     assert!(!world.partition().recovering);
+}
+
+#[test]
+fn an_eligible_replica_succeeds_a_last_known_leader_without_a_log() {
+    let mut world = World::of(3);
+    world.configure("min.insync.replicas", "2");
+    for id in [2, 3, 1] {
+        world.lose(&[id]);
+    }
+    restart_without_log(&mut world, 1);
+    restart(&mut world, 2, 2, true);
+    restart(&mut world, 3, 3, false);
+    assert_eq!(world.standing().0, 3);
+}
+
+#[test]
+fn a_partition_gets_a_leader_after_all_its_logs_are_lost() {
+    let mut world = World::of(2);
+    world.lose(&[2]);
+    world.lose(&[1]);
+    restart_without_log(&mut world, 1);
+    restart_without_log(&mut world, 2);
+    assert_eq!(world.standing().0, 1);
+}
+
+#[test]
+fn a_broker_joins_although_the_offsets_topic_does_not_fit() {
+    let mut world = World::of(1);
+    world.create(OFFSETS_TOPIC_NAME, &[&[1]]);
+    let mut request = registration(2, 0);
+    request
+        .broker
+        .features
+        .push(("millstream.open.files.0".into(), 0, 0));
+    world.register(&request).unwrap();
+    let broker = world.image.broker(NodeId(2)).unwrap();
+    let records = vec![registration_change(broker, |change| change.fenced = -1)];
+    let heartbeat = Decision {
+        records: records.clone(),
+        outcome: (),
+    };
+    assert_eq!(
+        world
+            .cluster()
+            .grow_offsets_topic(heartbeat, NodeId(2), 2)
+            .records,
+        records
+    );
+}
+
+#[test]
+fn out_of_range_ids_and_offsets_do_no_harm() {
+    let mut world = World::of(1);
+    let mut request = registration(2, 0);
+    request.broker.id = NodeId(-1);
+    assert_eq!(
+        world.register(&request).unwrap_err().code,
+        ErrorCode::INVALID_REGISTRATION
+    );
+    world
+        .beat(1, |heartbeat| heartbeat.current_metadata_offset = i64::MAX)
+        .unwrap();
+    assert_eq!(
+        world.sessions.observers().next().unwrap().log_end,
+        Offset(i64::MAX)
+    );
 }
