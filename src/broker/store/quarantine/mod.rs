@@ -63,7 +63,21 @@ fn admit(disk: &dyn Disk, directory: &Path, reason: Reason, now: Timestamp) -> R
         disk.rename(directory, entry)
     })?;
     warn(directory, &entry, reason);
+    if let Err(error) = remove_last_index(disk, &entry) {
+        tracing::warn!(
+            "cannot remove the last index of {}: {error}",
+            entry.display()
+        );
+    }
     Ok(())
+}
+
+/// A log enters without recovery, so its end may be torn. After a clean shutdown Kafka recovers only segments that
+/// have no offset index, and refuses to start on a torn one that has.
+fn remove_last_index(disk: &dyn Disk, entry: &Path) -> Result<()> {
+    let mut files = disk.list(entry)?.into_iter();
+    let last = files.rfind(|file| file.name.ends_with(".index"));
+    last.map_or(Ok(()), |file| disk.unlink(&entry.join(file.name)))
 }
 
 fn warn(directory: &Path, entry: &Path, reason: Reason) {
