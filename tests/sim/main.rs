@@ -60,6 +60,7 @@ mod pipes;
 mod power;
 mod prober;
 mod producer;
+mod quarantine;
 mod random;
 mod records;
 mod roles;

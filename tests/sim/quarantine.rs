@@ -1,0 +1,224 @@
+//! The quarantine and the topic id on a simulated disk: snapshots, truncations, power failures, a full disk.
+
+use crate::alone::{Alone, PARTITION, partition, topic};
+use crate::disk::{Crash, SimDisk};
+use crate::random::Random;
+use millstream::io::Disk;
+use millstream::log::Cut;
+use millstream::metadata::Image;
+use millstream::shard::{Ask, Change};
+use millstream::store::files;
+use millstream::store::quarantine::{EntryName, Evictions, Reason, Sweep};
+use millstream::types::{Offset, Timestamp};
+use millstream::wire::{ConfigRecord, ErrorCode, MetadataRecord, RemoveTopicRecord};
+use std::path::Path;
+use std::sync::Arc;
+
+fn empty_disk(seed: u64) -> Arc<SimDisk> {
+    let disk = SimDisk::new(Random::new(seed));
+    disk.create_directory(Path::new("/data")).unwrap();
+    disk.sync_directory(Path::new("/")).unwrap();
+    Arc::new(disk)
+}
+
+/// An only replica with that many committed records, three in each segment.
+fn with_records(disk: &Arc<SimDisk>, count: u8) -> Alone {
+    let mut alone = Alone::new(disk.clone());
+    alone.install();
+    let segment_bytes = ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: "segment.bytes".into(),
+        value: Some("1048576".into()),
+    };
+    alone.take_records(&[segment_bytes.into()]);
+    for number in 0..count {
+        let ticket = alone.produce_value(1, &vec![number; 300_000]);
+        alone.settle();
+        assert_eq!(alone.produced(ticket).0, ErrorCode::NONE);
+    }
+    alone
+}
+
+/// The segments of a directory in `/data`, joined.
+fn records(disk: &SimDisk, name: &str) -> Vec<u8> {
+    let directory = Path::new("/data").join(name);
+    let files = disk.list(&directory).unwrap_or_default().into_iter();
+    let segments = files.filter(|file| file.name.ends_with(".log"));
+    let contents = segments.map(|file| disk.content(&directory.join(file.name)).unwrap());
+    contents.collect::<Vec<_>>().concat()
+}
+
+fn directories(disk: &SimDisk) -> Vec<String> {
+    let children = disk.list(Path::new("/data")).unwrap().into_iter();
+    children
+        .filter(|child| child.is_directory)
+        .map(|child| child.name)
+        .collect()
+}
+
+fn quarantined(disk: &SimDisk) -> Vec<(Reason, Vec<u8>)> {
+    let entry = |name: String| Some((EntryName::parse(&name)?.admitted?.1, records(disk, &name)));
+    directories(disk).into_iter().filter_map(entry).collect()
+}
+
+fn truncate(alone: &mut Alone, cut: Cut) {
+    alone
+        .shard
+        .truncate(PARTITION, cut, &mut alone.out)
+        .unwrap();
+    alone.settle();
+    assert!(alone.shard.is_served(PARTITION));
+}
+
+#[test]
+fn a_power_failure_leaves_no_records_without_their_topic_id() {
+    let mut survivors = 0;
+    for seed in 0..100 {
+        let disk = empty_disk(seed);
+        drop(with_records(&disk, 1));
+        disk.crash(Crash::PowerLoss);
+        if !records(&disk, "t-0").is_empty() {
+            survivors += 1;
+            let id = files::topic_of(&*disk, Path::new("/data/t-0")).unwrap();
+            assert_eq!(id, Some(PARTITION.topic), "seed {seed}");
+        }
+    }
+    assert!(survivors > 0);
+}
+
+#[test]
+fn a_record_deletes_a_log() {
+    let removal = RemoveTopicRecord {
+        topic_id: PARTITION.topic,
+    };
+    for record in [removal.into(), partition(&[2], &[2], 2, 1)] {
+        let disk = empty_disk(1);
+        let mut alone = with_records(&disk, 1);
+        alone.take_records(&[record]);
+        alone.settle();
+        assert_eq!(directories(&disk), [""; 0]);
+    }
+}
+
+#[test]
+fn a_snapshot_without_the_topic_the_partition_or_the_replica_quarantines_the_log() {
+    let snapshots: [&[MetadataRecord<'_>]; 3] =
+        [&[], &[topic()], &[topic(), partition(&[2], &[2], 2, 1)]];
+    for snapshot in snapshots {
+        let disk = empty_disk(1);
+        let mut alone = with_records(&disk, 4);
+        let written = records(&disk, "t-0");
+        let mut image = Image::new();
+        for record in snapshot {
+            image.replay(record).unwrap();
+        }
+        alone.ask(Ask::Install(Arc::new(Change {
+            touched: vec![PARTITION.topic],
+            image: Arc::new(image),
+            offset: Offset(9),
+        })));
+        alone.settle();
+        assert!(!alone.shard.is_served(PARTITION));
+        assert!(quarantined(&disk) == [(Reason::Unassigned, written)]);
+    }
+}
+
+#[test]
+fn a_truncation_below_the_high_watermark_quarantines_exactly_what_it_removes() {
+    let partial = (0..8).map(|offset| Cut::From(Offset(offset)));
+    for cut in partial.chain([0, 2, 50].map(|offset| Cut::All(Offset(offset)))) {
+        let disk = empty_disk(1);
+        let mut alone = with_records(&disk, 8);
+        let mut written = records(&disk, "t-0");
+        truncate(&mut alone, cut);
+        drop(alone);
+        disk.crash(Crash::PowerLoss);
+        let removed = written.split_off(records(&disk, "t-0").len());
+        assert!(
+            quarantined(&disk) == [(Reason::Truncated, removed)],
+            "{cut:?}"
+        );
+    }
+}
+
+#[test]
+fn uncommitted_records_are_truncated_without_a_copy() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    let committed = records(&disk, "t-0").len();
+    alone.take_records(&[partition(&[1, 2], &[1, 2], 1, 1)]);
+    alone.settle();
+    alone.produce(1);
+    alone.settle();
+    assert!(records(&disk, "t-0").len() > committed);
+    alone.take_records(&[partition(&[1, 2], &[2], 2, 2)]);
+    alone.settle();
+    truncate(&mut alone, Cut::From(Offset(2)));
+    assert_eq!(records(&disk, "t-0").len(), committed);
+    assert_eq!(directories(&disk), ["t-0"]);
+}
+
+#[test]
+fn limits_evict_the_oldest_entries_and_never_another_stray() {
+    let disk = empty_disk(1);
+    let names = [
+        "a-0.0123456789abcdef0123456789abcdef-stray",
+        "b-0.3000-truncated-stray",
+        "c-0.2000-unassigned-stray",
+        "d-0.900-unidentified-stray",
+    ];
+    for name in names {
+        let entry = Path::new("/data").join(name);
+        disk.create_directory(&entry).unwrap();
+        files::note(&*disk, &entry.join("00000000000000000000.log"), &[1; 100]).unwrap();
+    }
+    let mut sweep = Sweep {
+        log_dirs: vec!["/data".into()],
+        probes: true,
+        ..Sweep::default()
+    };
+    let leaves = |sweep: &mut Sweep, count: usize| {
+        sweep.run(&*disk);
+        assert_eq!(directories(&disk), names[..count]);
+        assert_eq!(sweep.entries.len(), count - 1);
+    };
+    leaves(&mut sweep, 4);
+    sweep.expired_before = Some(Timestamp(2000));
+    leaves(&mut sweep, 3);
+    sweep.bytes_max = Some(100);
+    leaves(&mut sweep, 2);
+    Alone::new(disk.clone()).fill_disk(true);
+    leaves(&mut sweep, 1);
+    assert_eq!(
+        sweep.evictions,
+        Evictions {
+            age: 1,
+            size: 1,
+            disk: 1
+        }
+    );
+}
+
+#[test]
+fn a_failed_append_makes_the_quarantine_give_way() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    truncate(&mut alone, Cut::From(Offset(1)));
+    assert_eq!(quarantined(&disk).len(), 1);
+    alone.fill_disk(true);
+    alone.produce_value(1, &[0; 100_000]);
+    alone.settle();
+    assert_eq!(directories(&disk), ["t-0"]);
+}
+
+#[test]
+fn a_truncation_does_not_wait_for_room_for_its_copy() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    let written = records(&disk, "t-0").len();
+    alone.fill_disk(true);
+    truncate(&mut alone, Cut::From(Offset(1)));
+    assert_eq!(records(&disk, "t-0").len(), written / 2);
+    assert_eq!(directories(&disk), ["t-0"]);
+}
