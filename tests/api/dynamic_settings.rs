@@ -672,16 +672,12 @@ fn recovery_threads_count_at_the_next_start() {
     const KEY: &str = "num.recovery.threads.per.data.dir";
     let mut broker = Broker::start(&directory, &["num.shards=1"]);
     broker.topic("t", 3);
-    assert!(
-        broker
-            .said()
-            .contains("the logs are loaded partitions=0 threads=2")
-    );
-    for (threads, partitions) in [("4", 3), ("3", 3)] {
+    assert!(broker.said().contains("loading the logs threads=4"));
+    for threads in ["4", "8", "5"] {
         set(&mut broker.client(), BROKER, "", KEY, threads);
         broker.stop();
         broker = Broker::start(&directory, &["num.shards=1"]);
-        let said = format!("the logs are loaded partitions={partitions} threads={threads}");
+        let said = format!("loading the logs threads={threads}");
         assert!(broker.said().contains(&said), "{}", broker.said());
     }
     broker.stop();

@@ -275,7 +275,7 @@ fn a_start_names_its_directories_and_finds_nothing_wrong_with_empty_partitions()
             !said.contains("WARN") && !said.contains("damaged"),
             "{said}"
         );
-        if !said.contains("partitions=4") {
+        if !directory.data().join("empty-0").exists() {
             broker.topic("empty", 4);
         }
         end(broker);

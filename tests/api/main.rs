@@ -85,6 +85,7 @@ mod produce_checks;
 mod public_paths;
 mod records;
 mod recover;
+mod registration;
 mod released;
 mod released_cluster;
 mod replication;

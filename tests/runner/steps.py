@@ -136,6 +136,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
+    yield suite("cluster/no-space", DEFAULT, HEAVY, "java", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", "build/dist")
     yield suite("load", DEFAULT, HEAVY, "go",
                 f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")

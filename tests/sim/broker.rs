@@ -44,6 +44,10 @@ impl Node for Worker {
         Worker::is_stopped(self)
     }
 
+    fn is_ready(&self) -> bool {
+        Worker::is_ready(self)
+    }
+
     fn logs(&mut self, now: Now) -> Vec<LogReport> {
         self.log_reports(now)
     }

@@ -367,7 +367,10 @@ impl<'a, N: Node> Run<'a, N> {
             } else {
                 None
             };
-            let result = self.world.boot(ONLY, dies_after);
+            let result = self
+                .world
+                .boot(ONLY, dies_after)
+                .and_then(|()| self.await_ready(before));
             let died = self.world.machines[ONLY].disk.is_dead();
             match result {
                 Ok(()) if !died => {
@@ -392,6 +395,25 @@ impl<'a, N: Node> Run<'a, N> {
             };
             self.world.crash(ONLY, how);
             self.run_until(self.world.now_us() + 200_000);
+        }
+    }
+
+    /// Runs the world until the broker has opened its logs. A start that meets a disk error is repeated.
+    fn await_ready(&mut self, errors_before: u64) -> Result<(), String> {
+        let is_unharmed = |world: &World<N>| {
+            let machine = &world.machines[ONLY];
+            !machine.disk.is_dead()
+                && !machine.is_stopped()
+                && machine.disk.errors() == errors_before
+        };
+        let until_us = self.world.now_us() + 120_000_000;
+        self.world.run_while(until_us, |world| {
+            is_unharmed(world) && !world.is_ready(ONLY)
+        });
+        if is_unharmed(&self.world) && self.world.is_ready(ONLY) {
+            Ok(())
+        } else {
+            Err("it does not become ready".into())
         }
     }
 

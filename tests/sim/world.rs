@@ -55,6 +55,10 @@ pub trait Node: Sized {
     fn logs(&mut self, _now: Now) -> Vec<LogReport> {
         Vec::new()
     }
+    /// Whether it has opened its logs and accepts connections. Known to shard 0.
+    fn is_ready(&self) -> bool {
+        true
+    }
 }
 
 /// What a shard wants done.
@@ -439,6 +443,14 @@ impl<N: Node> World<N> {
         let now = machine.now(self.now_us);
         let shards = machine.shards.iter_mut();
         shards.flat_map(|shard| shard.node.logs(now)).collect()
+    }
+
+    /// Whether the broker on that machine has finished its start.
+    pub fn is_ready(&self, machine: usize) -> bool {
+        self.machines[machine]
+            .shards
+            .first()
+            .is_some_and(|shard| shard.node.is_ready())
     }
 
     /// The process of a stopped broker ends.

@@ -341,6 +341,7 @@ mod tests {
     use super::super::produce::Place;
     use super::*;
     use crate::shard::ReturnTo;
+    use crate::types::ShardId;
 
     fn waiters(acks: &[(i64, Acks)]) -> Waiters {
         let mut waiters = Waiters::default();

@@ -1,0 +1,177 @@
+//! Every broker registers and is checked in the same way, also the one in the controller's process.
+
+use crate::broker::{Broker, Directory, Topic, free_port};
+use crate::command_line::run_at;
+use crate::members::until;
+use crate::metadata_log::format;
+use crate::three::{Three, partition, topic_on};
+use millstream::metadata::State;
+use std::fs;
+use std::path::Path;
+
+/// The port of node 1, the controller.
+struct Quorum(u16);
+
+impl Quorum {
+    fn settings(&self, id: i32) -> Vec<String> {
+        let port = self.0;
+        let role = if id == 1 {
+            format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}")
+        } else {
+            "process.roles=broker".into()
+        };
+        vec![
+            role,
+            format!("node.id={id}"),
+            format!("controller.quorum.voters=1@127.0.0.1:{port}"),
+            "controller.listener.names=CONTROLLER".into(),
+            "num.shards=1".into(),
+        ]
+    }
+
+    fn start(&self, id: i32, directory: &Directory, more: &[&str]) -> Broker {
+        let settings = self.settings(id);
+        let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+        Broker::start(directory, &[&settings, more].concat())
+    }
+}
+
+fn wait_for_leader(broker: &Broker, topic: &Topic, leader: i32) {
+    until(
+        || partition(&mut broker.client(), topic).map(|state| state.leader_id),
+        |found| *found == Some(leader),
+    );
+}
+
+fn consume(broker: &Broker, topic: &str) -> String {
+    run_at(broker, &["consume", topic, "--exit"], b"").ok()
+}
+
+#[test]
+fn a_controller_without_the_broker_role_serves_brokers_across_a_restart() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+    let listeners = format!("listeners=CONTROLLER://127.0.0.1:{}", quorum.0);
+    let start = || quorum.start(1, &homes[0], &["process.roles=controller", &listeners]);
+    let controller = start();
+    let broker = quorum.start(2, &homes[1], &[]);
+    run_at(&broker, &["produce", "t"], b"kept\n").ok();
+    let refused = run_at(&broker, &["topics", "create", "two", "-r", "2"], b"").failed(1);
+    assert!(refused.contains("only 1 broker"), "{refused}");
+    broker.stop();
+    controller.stop();
+    let _controller = start();
+    assert_eq!(consume(&quorum.start(2, &homes[1], &[]), "t"), "kept\n");
+    assert!(!homes[0].data().join("t-0").exists());
+}
+
+#[test]
+fn the_controllers_node_hands_its_leaders_over_at_sigterm() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2, 3]);
+    three.take(1).stop();
+    three.wait_for_leader(&topic, 2);
+    let state = partition(&mut three.client(2), &topic).unwrap();
+    assert_eq!(state.isr_nodes, [2, 3]);
+}
+
+#[test]
+fn the_controllers_node_does_not_lead_with_logs_that_it_lost_while_stopped() {
+    let mistakes: [fn(&Path); 2] = [
+        |data| fs::remove_dir_all(data).unwrap(),
+        |data| fs::remove_dir_all(data.join("t-0")).unwrap(),
+    ];
+    for mistake in mistakes {
+        let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+        let metadata = format!("metadata.log.dir={}/metadata", homes[0].path().display());
+        let start = || quorum.start(1, &homes[0], &[&metadata, "min.insync.replicas=2"]);
+        let (one, two) = (start(), quorum.start(2, &homes[1], &[]));
+        let topic = topic_on(&mut one.client(), "t", &[1, 2]);
+        run_at(&one, &["produce", "t"], b"kept\n").ok();
+        two.stop();
+        one.stop();
+        mistake(&homes[0].data());
+        let one = start();
+        assert_eq!(partition(&mut one.client(), &topic).unwrap().leader_id, -1);
+        let two = quorum.start(2, &homes[1], &[]);
+        until(|| consume(&two, "t"), |records| records == "kept\n");
+    }
+}
+
+#[test]
+fn a_replaced_broker_stops_when_it_wakes_up() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 3].map(|()| Directory::new()));
+    let one = quorum.start(1, &homes[0], &["broker.session.timeout.ms=3000"]);
+    let old = quorum.start(2, &homes[1], &["broker.heartbeat.interval.ms=100"]);
+    let topic = topic_on(&mut one.client(), "t", &[2, 1]);
+    old.pause();
+    wait_for_leader(&one, &topic, 1);
+    let _new = quorum.start(2, &homes[2], &[]);
+    old.resume();
+    until(
+        || old.said(),
+        |log| log.contains("another process has registered as broker 2"),
+    );
+    assert_eq!(old.ended().code(), Some(1));
+}
+
+#[test]
+fn replicas_beyond_another_brokers_limit_of_open_files_are_refused() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+    let one = quorum.start(1, &homes[0], &[]);
+    let settings = quorum.settings(2);
+    let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+    let _two = Broker::start_with_files(&homes[1], 200, &settings);
+    let refused = run_at(
+        &one,
+        &["topics", "create", "t", "-p", "150", "-r", "2"],
+        b"",
+    )
+    .failed(1);
+    assert!(
+        refused.contains("broker 2 has 0 and may have 200 files"),
+        "{refused}"
+    );
+    run_at(&one, &["topics", "create", "t", "-p", "5", "-r", "2"], b"").ok();
+}
+
+#[test]
+fn an_unwritable_log_directory_stays_offline_and_its_logs_are_not_created_elsewhere() {
+    let home = Directory::new();
+    let second = home.path().join("second");
+    let log_dirs = format!("log.dirs={},{}", home.data().display(), second.display());
+    let start = || Broker::start(&home, &[&log_dirs, "num.shards=1"]);
+    let broker = start();
+    let [_, offline] = ["a", "b"].map(|name| {
+        let topic = broker.topic(name, 1);
+        run_at(&broker, &["produce", name], b"kept\n").ok();
+        topic
+    });
+    assert!(second.join("b-0").exists());
+    broker.stop();
+    // Not even root can open a directory for writing.
+    fs::create_dir(second.join(".lock")).unwrap();
+    let broker = start();
+    assert_eq!(consume(&broker, "a"), "kept\n");
+    assert_eq!(
+        partition(&mut broker.client(), &offline).unwrap().leader_id,
+        -1
+    );
+    assert!(!home.data().join("b-0").exists());
+    broker.stop();
+    fs::remove_dir(second.join(".lock")).unwrap();
+    assert_eq!(consume(&start(), "b"), "kept\n");
+}
+
+#[test]
+fn a_directory_formatted_without_initial_controllers_keeps_a_static_quorum() {
+    let home = Directory::new();
+    format(&home.data(), 33);
+    Quorum(free_port()).start(1, &home, &[]).stop();
+    let log = home
+        .data()
+        .join("__cluster_metadata-0/00000000000000000000.log");
+    let mut state = State::new();
+    state.replay_log(&fs::read(log).unwrap()).unwrap();
+    assert_eq!(state.image.metadata_version(), 33);
+    assert_eq!((state.quorum.kraft_version, state.quorum.voters), (0, None));
+}
