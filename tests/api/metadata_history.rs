@@ -193,6 +193,7 @@ fn a_controller_of_another_cluster_changes_nothing_and_gets_no_requests() {
         ..topic
     };
     assert!(partition(&mut foreign.client(), &misplaced).is_none());
+    until(|| foreign.said(), |log| log.contains(ADVICE));
     assert!(!foreign.said().contains("BrokerHeartbeat"));
 
     foreign.kill();

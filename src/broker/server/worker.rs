@@ -960,6 +960,17 @@ impl Worker {
         }
         if self.complaints.may_say(now) {
             let peer = live.connection.peer();
+            if code == ErrorCode::INCONSISTENT_CLUSTER_ID {
+                tracing::error!(
+                    %peer,
+                    "{} refused: INCONSISTENT_CLUSTER_ID: the sender belongs to another cluster than {}. If this \
+                     node was its controller and has lost its disk, stop it now, before clients write to it, and run \
+                     `millstream cluster recover`; otherwise correct the sender's configuration",
+                    api.name(),
+                    self.identity.cluster_id,
+                );
+                return;
+            }
             tracing::warn!(
                 %peer,
                 client = client.unwrap_or(""),
