@@ -1,12 +1,13 @@
 //! AlterReplicaLogDirs: replicas of this broker move to other log directories of it. The answer says that they are on
 //! their way; DescribeLogDirs says how far they are.
 
-use super::{Context, Head, Pending, Progress, by_owner, partition_of};
+use super::scatter_gather::{Gathered, ScatterGather};
+use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
-use crate::shard::{Ask, MovePart};
+use crate::shard::{Answer, Ask, MovePart};
 use crate::sorted::SortedMap;
-use crate::types::PartitionId;
+use crate::types::{Few, PartitionId};
 use crate::wire::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, DecodeError, ErrorCode,
@@ -15,51 +16,37 @@ use crate::wire::{
 /// `.<32 hex>-future`, which the directory of a copy is called besides.
 const FUTURE_SUFFIX_BYTES: usize = ".-future".len() + 32;
 
-/// A request that waits for the owners of its partitions.
-pub struct AlterReplicaLogDirs {
-    head: Head,
-    /// Topic, partition, and what becomes of it.
-    partitions: Vec<(String, i32, ErrorCode)>,
-    missing: usize,
-}
-
 pub(super) fn begin(
     context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: AlterReplicaLogDirsRequest<'_> = head.decode(&frame)?;
-    let mut partitions = Vec::new();
-    let mut parts = Vec::new();
+    let mut scatter = ScatterGather::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             for index in &topic.partitions {
-                let error = match target(context, &dir.path, &topic.name, *index) {
-                    Err(error) => error,
-                    Ok((partition, log_dir)) => {
-                        let part = MovePart {
-                            index: partitions.len() as u32,
-                            partition,
-                            log_dir,
-                        };
-                        parts.push((partition, part));
-                        ErrorCode::NONE
-                    }
-                };
-                partitions.push((topic.name.to_string(), *index, error));
+                match target(context, &dir.path, &topic.name, *index) {
+                    Err(error) => scatter.refuse(*index, error),
+                    Ok((partition, log_dir)) => scatter.ask(partition, |index| MovePart {
+                        index,
+                        partition,
+                        log_dir,
+                    }),
+                }
             }
+            scatter.end_topic(&topic.name);
         }
     }
-    let waiting = AlterReplicaLogDirs {
-        head: *head,
-        partitions,
-        missing: parts.len(),
+    let message = |parts: Few<_>| Ask::MoveReplicas(parts.into_vec());
+    let unpack = |answer| match answer {
+        Answer::ReplicasMove(outcomes) => Some(outcomes),
+        _ => None,
     };
-    for (owner, parts) in by_owner(context, parts) {
-        let ask = Ask::MoveReplicas(parts.into_vec());
-        context.asks.asks.push((owner, ask));
-    }
-    Ok(waiting.progress())
+    let head = *head;
+    Ok(scatter.run(context, message, unpack, move |topics| {
+        respond(&head, topics)
+    }))
 }
 
 /// Which partition is meant, and the index of the log directory; errors in Kafka's order.
@@ -81,38 +68,27 @@ fn target(
     Ok((partition_of(topic, index)?, log_dir))
 }
 
-impl AlterReplicaLogDirs {
-    /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, parts: Vec<(u32, ErrorCode)>) -> Progress {
-        self.missing -= parts.len();
-        for (index, error) in parts {
-            self.partitions[index as usize].2 = error;
-        }
-        self.progress()
+fn respond(head: &Head, gathered: Gathered<ErrorCode>) -> Progress {
+    // The request names a topic once for each directory, the response only once.
+    let mut topics: SortedMap<String, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();
+    for (topic, partitions) in gathered {
+        let results = partitions.into_iter().map(|(partition_index, error_code)| {
+            AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code,
+            }
+        });
+        topics.entry(topic).or_default().extend(results);
     }
-
-    fn progress(self) -> Progress {
-        if self.missing > 0 {
-            return Progress::Wait(Pending::AlterReplicaLogDirs(self));
-        }
-        let mut topics: SortedMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();
-        for (topic, index, error) in &self.partitions {
-            let result = AlterReplicaLogDirPartitionResult {
-                partition_index: *index,
-                error_code: *error,
-            };
-            topics.entry(topic).or_default().push(result);
-        }
-        let results = topics
-            .into_iter()
-            .map(|(name, partitions)| AlterReplicaLogDirTopicResult {
-                topic_name: name.into(),
-                partitions,
-            });
-        let response = AlterReplicaLogDirsResponse {
-            results: results.collect(),
-            ..Default::default()
-        };
-        self.head.reply(&response)
-    }
+    topics.retain(|_, partitions| !partitions.is_empty());
+    let results = topics
+        .into_iter()
+        .map(|(name, partitions)| AlterReplicaLogDirTopicResult {
+            topic_name: name.into(),
+            partitions,
+        });
+    head.reply(&AlterReplicaLogDirsResponse {
+        results: results.collect(),
+        ..Default::default()
+    })
 }

@@ -1,10 +1,11 @@
 //! DeleteRecords: the logs begin further on.
 
-use super::{Context, Head, Pending, Progress, by_owner, internal_topics, partition_of};
+use super::scatter_gather::{Gathered, ScatterGather};
+use super::{Context, Head, Progress, internal_topics, partition_of};
 use crate::io::Pieces;
-use crate::shard::{Ask, DeletePart};
+use crate::shard::{Answer, Ask, DeletePart};
 use crate::sorted::SortedMap;
-use crate::types::Offset;
+use crate::types::{Few, Offset};
 use crate::wire::{
     DecodeError, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult, ErrorCode,
@@ -12,14 +13,6 @@ use crate::wire::{
 
 /// What becomes of one partition.
 type Deleted = Result<Offset, ErrorCode>;
-
-/// A request that waits for the owners of its partitions.
-pub struct DeleteRecords {
-    head: Head,
-    topics: Vec<(String, usize)>,
-    partitions: Vec<(i32, Option<Deleted>)>,
-    missing: usize,
-}
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -35,12 +28,9 @@ pub(super) fn begin(
             offsets.insert(key, partition.offset);
         }
     }
-    let mut topics = Vec::with_capacity(request.topics.len());
-    let mut partitions = Vec::new();
-    let mut parts = Vec::new();
+    let mut scatter = ScatterGather::new();
     for asked in &request.topics {
         let topic = context.image.topic(&asked.name);
-        let before = partitions.len();
         for partition in &asked.partitions {
             let Some(offset) = offsets.remove(&(&*asked.name, partition.partition_index)) else {
                 continue;
@@ -52,72 +42,44 @@ pub(super) fn begin(
                     false => Ok(target),
                     true => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
                 });
-            let result = match target {
-                Err(error) => Some(Err(error)),
-                Ok(target) => {
-                    let part = DeletePart {
-                        index: partitions.len() as u32,
-                        partition: target,
-                        offset,
-                    };
-                    parts.push((target, part));
-                    None
-                }
-            };
-            partitions.push((partition.partition_index, result));
+            match target {
+                Err(error) => scatter.refuse(partition.partition_index, Err(error)),
+                Ok(target) => scatter.ask(target, |index| DeletePart {
+                    index,
+                    partition: target,
+                    offset,
+                }),
+            }
         }
-        let count = partitions.len() - before;
-        if count > 0 || asked.partitions.is_empty() {
-            topics.push((asked.name.to_string(), count));
+        if scatter.has_open_topic() || asked.partitions.is_empty() {
+            scatter.end_topic(&asked.name);
         }
     }
-    let waiting = DeleteRecords {
-        head: *head,
-        topics,
-        partitions,
-        missing: parts.len(),
+    let message = |parts: Few<_>| Ask::DeleteRecords(parts.into_vec(), request.timeout_ms);
+    let unpack = |answer| match answer {
+        Answer::RecordsDeleted(outcomes) => Some(outcomes),
+        _ => None,
     };
-    for (owner, parts) in by_owner(context, parts) {
-        context.asks.asks.push((
-            owner,
-            Ask::DeleteRecords(parts.into_vec(), request.timeout_ms),
-        ));
-    }
-    Ok(waiting.progress())
+    let head = *head;
+    Ok(scatter.run(context, message, unpack, move |topics| {
+        respond(&head, topics)
+    }))
 }
 
-impl DeleteRecords {
-    /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, parts: Vec<(u32, Deleted)>) -> Progress {
-        self.missing -= parts.len();
-        for (index, result) in parts {
-            self.partitions[index as usize].1 = Some(result);
-        }
-        self.progress()
-    }
-
-    fn progress(self) -> Progress {
-        if self.missing > 0 {
-            return Progress::Wait(Pending::DeleteRecords(self));
-        }
-        let mut partitions = self.partitions.into_iter();
-        let topics = self
-            .topics
-            .iter()
-            .map(|(name, count)| DeleteRecordsTopicResult {
-                name: name.as_str().into(),
-                partitions: partitions.by_ref().take(*count).map(response).collect(),
-            });
-        let response = DeleteRecordsResponse {
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        self.head.reply(&response)
-    }
+fn respond(head: &Head, topics: Gathered<Deleted>) -> Progress {
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| DeleteRecordsTopicResult {
+            name: name.into(),
+            partitions: partitions.into_iter().map(response).collect(),
+        });
+    head.reply(&DeleteRecordsResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    })
 }
 
-fn response((partition_index, result): (i32, Option<Deleted>)) -> DeleteRecordsPartitionResult {
-    let result = result.expect("none is missing");
+fn response((partition_index, result): (i32, Deleted)) -> DeleteRecordsPartitionResult {
     DeleteRecordsPartitionResult {
         partition_index,
         low_watermark: result.map_or(-1, |offset| offset.0),

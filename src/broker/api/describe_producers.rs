@@ -1,10 +1,12 @@
 //! DescribeProducers: who produces, from the logs' own state of their producers.
 
-use super::{Context, Head, Pending, Progress, by_owner, partition_of};
+use super::scatter_gather::{Gathered, ScatterGather};
+use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
 use crate::log::ProducerState;
 use crate::metadata;
-use crate::shard::{Ask, InspectAsk, Inspected};
+use crate::shard::{Answer, Ask, InspectAsk, Inspected};
+use crate::types::Few;
 use crate::wire::{
     DecodeError, DescribeProducersPartitionResult, DescribeProducersRequest,
     DescribeProducersResponse, DescribeProducersTopicResult, DescribedProducer, ErrorCode,
@@ -13,23 +15,13 @@ use crate::wire::{
 /// The producers, or an error and what to say about it.
 type Found = Result<Vec<ProducerState>, (ErrorCode, Option<String>)>;
 
-/// A request that waits for the owners of its partitions.
-pub struct DescribeProducers {
-    head: Head,
-    topics: Vec<(String, usize)>,
-    partitions: Vec<(i32, Option<Found>)>,
-    missing: usize,
-}
-
 pub(super) fn begin(
     context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DescribeProducersRequest<'_> = head.decode(&frame)?;
-    let mut topics = Vec::with_capacity(request.topics.len());
-    let mut partitions = Vec::new();
-    let mut parts = Vec::new();
+    let mut scatter = ScatterGather::new();
     for asked in &request.topics {
         let topic = match metadata::check_topic_name(&asked.name) {
             Err(why) => Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(why))),
@@ -43,67 +35,43 @@ pub(super) fn begin(
                 // As Kafka, which has a message for the topic only.
                 partition_of(topic, *index).map_err(|error| (error, None))
             });
-            let found = match target {
-                Err(refused) => Some(Err(refused)),
-                Ok(target) => {
-                    parts.push((target, (partitions.len() as u32, target)));
-                    None
-                }
-            };
-            partitions.push((*index, found));
+            match target {
+                Err(refused) => scatter.refuse(*index, Err(refused)),
+                Ok(target) => scatter.ask(target, |index| (index, target)),
+            }
         }
-        topics.push((asked.name.to_string(), asked.partition_indexes.len()));
+        scatter.end_topic(&asked.name);
     }
-    let waiting = DescribeProducers {
-        head: *head,
-        topics,
-        partitions,
-        missing: parts.len(),
+    let message = |parts: Few<_>| Ask::Inspect(InspectAsk::Producers(parts.into_vec()));
+    let unpack = |answer| match answer {
+        Answer::Inspected(Inspected::Producers(outcomes)) => Some(
+            outcomes
+                .into_iter()
+                .map(|(index, found)| (index, found.map_err(|error| (error, None)))),
+        ),
+        _ => None,
     };
-    for (owner, parts) in by_owner(context, parts) {
-        let ask = Ask::Inspect(InspectAsk::Producers(parts.into_vec()));
-        context.asks.asks.push((owner, ask));
-    }
-    Ok(waiting.progress())
+    let head = *head;
+    Ok(scatter.run(context, message, unpack, move |topics| {
+        respond(&head, topics)
+    }))
 }
 
-impl DescribeProducers {
-    /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, answer: Inspected) -> Progress {
-        let Inspected::Producers(parts) = answer else {
-            unreachable!("producers were asked for")
-        };
-        self.missing -= parts.len();
-        for (index, found) in parts {
-            self.partitions[index as usize].1 = Some(found.map_err(|error| (error, None)));
-        }
-        self.progress()
-    }
-
-    fn progress(self) -> Progress {
-        if self.missing > 0 {
-            return Progress::Wait(Pending::DescribeProducers(self));
-        }
-        let mut partitions = self.partitions.into_iter();
-        let topics = self
-            .topics
-            .iter()
-            .map(|(name, count)| DescribeProducersTopicResult {
-                name: name.as_str().into(),
-                partitions: partitions.by_ref().take(*count).map(response).collect(),
-            });
-        let response = DescribeProducersResponse {
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        self.head.reply(&response)
-    }
+fn respond(head: &Head, topics: Gathered<Found>) -> Progress {
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| DescribeProducersTopicResult {
+            name: name.into(),
+            partitions: partitions.into_iter().map(response).collect(),
+        });
+    head.reply(&DescribeProducersResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    })
 }
 
-fn response(
-    (partition_index, found): (i32, Option<Found>),
-) -> DescribeProducersPartitionResult<'static> {
-    match found.expect("none is missing") {
+fn response((partition_index, found): (i32, Found)) -> DescribeProducersPartitionResult<'static> {
+    match found {
         Ok(producers) => DescribeProducersPartitionResult {
             partition_index,
             active_producers: producers.iter().map(producer).collect(),

@@ -1,11 +1,12 @@
 //! ListOffsets: offsets by time, or by Kafka's names for them.
 
-use super::{Context, Head, Pending, Progress, by_owner, isolation, partition_of};
+use super::scatter_gather::{Gathered, ScatterGather};
+use super::{Context, Head, Progress, isolation, partition_of};
 use crate::io::Pieces;
 use crate::log::Isolation;
-use crate::shard::{Ask, OffsetPart, OffsetResult};
+use crate::shard::{Answer, Ask, OffsetPart, OffsetResult};
 use crate::sorted::SortedMap;
-use crate::types::{Few, LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset};
 use crate::wire::{
     DecodeError, ErrorCode, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
@@ -17,14 +18,6 @@ const KNOWS_NOT_AVAILABLE: i16 = 5;
 const CONSUMER: i32 = -1;
 /// The `replica_id` of tools that compare replicas: a broker that has the partition answers for its own log.
 const ANY_REPLICA: i32 = -2;
-
-/// A request that waits for offsets.
-pub struct ListOffsets {
-    head: Head,
-    topics: Vec<(String, usize)>,
-    partitions: Vec<(i32, Option<OffsetResult>)>,
-    missing: usize,
-}
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -44,12 +37,9 @@ pub(super) fn begin(
             *times.entry(key).or_insert(0) += 1;
         }
     }
-    let mut topics = Vec::with_capacity(request.topics.len());
-    let mut partitions = Vec::new();
-    let mut parts = Vec::new();
+    let mut scatter = ScatterGather::new();
     for asked in &request.topics {
         let topic = context.image.topic(&asked.name);
-        let before = partitions.len();
         for partition in &asked.partitions {
             // A partition that is named more than once is refused, and answered once.
             let Some(times) = times.remove(&(&*asked.name, partition.partition_index)) else {
@@ -69,39 +59,33 @@ pub(super) fn begin(
                         false => Err(ErrorCode::UNSUPPORTED_VERSION),
                     },
                 );
-            let result = match target {
-                Err(error) => Some(OffsetResult::refused(error)),
-                Ok(target) => {
-                    let part = OffsetPart {
-                        index: partitions.len() as u32,
-                        partition: target,
-                        timestamp: partition.timestamp,
-                        epoch: LeaderEpoch(partition.current_leader_epoch),
-                        of_leader: request.replica_id != ANY_REPLICA,
-                    };
-                    parts.push((target, part));
-                    None
+            match target {
+                Err(error) => {
+                    scatter.refuse(partition.partition_index, OffsetResult::refused(error))
                 }
-            };
-            partitions.push((partition.partition_index, result));
+                Ok(target) => scatter.ask(target, |index| OffsetPart {
+                    index,
+                    partition: target,
+                    timestamp: partition.timestamp,
+                    epoch: LeaderEpoch(partition.current_leader_epoch),
+                    of_leader: request.replica_id != ANY_REPLICA,
+                }),
+            }
         }
-        let count = partitions.len() - before;
-        if count > 0 || asked.partitions.is_empty() {
-            topics.push((asked.name.to_string(), count));
+        if scatter.has_open_topic() || asked.partitions.is_empty() {
+            scatter.end_topic(&asked.name);
         }
     }
-    let waiting = ListOffsets {
-        head: *head,
-        topics,
-        partitions,
-        missing: parts.len(),
-    };
     let isolation = isolation.unwrap_or(Isolation::ReadUncommitted);
-    for (owner, parts) in by_owner(context, parts) {
-        let ask = Ask::Offsets { parts, isolation };
-        context.asks.asks.push((owner, ask));
-    }
-    Ok(waiting.progress())
+    let message = |parts| Ask::Offsets { parts, isolation };
+    let unpack = |answer| match answer {
+        Answer::Offsets(outcomes) => Some(outcomes),
+        _ => None,
+    };
+    let head = *head;
+    Ok(scatter.run(context, message, unpack, move |topics| {
+        respond(&head, topics)
+    }))
 }
 
 /// Whether this version of the request knows that name of an offset (KIP-734, KIP-405, KIP-1005,
@@ -119,47 +103,25 @@ fn name_is_known(timestamp: i64, version: i16) -> bool {
     }
 }
 
-impl ListOffsets {
-    /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, parts: Few<(u32, OffsetResult)>) -> Progress {
-        self.missing -= parts.len();
-        for (index, result) in parts {
-            self.partitions[index as usize].1 = Some(result);
-        }
-        self.progress()
-    }
-
-    fn progress(self) -> Progress {
-        if self.missing > 0 {
-            return Progress::Wait(Pending::ListOffsets(self));
-        }
-        let mut partitions = self.partitions.iter();
-        let topics = self
-            .topics
-            .iter()
-            .map(|(name, count)| ListOffsetsTopicResponse {
-                name: name.as_str().into(),
-                partitions: partitions
-                    .by_ref()
-                    .take(*count)
-                    .map(|it| response(it, self.head.version))
-                    .collect(),
-            });
-        let response = ListOffsetsResponse {
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        self.head.reply(&response)
-    }
+fn respond(head: &Head, topics: Gathered<OffsetResult>) -> Progress {
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| ListOffsetsTopicResponse {
+            name: name.into(),
+            partitions: partitions
+                .into_iter()
+                .map(|partition| response(partition, head.version))
+                .collect(),
+        });
+    head.reply(&ListOffsetsResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    })
 }
 
-fn response(
-    (index, result): &(i32, Option<OffsetResult>),
-    version: i16,
-) -> ListOffsetsPartitionResponse {
-    let result = result.as_ref().expect("none is missing");
+fn response((index, result): (i32, OffsetResult), version: i16) -> ListOffsetsPartitionResponse {
     let base = ListOffsetsPartitionResponse {
-        partition_index: *index,
+        partition_index: index,
         error_code: match result.error {
             ErrorCode::OFFSET_NOT_AVAILABLE if version < KNOWS_NOT_AVAILABLE => {
                 ErrorCode::LEADER_NOT_AVAILABLE

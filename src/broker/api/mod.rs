@@ -55,6 +55,7 @@ mod pending;
 mod produce;
 mod quorum;
 mod recovery;
+mod scatter_gather;
 mod session;
 mod spares;
 mod sync_group;

@@ -2,10 +2,9 @@
 
 use super::{
     Admission, Context, Progress, alter_client_quotas, alter_configs,
-    alter_partition_reassignments, alter_replica_log_dirs, create_partitions, create_topics,
-    delete_records, delete_topics, describe_log_dirs, describe_producers, describe_quorum,
-    elect_leaders, fetch, find_coordinator, forwarded, group_calls, init_producer_id, list_groups,
-    list_offsets, metadata, offset_for_leader_epoch, produce, quorum, recovery, unregister_broker,
+    alter_partition_reassignments, create_partitions, create_topics, delete_topics,
+    describe_log_dirs, describe_quorum, elect_leaders, fetch, find_coordinator, forwarded,
+    group_calls, init_producer_id, list_groups, metadata, produce, quorum, unregister_broker,
     update_features,
 };
 use crate::shard::Answer;
@@ -31,7 +30,8 @@ pub enum Pending {
     /// For bytes to read, or its deadline.
     Fetch(Box<fetch::Fetch>),
     /// For offsets.
-    ListOffsets(list_offsets::ListOffsets),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    ListOffsets(Continuation),
     /// For topics to be made on the way.
     Metadata(metadata::AutoCreate),
     /// For topics to be made.
@@ -43,15 +43,19 @@ pub enum Pending {
     /// For topics to be deleted.
     DeleteTopics(delete_topics::DeleteTopics),
     /// For logs to begin further on.
-    DeleteRecords(delete_records::DeleteRecords),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    DeleteRecords(Continuation),
     /// For the sizes of all logs.
     DescribeLogDirs(describe_log_dirs::DescribeLogDirs),
     /// For the state of producers.
-    DescribeProducers(describe_producers::DescribeProducers),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    DescribeProducers(Continuation),
     /// For the ends of epochs.
-    OffsetForLeaderEpoch(offset_for_leader_epoch::OffsetForLeaderEpoch),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    OffsetForLeaderEpoch(Continuation),
     /// For partitions to be on their way.
-    AlterReplicaLogDirs(alter_replica_log_dirs::AlterReplicaLogDirs),
+    #[deprecated(note = "the request waits as `Pending::Boxed`")]
+    AlterReplicaLogDirs(Continuation),
     /// For how the quorum stands.
     DescribeQuorum(describe_quorum::DescribeQuorum),
     /// For other levels of features.
@@ -76,11 +80,23 @@ pub enum Pending {
     Groups(Box<group_calls::GroupCalls>),
     /// For the groups of all shards.
     ListGroups(list_groups::ListGroups),
-    /// For the committed metadata and the ends of all logs.
-    RecoveryState(Box<recovery::RecoveryState>),
+    /// For an answer that a closure takes. New APIs wait this way, and need no variant.
+    Boxed(Continuation),
 }
 
+/// The rest of a handler, which runs when the next answer arrives.
+pub struct Continuation(Box<Resume>);
+
+type Resume = dyn FnOnce(&mut Context<'_>, Answer) -> Progress + Send;
+
 impl Pending {
+    /// Waits for one answer, and passes it to `resume`.
+    pub(super) fn boxed(
+        resume: impl FnOnce(&mut Context<'_>, Answer) -> Progress + Send + 'static,
+    ) -> Pending {
+        Pending::Boxed(Continuation(Box::new(resume)))
+    }
+
     /// When it wants to hear [`Event::Timeout`], microseconds on the monotonic clock.
     pub fn deadline_us(&self) -> Option<u64> {
         match self {
@@ -106,7 +122,6 @@ impl Pending {
             }
             (Pending::FromBroker(it), event) => it.handle(context, event),
             (Pending::Fetch(it), event) => it.handle(context, event),
-            (Pending::ListOffsets(it), Event::Answer(Answer::Offsets(parts))) => it.answered(parts),
             (Pending::Metadata(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(context, answer)
             }
@@ -128,20 +143,8 @@ impl Pending {
             (Pending::InitProducerId(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(answer)
             }
-            (Pending::DeleteRecords(it), Event::Answer(Answer::RecordsDeleted(parts))) => {
-                it.answered(parts)
-            }
             (Pending::DescribeLogDirs(it), Event::Answer(Answer::Inspected(answer))) => {
                 it.answered(context, answer)
-            }
-            (Pending::DescribeProducers(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(answer)
-            }
-            (Pending::OffsetForLeaderEpoch(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(answer)
-            }
-            (Pending::AlterReplicaLogDirs(it), Event::Answer(Answer::ReplicasMove(parts))) => {
-                it.answered(parts)
             }
             (Pending::DescribeQuorum(it), Event::Answer(Answer::Inspected(answer))) => {
                 it.answered(context.now, answer)
@@ -173,8 +176,8 @@ impl Pending {
             (Pending::ListGroups(it), Event::Answer(Answer::Inspected(answer))) => {
                 it.answered(answer)
             }
-            (Pending::RecoveryState(request), Event::Answer(Answer::Inspected(answer))) => {
-                request.answered(answer)
+            (Pending::Boxed(Continuation(resume)), Event::Answer(answer)) => {
+                resume(context, answer)
             }
             (_, Event::Answer(answer)) => unreachable!("nobody asked for {answer:?}"),
             (waiting, Event::Moved | Event::Timeout) => Progress::Wait(waiting),

@@ -6,7 +6,7 @@ use super::{Context, Head, Pending, Progress};
 use crate::config::{self, Controllers};
 use crate::io::Pieces;
 use crate::metadata::{Image, Resource, State};
-use crate::shard::{Ask, InspectAsk, Inspected};
+use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
     Body, ConfigRecord, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
@@ -14,7 +14,7 @@ use crate::wire::{
 };
 
 /// A request that waits for every shard.
-pub struct RecoveryState {
+struct RecoveryState {
     head: Head,
     response: RecoveryStateResponse<'static>,
     missing: usize,
@@ -49,24 +49,29 @@ pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> P
     asks.extend(
         (0..context.shards).map(|shard| (ShardId(shard), Ask::Inspect(InspectAsk::LogEnds))),
     );
-    Progress::Wait(Pending::RecoveryState(Box::new(RecoveryState {
+    let request = RecoveryState {
         head: *head,
         response,
         missing: usize::from(context.shards) + 1,
-    })))
+    };
+    request.wait()
 }
 
 impl RecoveryState {
+    fn wait(self) -> Progress {
+        Progress::Wait(Pending::boxed(|_, answer| self.answered(answer)))
+    }
+
     /// Takes the answer of one shard.
-    pub(super) fn answered(mut self: Box<Self>, answer: Inspected) -> Progress {
+    fn answered(mut self, answer: Answer) -> Progress {
         match answer {
-            Inspected::LogEnds(logs) => self.response.logs.extend(logs),
-            Inspected::CommittedMetadata(state) => self.add_metadata(*state),
+            Answer::Inspected(Inspected::LogEnds(logs)) => self.response.logs.extend(logs),
+            Answer::Inspected(Inspected::CommittedMetadata(state)) => self.add_metadata(*state),
             answer => unreachable!("RecoveryState did not request {answer:?}"),
         }
         self.missing -= 1;
         if self.missing > 0 {
-            return Progress::Wait(Pending::RecoveryState(self));
+            return self.wait();
         }
         self.head.reply(&self.response)
     }
