@@ -175,6 +175,8 @@ mod tests {
                 replicas: vec![replica],
                 isr: vec![replica],
                 leader: replica,
+                partition_id: 0,
+                leader_epoch: 0,
                 ..Default::default()
             }),
             MetadataRecord::Config(ConfigRecord {
