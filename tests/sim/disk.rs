@@ -37,6 +37,16 @@ pub struct SimDisk {
     closed: Arc<Closed>,
     /// Count of files that were cut.
     cuts: AtomicU64,
+    syncs: AtomicU64,
+    segments_created: AtomicU64,
+}
+
+/// A copy of a directory and everything below it.
+#[derive(Default)]
+pub struct Tree {
+    /// The content and the modification time of each file.
+    files: BTreeMap<String, (Vec<u8>, i64)>,
+    directories: BTreeMap<String, Tree>,
 }
 
 /// Handles whose last holder is gone. Only a list, because a handle may be dropped in any place.
@@ -119,6 +129,8 @@ impl SimDisk {
                 errors: 0,
             }),
             cuts: AtomicU64::new(0),
+            syncs: AtomicU64::new(0),
+            segments_created: AtomicU64::new(0),
             closed: Arc::new(Closed::default()),
         }
     }
@@ -158,6 +170,44 @@ impl SimDisk {
     /// How many times a file was cut that had something there.
     pub fn cuts(&self) -> u64 {
         self.cuts.load(Ordering::Relaxed)
+    }
+
+    /// How many times a file was synced.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
+    }
+
+    /// How many `.log` files were created.
+    pub fn segments_created(&self) -> u64 {
+        self.segments_created.load(Ordering::Relaxed)
+    }
+
+    /// The durable content of a file from that position on.
+    pub fn durable_from(&self, path: &Path, position: usize) -> Vec<u8> {
+        let state = self.state();
+        match state.find(path).map(|inode| &state.inodes[&inode]) {
+            Ok(Inode::File(file)) => file.durable.get(position..).unwrap_or_default().to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Copies a directory at one instant, like a snapshot of the file system.
+    pub fn copy(&self, path: &Path) -> Tree {
+        let state = self.state();
+        state
+            .find(path)
+            .map(|inode| state.export(inode))
+            .unwrap_or_default()
+    }
+
+    /// Durably replaces a directory by a copy.
+    pub fn replace(&self, path: &Path, tree: &Tree) {
+        let mut state = self.state();
+        let inode = state.import(tree);
+        let (parent, name) = state.place(path).expect("the parent exists");
+        let parent = state.directory(parent).expect("a directory");
+        parent.entries.insert(name.clone(), inode);
+        parent.durable.insert(name, inode);
     }
 
     /// The process is gone, and with `PowerLoss` what was not durable.
@@ -266,6 +316,9 @@ impl Disk for SimDisk {
             (Ok(_), OpenMode::CreateNew) => return Err(errno(libc::EEXIST)),
             (Ok(inode), _) => inode,
             (Err(_), OpenMode::Create | OpenMode::CreateNew) => {
+                let is_segment = path.extension().is_some_and(|extension| extension == "log");
+                self.segments_created
+                    .fetch_add(is_segment.into(), Ordering::Relaxed);
                 state.make(path, Inode::File(FileNode::default()))?
             }
             (Err(error), _) => return Err(error),
@@ -359,6 +412,7 @@ impl Disk for SimDisk {
             None => false,
         };
         if !fails {
+            self.syncs.fetch_add(1, Ordering::Relaxed);
             state.file(file).sync();
             return Ok(());
         }
@@ -489,6 +543,49 @@ impl Disk for SimDisk {
 }
 
 impl State {
+    fn export(&self, inode: u64) -> Tree {
+        let Inode::Directory(directory) = &self.inodes[&inode] else {
+            panic!("only directories are copied");
+        };
+        let mut tree = Tree::default();
+        for (name, inode) in &directory.entries {
+            if let Inode::File(file) = &self.inodes[inode] {
+                tree.files
+                    .insert(name.clone(), (file.written.clone(), file.modified_ms));
+            } else {
+                tree.directories.insert(name.clone(), self.export(*inode));
+            }
+        }
+        tree
+    }
+
+    fn import(&mut self, tree: &Tree) -> u64 {
+        let mut entries = BTreeMap::new();
+        for (name, (content, modified_ms)) in &tree.files {
+            let file = FileNode {
+                written: content.clone(),
+                durable: content.clone(),
+                modified_ms: *modified_ms,
+                ..FileNode::default()
+            };
+            entries.insert(name.clone(), self.add_inode(Inode::File(file)));
+        }
+        for (name, directory) in &tree.directories {
+            entries.insert(name.clone(), self.import(directory));
+        }
+        self.add_inode(Inode::Directory(DirectoryNode {
+            durable: entries.clone(),
+            entries,
+            changes: Vec::new(),
+        }))
+    }
+
+    fn add_inode(&mut self, inode: Inode) -> u64 {
+        self.inodes_made += 1;
+        self.inodes.insert(self.inodes_made, inode);
+        self.inodes_made
+    }
+
     /// Counts a call towards the machine's end.
     fn tick(&mut self) -> Result<()> {
         match &mut self.fuse {
@@ -548,8 +645,6 @@ impl State {
             self.errors += 1;
             return Err(errno(libc::ENOSPC));
         }
-        self.inodes_made += 1;
-        let inode = self.inodes_made;
         let what = match what {
             Inode::File(file) => Inode::File(FileNode {
                 modified_ms: self.wall_ms,
@@ -557,7 +652,7 @@ impl State {
             }),
             directory => directory,
         };
-        self.inodes.insert(inode, what);
+        let inode = self.add_inode(what);
         self.directory(directory)?.change(vec![(name, Some(inode))]);
         Ok(inode)
     }

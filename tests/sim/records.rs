@@ -29,7 +29,7 @@ fn filling(id: RecordId) -> Random {
 }
 
 /// Whose value this is; panics if it is nobody's.
-fn identify(found: &[u8]) -> RecordId {
+pub fn identify(found: &[u8]) -> RecordId {
     assert!(found.len() >= ID_BYTES, "a value of {} bytes", found.len());
     let id = RecordId {
         producer: u32::from_be_bytes(found[..4].try_into().expect("four bytes")),

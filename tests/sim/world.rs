@@ -259,12 +259,18 @@ impl<N: Node> Machine<N> {
         self.shards.first().map(|shard| &shard.node)
     }
 
+    /// The broker's shards.
+    pub fn nodes(&self) -> impl Iterator<Item = &N> {
+        self.shards.iter().map(|shard| &shard.node)
+    }
+
     /// Where its broker listens.
     fn host(&self) -> IpAddr {
         self.addresses[0].ip()
     }
 
-    fn now(&self, now_us: u64) -> Now {
+    /// Its clocks at that time of the world's.
+    pub fn now(&self, now_us: u64) -> Now {
         Now {
             monotonic_us: now_us + self.clock.monotonic_us,
             wall: Timestamp(wall_ms(now_us) + self.clock.wall_ms),
@@ -1043,7 +1049,8 @@ impl<N: Node> World<N> {
         }));
     }
 
-    fn note(&self, event: fmt::Arguments<'_>) {
+    /// Writes into the trace.
+    pub fn note(&self, event: fmt::Arguments<'_>) {
         self.trace.borrow_mut().note(self.now_us, event);
     }
 }

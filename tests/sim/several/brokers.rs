@@ -1,8 +1,10 @@
 //! How a client finds its way in a cluster: a conversation with each broker, and who leads what, as Metadata tells.
-//! Leaders of older epochs than those that are known are not believed, as in Kafka's clients.
+//! Leaders of older epochs than those that are known are not believed, as in Kafka's clients. Brokers go by the number
+//! of their host, which is their node id except on the spare machine.
 
-use super::cluster::address;
+use super::cluster::{address, host_number};
 use super::ledger::Ledger;
+use super::plan::Plan;
 use crate::conversation::{Answer, Conversation, News};
 use crate::history::History;
 use crate::network::Told;
@@ -41,6 +43,8 @@ pub struct Brokers<T> {
     pub topic: Option<Uuid>,
     /// Brokers that serve, as the last one said that was asked for leaders.
     serving: usize,
+    /// Brokers of the whole cluster.
+    expected: usize,
     topic_name: &'static str,
     /// What the conversations may end with.
     excuses: History,
@@ -49,8 +53,8 @@ pub struct Brokers<T> {
 
 impl<T> Brokers<T> {
     /// Nothing is known of the topic yet.
-    pub fn new(name: &str, count: usize, topic_name: &'static str) -> Brokers<T> {
-        let nodes = 1..=count as i32;
+    pub fn new(name: &str, plan: &Plan, topic_name: &'static str) -> Brokers<T> {
+        let nodes = plan.brokers.start as i32 + 1..=plan.machines.len() as i32;
         let mut excuses = History::new();
         // Brokers are stopped in order, too.
         excuses.stopped_us = u64::MAX;
@@ -61,6 +65,7 @@ impl<T> Brokers<T> {
             leaders: BTreeMap::new(),
             topic: None,
             serving: 0,
+            expected: plan.brokers.len(),
             topic_name,
             excuses,
             asked_us: 0,
@@ -80,12 +85,21 @@ impl<T> Brokers<T> {
 
     /// Whether all brokers serve.
     pub fn are_complete(&self) -> bool {
-        self.serving == self.conversations.len()
+        self.serving == self.expected
     }
 
     /// Any broker.
     pub fn any(&self, stage: &mut Stage<'_>) -> i32 {
-        stage.random.between(1, self.conversations.len() as u64) as i32
+        let index = stage.random.below(self.conversations.len() as u64) as usize;
+        *self.conversations.keys().nth(index).expect("a broker")
+    }
+
+    /// A connected broker without an outstanding request, if a few attempts find one.
+    pub fn idle(&mut self, stage: &mut Stage<'_>) -> Option<i32> {
+        (0..self.expected).find_map(|_| {
+            let host = self.any(stage);
+            (self.asked(host, stage) == Some(0)).then_some(host)
+        })
     }
 
     /// Requests of a broker that have no answer yet, if it can be asked. It is called otherwise.
@@ -113,10 +127,9 @@ impl<T> Brokers<T> {
         if stage.now_us < self.asked_us + ASK_AGAIN_US {
             return;
         }
-        let node = self.any(stage);
-        if self.asked(node, stage) != Some(0) {
+        let Some(node) = self.idle(stage) else {
             return;
-        }
+        };
         self.asked_us = stage.now_us;
         let request = MetadataRequest {
             topics: Some(vec![MetadataTopic {
@@ -196,9 +209,9 @@ impl<T> Brokers<T> {
         for partition in &topic.partitions {
             let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
             let index = partition.partition_index;
-            if self.topic_name == super::TOPIC {
-                ledger.led(index, epoch, leader);
-            }
+            ledger.promises((topic.topic_id, index)).led(epoch, leader);
+            let broker = body.brokers.iter().find(|broker| broker.node_id == leader);
+            let leader = broker.map_or(-1, |broker| host_number(&broker.host));
             let known = self.leaders.entry(index).or_insert((-1, -1));
             if epoch >= known.1 {
                 *known = (leader, epoch);

@@ -4,10 +4,13 @@
 
 use super::TOPIC;
 use super::brokers::{Brokers, Heard, Question};
-use super::ledger::{Ledger, Phase};
+use super::cluster::host_number;
+use super::ledger::{Ledger, PartitionKey, Phase, Recipient};
+use super::plan::Plan;
 use crate::conversation::Answer;
 use crate::network::Told;
 use crate::world::{Actor, Stage};
+use millstream::metadata::OFFSETS_TOPIC_NAME;
 use millstream::wire::{
     ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchGroup,
@@ -37,6 +40,8 @@ pub struct Committer {
     next: i64,
     /// Acknowledged last.
     last: i64,
+    /// The partition and the leader epoch that stored it.
+    stored_in: Option<(PartitionKey, i32)>,
     /// Whose fate it was not told: they may still come.
     open: BTreeSet<i64>,
     brokers: Brokers<What>,
@@ -45,20 +50,21 @@ pub struct Committer {
 
 enum What {
     Coordinator,
-    Commit(i64),
+    Commit(i64, Recipient),
     Fetch,
 }
 
 impl Committer {
     /// Nothing is committed yet.
-    pub fn new(client: u32, brokers: usize, ledger: Rc<RefCell<Ledger>>) -> Committer {
+    pub fn new(client: u32, plan: &Plan, ledger: Rc<RefCell<Ledger>>) -> Committer {
         Committer {
             client,
             coordinator: None,
             next: 0,
             last: -1,
+            stored_in: None,
             open: BTreeSet::new(),
-            brokers: Brokers::new(&format!("committer-{client}"), brokers, TOPIC),
+            brokers: Brokers::new(&format!("committer-{client}"), plan, TOPIC),
             ledger,
         }
     }
@@ -121,7 +127,15 @@ impl Committer {
             }],
             ..Default::default()
         };
-        let what = (5_000_000, What::Commit(offset));
+        let ledger = self.ledger.borrow();
+        let topic = ledger
+            .image
+            .topic(OFFSETS_TOPIC_NAME)
+            .expect("there is a coordinator");
+        let what = (
+            5_000_000,
+            What::Commit(offset, ledger.recipient(node, (topic.id, 0))),
+        );
         self.brokers.ask(node, stage, 8, &request, what);
     }
 
@@ -150,15 +164,17 @@ impl Committer {
                 let body: FindCoordinatorResponse<'_> = answer.body();
                 let found = &body.coordinators[0];
                 if self.is_well(found.error_code) {
-                    self.coordinator = Some(found.node_id);
+                    self.coordinator = Some(host_number(&found.host));
                 }
             }
-            What::Commit(offset) => {
+            What::Commit(offset, recipient) => {
                 let body: OffsetCommitResponse<'_> = answer.body();
                 if self.is_well(body.topics[0].partitions[0].error_code) {
                     self.open.remove(offset);
                     self.last = *offset;
-                    self.ledger.borrow_mut().counts.group_commits += 1;
+                    let mut ledger = self.ledger.borrow_mut();
+                    self.stored_in = Some((recipient.key, ledger.response_epoch(*recipient)));
+                    ledger.counts.add("offset commits", 1);
                 }
             }
             What::Fetch => {
@@ -172,8 +188,13 @@ impl Committer {
                     return;
                 }
                 let offset = found.committed_offset;
+                let may_be_lost = self.stored_in.is_some_and(|(key, epoch)| {
+                    self.ledger.borrow_mut().promises(key).has_lost_since(epoch)
+                });
                 assert!(
-                    offset == self.last || self.open.contains(&offset),
+                    offset == self.last
+                        || may_be_lost && offset < self.last
+                        || self.open.contains(&offset),
                     "group {}: {offset} is committed, though {} was acknowledged",
                     self.client,
                     self.last

@@ -2,7 +2,9 @@
 
 use super::TOPIC;
 use super::brokers::{Brokers, Heard, Question};
-use super::ledger::{Ledger, Phase};
+use super::ledger::{Ledger, PartitionKey, Phase};
+use super::plan::Plan;
+use super::stored::Stored;
 use crate::conversation::Answer;
 use crate::network::Told;
 use crate::random::Random;
@@ -44,6 +46,8 @@ pub struct Consumer {
 
 #[derive(Default)]
 struct Position {
+    /// The last epoch that began with a legitimate loss. The consumer starts over after each.
+    last_loss: Option<i32>,
     next: i64,
     /// The largest end that it was told.
     end: i64,
@@ -54,15 +58,15 @@ struct Position {
 enum What {
     /// The partitions with the epochs of their leaders.
     Records(Vec<(i32, i32)>),
-    /// The partition, and the largest end that was known when it was asked.
-    End(i32, i64),
+    /// The partition, its leader's epoch, and the largest end that was known when it was asked.
+    End(i32, i32, i64),
 }
 
 impl Consumer {
     /// One that begins at the beginning.
     pub fn new(
         client: u32,
-        brokers: usize,
+        plan: &Plan,
         random: &mut Random,
         ledger: Rc<RefCell<Ledger>>,
     ) -> Consumer {
@@ -71,7 +75,7 @@ impl Consumer {
             version: random.between(12, 17) as i16,
             max_wait_ms: random.magnitude(50, 1000) as i32,
             pace_us: random.magnitude(5_000, 200_000),
-            brokers: Brokers::new(&format!("consumer-{client}"), brokers, TOPIC),
+            brokers: Brokers::new(&format!("consumer-{client}"), plan, TOPIC),
             positions: BTreeMap::new(),
             ledger,
         }
@@ -88,13 +92,34 @@ impl Consumer {
         let partitions = 0..self.brokers.partitions();
         let has_all = { partitions }.all(|it| {
             let next = self.positions.get(&it).map_or(0, |at| at.next);
-            next >= ledger.end(it)
+            next >= ledger.promises(self.key(it)).end()
         });
         if ledger.phase == Phase::Finishing && has_all {
             ledger.done.insert(self.client);
         }
         let wait_us = stage.random.between(1_000, self.pace_us * 2);
         stage.after(wait_us, 0);
+    }
+
+    fn key(&self, partition: i32) -> PartitionKey {
+        (self.brokers.topic.expect("it has leaders"), partition)
+    }
+
+    /// The position in the log of that epoch's leader, unless a loss has made that log obsolete.
+    fn position(&mut self, partition: i32, epoch: i32) -> Option<&mut Position> {
+        let last_loss = self
+            .ledger
+            .borrow_mut()
+            .promises(self.key(partition))
+            .last_loss(epoch);
+        let position = self.positions.entry(partition).or_default();
+        if last_loss > position.last_loss {
+            *position = Position {
+                last_loss,
+                ..Position::default()
+            };
+        }
+        (last_loss == position.last_loss).then_some(position)
     }
 
     fn ask(&mut self, stage: &mut Stage<'_>) {
@@ -122,10 +147,14 @@ impl Consumer {
         let asked = partitions.iter().map(|(partition, epoch)| FetchPartition {
             partition: *partition,
             current_leader_epoch: *epoch,
-            fetch_offset: self.positions.entry(*partition).or_default().next,
+            fetch_offset: self
+                .position(*partition, *epoch)
+                .expect("the newest epoch")
+                .next,
             partition_max_bytes: 20_000,
             ..Default::default()
         });
+        let asked: Vec<_> = asked.collect();
         let request = FetchRequest {
             max_wait_ms: self.max_wait_ms,
             min_bytes: 1,
@@ -133,7 +162,7 @@ impl Consumer {
             topics: vec![FetchTopic {
                 topic: TOPIC.into(),
                 topic_id: self.brokers.topic.expect("it has leaders"),
-                partitions: asked.collect::<Vec<_>>().into(),
+                partitions: asked.into(),
             }]
             .into(),
             ..Default::default()
@@ -157,8 +186,11 @@ impl Consumer {
             }],
             ..Default::default()
         };
-        let floor = self.positions.entry(partition).or_default().end;
-        let what = (0, What::End(partition, floor));
+        let floor = self
+            .position(partition, epoch)
+            .expect("the newest epoch")
+            .end;
+        let what = (0, What::End(partition, epoch, floor));
         self.brokers.ask(leader, stage, 7, &request, what);
     }
 
@@ -186,14 +218,16 @@ impl Consumer {
                     self.took(partition, *epoch, result.high_watermark, set);
                 }
             }
-            Question::Own(What::End(partition, floor)) => {
+            Question::Own(What::End(partition, epoch, floor)) => {
                 let body: ListOffsetsResponse<'_> = answer.body();
                 let result = &body.topics[0].partitions[0];
                 if !result.error_code.is_none() {
                     self.refused(*partition, result.error_code);
                     return self.brokers.find_leaders(stage);
                 }
-                let position = self.positions.entry(*partition).or_default();
+                let Some(position) = self.position(*partition, *epoch) else {
+                    return;
+                };
                 assert!(
                     result.offset >= *floor,
                     "partition {partition}: it ended at {floor}, and ends at {} now",
@@ -206,7 +240,10 @@ impl Consumer {
     }
 
     fn took(&mut self, partition: i32, epoch: i32, high_watermark: i64, set: &[u8]) {
-        let position = self.positions.entry(partition).or_default();
+        let (key, ledger) = (self.key(partition), self.ledger.clone());
+        let Some(position) = self.position(partition, epoch) else {
+            return;
+        };
         if position.high_watermark.0 == epoch {
             let before = position.high_watermark.1;
             assert!(
@@ -215,7 +252,7 @@ impl Consumer {
             );
         }
         position.high_watermark = (epoch, high_watermark);
-        let mut ledger = self.ledger.borrow_mut();
+        let mut ledger = ledger.borrow_mut();
         for batch in records::read(set) {
             // A batch comes whole, although only its end was asked for.
             let from = position.next;
@@ -230,7 +267,13 @@ impl Consumer {
                     "partition {partition}: {} is read, and {high_watermark} is the high watermark",
                     found.offset
                 );
-                ledger.read(partition, *found);
+                ledger.promises(key).commit(Stored {
+                    offset: found.offset,
+                    epoch,
+                    key: None,
+                    id: Some(found.id),
+                });
+                ledger.counts.add("records read", 1);
                 position.next += 1;
             }
         }

@@ -3,6 +3,7 @@
 use super::TOPIC;
 use super::brokers::{Brokers, Heard};
 use super::ledger::Ledger;
+use super::plan::Plan;
 use crate::conversation::Answer;
 use crate::network::Told;
 use crate::world::{Actor, Stage};
@@ -25,19 +26,17 @@ pub struct Founder {
 }
 
 impl Founder {
-    /// One that is to make a topic of so many partitions with so many replicas.
-    pub fn new(
-        (partitions, replicas): (i32, i16),
-        settings: Vec<(&'static str, String)>,
-        brokers: usize,
-        ledger: Rc<RefCell<Ledger>>,
-    ) -> Founder {
+    /// One that is to create the plan's topic.
+    pub fn new(plan: &Plan, ledger: Rc<RefCell<Ledger>>) -> Founder {
         Founder {
-            partitions,
-            replicas,
-            settings,
+            partitions: plan.partitions,
+            replicas: plan.replicas,
+            settings: vec![
+                ("min.insync.replicas", plan.min_in_sync.to_string()),
+                ("internal.segment.bytes", plan.segment_bytes.to_string()),
+            ],
             is_created: false,
-            brokers: Brokers::new("founder", brokers, TOPIC),
+            brokers: Brokers::new("founder", plan, TOPIC),
             ledger,
         }
     }

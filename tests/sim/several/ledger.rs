@@ -1,205 +1,183 @@
-//! What clients of a cluster have been promised, and what must hold of it:
-//!
-//! - one leader per epoch;
-//! - an offset has one value for all who read it and for those whose record it is;
-//! - what was acknowledged with acks=all, or read, stays, whatever happens to one broker at a time;
-//! - what was acknowledged with acks=1 stays as long as its leader does;
-//! - the records of an idempotent producer stand once each, in order, without a gap;
-//! - the end of a log that a consumer was told never goes back for it.
-//!
-//! A broken promise is a panic: the run ends there.
+//! What the clients and the checks share: the controller's metadata, the promises made about each partition, and the
+//! requests by which the operator has given records up. A broken promise is a panic: the run ends there.
 
-use crate::history::RecordId;
-use crate::records::Found;
+use super::promises::Promises;
+use super::stored::Stored;
+use super::{COMPACTED, SCRATCH};
+use millstream::metadata::{Image, Resource};
+use millstream::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A topic's id and a partition's index.
+pub type PartitionKey = (TopicId, i32);
+
 /// What the clients are to do.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Phase {
     /// Produce, consume and commit.
+    #[default]
     Running,
     /// Get rid of what is produced, consume to the end, look at what is committed.
     Finishing,
 }
 
-/// What a run amounted to.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Counts {
-    /// Records acknowledged with acks=all.
-    pub committed: u64,
-    /// Records acknowledged with acks=1.
-    pub written: u64,
-    /// Of those, records that went with their leader.
-    pub lost: u64,
-    /// Records read.
-    pub read: u64,
-    /// Offsets of the group that were acknowledged.
-    pub group_commits: u64,
-    /// Leaders of partitions that were seen.
-    pub leaders: u64,
-    /// Reassignments that were accepted.
-    pub moves: u64,
-    /// Deletions of records that were acknowledged.
-    pub trims: u64,
-}
+/// How often each kind of event has happened.
+#[derive(Clone, Default, Debug)]
+pub struct Counts(pub BTreeMap<&'static str, u64>);
 
 impl Counts {
-    /// The sum of both.
-    pub fn add(&mut self, other: &Counts) {
-        self.committed += other.committed;
-        self.written += other.written;
-        self.lost += other.lost;
-        self.read += other.read;
-        self.group_commits += other.group_commits;
-        self.leaders += other.leaders;
-        self.moves += other.moves;
-        self.trims += other.trims;
+    /// Counts events of one kind.
+    pub fn add(&mut self, kind: &'static str, count: u64) {
+        if count > 0 {
+            *self.0.entry(kind).or_default() += count;
+        }
     }
 }
 
+/// The leader epochs that all shards of a machine have reached.
 #[derive(Default)]
-struct Log {
-    /// What is committed for good, by offset.
-    values: BTreeMap<i64, RecordId>,
-    /// Acknowledged by one leader alone: the offset, the record, the epoch.
-    written: Vec<(i64, RecordId, i32)>,
-    /// The leaders that were seen, by epoch.
-    leaders: BTreeMap<i32, i32>,
+pub struct View {
+    /// The machine's `node.id`.
+    pub node: i32,
+    /// The epoch of each partition.
+    pub epochs: BTreeMap<PartitionKey, i32>,
 }
 
-/// All of it.
+impl View {
+    /// The machine no longer acts in an epoch before this one.
+    pub fn epoch(&self, key: PartitionKey) -> i32 {
+        self.epochs.get(&key).copied().unwrap_or(0)
+    }
+}
+
+/// The recipient of a request, as it was when the request was sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Recipient {
+    /// The partition that the request is about.
+    pub key: PartitionKey,
+    node: i32,
+    epoch: i32,
+}
+
+/// A DeleteRecords request for [`SCRATCH`].
+struct Deletion {
+    offset: i64,
+    /// The topic and its leader epoch when the response came. Until then the request may hit any.
+    completed: Option<(TopicId, i32)>,
+}
+
+/// See the module.
+#[derive(Default)]
 pub struct Ledger {
     /// What the clients are to do.
     pub phase: Phase,
     /// Clients that have done what the phase asks of them.
     pub done: BTreeSet<u32>,
-    /// What it amounted to.
+    /// What the run amounted to.
     pub counts: Counts,
-    logs: BTreeMap<i32, Log>,
+    /// The controller's durable metadata.
+    pub image: Image,
+    /// What each machine knows of it.
+    pub views: Vec<View>,
+    /// Requests for an unclean election that may still take effect: topic and partition.
+    pub unclean_requests: Vec<(String, i32)>,
     /// Producers whose records stand once each and in order.
-    exact: BTreeSet<u32>,
+    pub idempotent: BTreeSet<u32>,
+    partitions: BTreeMap<PartitionKey, Promises>,
+    deletions: Vec<Deletion>,
 }
 
 impl Ledger {
-    /// Nothing is promised yet.
-    pub fn new() -> Ledger {
-        Ledger {
-            phase: Phase::Running,
-            done: BTreeSet::new(),
-            counts: Counts::default(),
-            logs: BTreeMap::new(),
-            exact: BTreeSet::new(),
-        }
-    }
-
-    /// That producer is idempotent.
-    pub fn is_exact(&mut self, producer: u32) {
-        self.exact.insert(producer);
-    }
-
-    /// Somebody says that `leader` leads in that epoch.
-    pub fn led(&mut self, partition: i32, epoch: i32, leader: i32) {
-        if leader <= 0 {
-            return;
-        }
-        let leaders = &mut self.logs.entry(partition).or_default().leaders;
-        let known = *leaders.entry(epoch).or_insert_with(|| {
-            self.counts.leaders += 1;
-            leader
-        });
-        assert_eq!(
-            known, leader,
-            "partition {partition}: two brokers lead in epoch {epoch}"
-        );
-    }
-
-    /// Whether another broker has led the partition after the leader of that epoch.
-    pub fn is_deposed(&self, partition: i32, epoch: i32) -> bool {
-        let leaders = &self.logs[&partition].leaders;
-        leaders
-            .range(epoch..)
-            .any(|(_, leader)| *leader != leaders[&epoch])
-    }
-
-    fn value(&mut self, partition: i32, offset: i64, id: RecordId, how: &str) {
-        let values = &mut self.logs.entry(partition).or_default().values;
-        let known = *values.entry(offset).or_insert(id);
-        assert_eq!(
-            known, id,
-            "partition {partition}: offset {offset} has two values, the second one {how}"
-        );
-    }
-
-    /// Acknowledged with acks=all.
-    pub fn committed(&mut self, partition: i32, offset: i64, id: RecordId) {
-        self.value(partition, offset, id, "acknowledged");
-        self.counts.committed += 1;
-    }
-
-    /// Acknowledged with acks=1, by the leader of that epoch.
-    pub fn written(&mut self, partition: i32, offset: i64, id: RecordId, epoch: i32) {
-        let log = self.logs.entry(partition).or_default();
-        log.written.push((offset, id, epoch));
-        self.counts.written += 1;
-    }
-
-    /// A consumer has read it.
-    pub fn read(&mut self, partition: i32, found: Found) {
-        self.value(partition, found.offset, found.id, "read");
-        self.counts.read += 1;
-    }
-
-    /// Behind the last record that is known to be committed.
-    pub fn end(&self, partition: i32) -> i64 {
-        let values = self.logs.get(&partition).map(|log| &log.values);
-        values
-            .and_then(|values| values.last_key_value())
-            .map_or(0, |(offset, _)| offset + 1)
-    }
-
-    /// What must stand in the log of a replica in sync: its records from the first offset on.
-    pub fn check_replica(&self, partition: i32, records: &[Found], whose: &str) {
-        let Some(log) = self.logs.get(&partition) else {
-            return;
-        };
-        let mut found = records.iter().peekable();
-        for (offset, id) in &log.values {
-            while found.next_if(|it| it.offset < *offset).is_some() {}
-            let there = found.peek().filter(|it| it.offset == *offset);
-            assert_eq!(
-                there.map(|it| it.id),
-                Some(*id),
-                "partition {partition}: offset {offset} is committed, and is not so on {whose}"
-            );
-        }
-    }
-
-    /// What must stand in the log when all is over. `epoch` is its leader's, each record comes with the epoch that
-    /// wrote it.
-    pub fn check_log(&mut self, partition: i32, records: &[Found], epoch: i32) {
-        self.check_replica(partition, records, "the leader");
-        for producer in &self.exact {
-            let numbers = records.iter().filter(|it| it.id.producer == *producer);
-            for (expected, found) in numbers.enumerate() {
-                assert_eq!(
-                    found.id.number, expected as u64,
-                    "partition {partition}: the records of idempotent producer {producer} at {}",
-                    found.offset
-                );
+    /// The controller has made a decision.
+    pub fn install(&mut self, image: Image) {
+        for (topic, index, partition) in image.partitions() {
+            let promises = self.promises((topic.id, index.0));
+            if promises.led(partition.leader_epoch.0, partition.leader.0) {
+                promises.name = format!("{}-{index}", topic.name);
+                self.counts.add("leader epochs", 1);
             }
         }
-        let by_offset: BTreeMap<i64, RecordId> =
-            records.iter().map(|it| (it.offset, it.id)).collect();
-        let Some(log) = self.logs.get(&partition) else {
-            return;
+        self.image = image;
+    }
+
+    /// The promises about a partition.
+    pub fn promises(&mut self, key: PartitionKey) -> &mut Promises {
+        self.partitions.entry(key).or_default()
+    }
+
+    /// The broker at that host (see `Brokers`), which is sent a request now.
+    pub fn recipient(&self, host: i32, key: PartitionKey) -> Recipient {
+        let view = &self.views[host as usize - 1];
+        Recipient {
+            key,
+            node: view.node,
+            epoch: view.epoch(key),
+        }
+    }
+
+    /// The oldest epoch in which the recipient can have responded as the leader. It follows from the broker's own
+    /// metadata, however stale the client's is.
+    pub fn response_epoch(&self, recipient: Recipient) -> i32 {
+        self.partitions[&recipient.key].epoch_led_by(recipient.node, recipient.epoch)
+    }
+
+    /// Whether the operator has accepted that the partition loses records to get a leader.
+    pub fn allows_unclean_election(&self, topic: &str, index: i32) -> bool {
+        let setting = "unclean.leader.election.enable";
+        self.image.config_value(&Resource::topic(topic), setting) == Some("true")
+            || self.unclean_requests.contains(&(topic.to_owned(), index))
+    }
+
+    /// A request to delete the records of [`SCRATCH`] before that offset is sent. Returns its number.
+    pub fn begin_deletion(&mut self, offset: i64) -> usize {
+        self.deletions.push(Deletion {
+            offset,
+            completed: None,
+        });
+        self.deletions.len() - 1
+    }
+
+    /// That request has its response, so it cannot delete what a later leader writes.
+    pub fn complete_deletion(&mut self, number: usize) {
+        let current = self.image.topic(SCRATCH).and_then(|topic| {
+            let partition = topic.partitions.get(&PartitionIndex(0))?;
+            Some((topic.id, partition.leader_epoch.0))
+        });
+        self.deletions[number].completed = Some(current.unwrap_or_default());
+    }
+
+    /// Checks the records of an in-sync replica.
+    pub fn check_replica(&self, topic: &str, key: PartitionKey, records: &[Stored], node: i32) {
+        let promises = &self.partitions[&key];
+        if topic == COMPACTED {
+            return promises.check_keys(records, node);
+        }
+        let is_deleted = |record: &Stored| {
+            let covers = |deletion: &Deletion| {
+                let is_in_time = |(id, epoch)| id == key.0 && record.epoch <= epoch;
+                record.offset < deletion.offset && deletion.completed.is_none_or(is_in_time)
+            };
+            topic == SCRATCH && self.deletions.iter().rev().any(covers)
         };
-        for (offset, id, written_in) in &log.written {
-            if by_offset.get(offset) != Some(id) {
-                assert!(
-                    epoch > *written_in,
-                    "partition {partition}: {id:?} at {offset} is gone, and its leader is not"
+        promises.check_records(records, is_deleted, node);
+    }
+
+    /// Checks the final log of the leader of `epoch`.
+    pub fn check_log(&mut self, key: PartitionKey, records: &[Stored], epoch: i32) {
+        let promises = &self.partitions[&key];
+        let lost = promises.check_written(records, epoch);
+        self.counts.add("acks=1 records lost", lost);
+        if promises.has_lost() {
+            return;
+        }
+        for producer in &self.idempotent {
+            let ids = records.iter().filter_map(|record| record.id);
+            for (expected, id) in (0..).zip(ids.filter(|id| id.producer == *producer)) {
+                assert_eq!(
+                    id.number, expected,
+                    "{}: the records of idempotent producer {producer}",
+                    promises.name
                 );
-                self.counts.lost += 1;
             }
         }
     }

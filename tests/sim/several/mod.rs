@@ -1,62 +1,128 @@
-//! Several whole brokers of one cluster: each with a disk, a clock and shards of its own, on one network. The first is
-//! the controller, too; the others register with it, follow its metadata log and replicate as in the product.
+//! Whole nodes of one cluster, each with disks, a clock and shards of its own, on one network. The first is the
+//! controller, with or without a broker. After a time of faults and mistakes all is repaired, and within
+//! [`HEALED_US_MAX`] every replica must be in sync and equal to the others. Promises (`promises.rs`) and the
+//! controller's decisions (`elections.rs`) are checked all the while.
 //!
-//! First links are cut, wholly and one way, and slow; brokers are killed, lose their power, are stopped for longer than
-//! their session and stop in order. At most one of them has lost its power, and only while another replica in sync has
-//! all that it had: otherwise what was committed may be gone. Then all is healed, and within [`HEALED_US_MAX`] every replica must
-//! be in sync and equal to the others, and hold what was promised (`ledger.rs`). In some clusters replicas are moved
-//! and topics deleted all the while (`operator.rs`).
+//! # The fault model
+//!
+//! **Machines** are killed, paused, shut down and cut off, as `main.rs` describes. Any of them may lose power at any
+//! moment, also while others stop or replicas move, and all at once.
+//!
+//! **The operator** starts any node with empty or restored disks, one or all; starts a second process with a broker's
+//! id; runs another cluster at the address of a broker or of the controller; reassigns partitions and cancels that;
+//! changes `min.insync.replicas`; asks for unclean elections; deletes records, keys and topics; and sets a request
+//! budget that a few producers fill. Wrong metadata is repaired with the real disks or with `cluster recover`.
+//!
+//! # Legitimate losses
+//!
+//! A *candidate* is a member of a partition's ISR or ELR. A replica is *damaged* from a power failure, or the exchange
+//! of a disk or of its machine, until it joins the ISR again. A committed record that nobody deleted may be lost only
+//! in these elections, the first two of which lose it in Apache Kafka too:
+//!
+//! 1. An unclean election that the operator asked for or enabled.
+//! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). With
+//!    `min.insync.replicas=1` one power failure is enough, if the other replicas leave the ISR before it is noticed.
+//! 3. The first election after `cluster recover`, if every candidate is damaged.
+//!
+//! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
+//! topics are released from all earlier promises, because a lost record may have displaced one that survives.
+//! Consumers of the partition start over, and idempotent producers bump their epoch and may write duplicates.
+//!
+//! Without such a loss, a producer's next batch is out of sequence only for a broker that itself responds in a
+//! superseded leader epoch. A process may fail only if it was replaced or has met the wrong controller.
+//!
+//! # Not modelled
+//!
+//! A controller with the wrong metadata is not reached by those who cannot tell it from the real one: clients and, if
+//! it was restored, brokers that know nothing newer than its backup.
 
+mod audit;
 mod brokers;
 mod cluster;
 mod committer;
 mod consumer;
+mod elections;
+mod faults;
+mod fleet;
 mod founder;
 mod ledger;
+mod metadata_log;
 mod operator;
+mod owner;
 mod plan;
 mod play;
 mod producer;
+mod promises;
 mod replicas;
+mod stored;
 
 use crate::runs::{
     Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
 };
 use crate::trace::Detail;
 use millstream::mutation::Mutation;
-use plan::Plan;
+use plan::{Plan, Theme};
 use play::{Summary, play};
 use std::sync::Mutex;
+use std::time::Instant;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// The topic that is produced to.
 const TOPIC: &str = "t";
+/// A topic whose records are deleted, and that is deleted itself.
+const SCRATCH: &str = "scratch";
+/// A compacted topic.
+const COMPACTED: &str = "keys";
 /// Replicas of a partition at most.
 const REPLICAS_MAX: u64 = 3;
 
 /// Virtual time within which all replicas are in sync and equal after the last fault.
 const HEALED_US_MAX: u64 = 60_000_000;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 27;
+/// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
+const MUTATION_SEEDS: u64 = 400;
 
-/// Seeds that have found something, run every time.
-const KEPT: [u64; 4] = [
-    // After a cut a follower was not told the high watermark again.
-    96, // A torn checkpoint of epochs was believed.
-    542,
-    // A follower's timer stayed due while it asked where its leader's log begins.
-    20811, // After a loss of power a follower had its records, and no leader epochs.
-    20858,
+/// Planted bugs, each with the theme whose seeds are searched.
+const MUTATIONS: &[(Mutation, Theme)] = &[
+    (Mutation::CommittedBeforeFollowers, Theme::Machines),
+    (Mutation::TruncatedToHighWatermark, Theme::Machines),
+    (Mutation::InSyncWithoutEpochs, Theme::Machines),
+    (Mutation::OldLeaderAcknowledges, Theme::Machines),
+    (Mutation::EligibleTakenBlindly, Theme::Disks),
+    (Mutation::FetchedPastDivergence, Theme::Machines),
+    (Mutation::AnyControllerObeyed, Theme::Metadata),
+    (Mutation::EmptiedLogNamesNoEpoch, Theme::UncleanElections),
+    (Mutation::CompactedGapKept, Theme::Compaction),
+    (Mutation::TombstoneMissed, Theme::Compaction),
+    (Mutation::AdoptedWithoutTopicId, Theme::Topics),
+    (Mutation::OwnShutdownAssumedClean, Theme::Disks),
+    (Mutation::BrokerEpochFromImage, Theme::Duplicates),
+    (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),
+    (Mutation::ElectedWithoutCandidates, Theme::Reassignments),
 ];
 
-/// Planted bugs, each with the seeds within which it must be caught.
-const MUTATIONS: [(Mutation, u64); 6] = [
-    (Mutation::CommittedBeforeFollowers, 100),
-    (Mutation::TruncatedToHighWatermark, 100),
-    (Mutation::InSyncWithoutEpochs, 100),
-    (Mutation::OldLeaderAcknowledges, 100),
-    (Mutation::EligibleTakenBlindly, 100),
-    (Mutation::FetchedPastDivergence, 100),
+/// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
+const COVERAGE: &[&str] = &[
+    "acks=all records",
+    "bursts",
+    "cancelled reassignments",
+    "duplicate processes",
+    "empty disks",
+    "metadata recoveries",
+    "min.insync.replicas changes",
+    "offset commits",
+    "other clusters",
+    "power failures",
+    "record deletions",
+    "records compacted",
+    "records read",
+    "requested unclean elections",
+    "restored disks",
+    "tombstones",
+    "topic deletions",
 ];
+const COVERAGE_SEEDS: u64 = 100;
 
 fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
     let test = "several::a_cluster_keeps_its_promises";
@@ -68,9 +134,12 @@ fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary,
 /// `SIM_CLUSTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on. `SIM_SEED=7`: only this one, aloud.
 #[test]
 fn a_cluster_keeps_its_promises() {
-    let mutation = mutation_of_the_environment(&MUTATIONS.map(|(mutation, _)| mutation));
+    let known: Vec<_> = MUTATIONS.iter().map(|(mutation, _)| *mutation).collect();
+    let mutation = mutation_of_the_environment(&known);
     if let Some(seed) = number("SIM_SEED") {
-        println!("{:#?}", Plan::draw(seed));
+        println!("{:?}", Plan::draw(seed));
+        let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
+        let _guard = brokers_log.with_writer(std::io::stderr).set_default();
         match run(seed, mutation, Detail::Aloud) {
             Ok(summary) => println!("{summary:?}"),
             Err(failure) => panic!("{failure}"),
@@ -81,10 +150,10 @@ fn a_cluster_keeps_its_promises() {
     let first = number("SIM_FIRST").unwrap_or(0);
     let total = Mutex::new(Summary::default());
     let failures = Mutex::new(Vec::new());
-    let seeds: Vec<u64> = KEPT.into_iter().chain(first..first + count).collect();
+    let started = Instant::now();
     on_all_cores(
-        seeds.len() as u64,
-        |at| run(seeds[at as usize], mutation, Detail::Count),
+        count,
+        |index| run(first + index, mutation, Detail::Count),
         |result| match result {
             Ok(summary) => {
                 total.lock().expect("nobody panics with it").add(&summary);
@@ -94,26 +163,43 @@ fn a_cluster_keeps_its_promises() {
                 println!("seed {}: {}", failure.seed, failure.said);
                 let mut failures = failures.lock().expect("nobody panics with it");
                 failures.push(failure);
-                failures.len() < 20
+                true
             }
         },
     );
     let total = total.into_inner().expect("all threads ended");
     println!("clusters {first}..{}: {total:?}", first + count);
+    println!(
+        "{:.0?} per cluster",
+        started.elapsed() / count.max(1) as u32
+    );
     let failures = failures.into_inner().expect("all threads ended");
     report(&failures, |seed| run(seed, mutation, Detail::Text));
-    let counts = total.counts;
-    let is_tested = counts.committed > 0
-        && counts.read > 0
-        && counts.group_commits > 0
-        && counts.moves > 0
-        && counts.trims > 0;
-    assert!(is_tested || count < SEEDS, "nothing was tested");
+    for kind in COVERAGE {
+        assert!(
+            count < COVERAGE_SEEDS || total.counts.0.contains_key(kind),
+            "no {kind} in {count} clusters"
+        );
+    }
 }
 
 #[test]
 fn each_planted_bug_of_replication_is_caught() {
-    catch_all(&MUTATIONS, run);
+    let limits: Vec<_> = MUTATIONS
+        .iter()
+        .map(|(mutation, _)| (*mutation, MUTATION_SEEDS))
+        .collect();
+    catch_all(&limits, |index, planted, detail| {
+        let entry = MUTATIONS
+            .iter()
+            .find(|(mutation, _)| Some(*mutation) == planted);
+        let seed = entry.expect("a listed mutation").1.seed(index);
+        match run(seed, planted, detail) {
+            // A seed that fails without the bug proves nothing.
+            Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
+            _ => Ok(()),
+        }
+    });
 }
 
 #[test]

@@ -1,220 +1,204 @@
-//! Does what people do to a cluster that serves, at any moment: moves replicas, changes their number and elects
-//! preferred leaders. Beside the clients' topic it has one of its own, which it fills, trims, deletes and makes again.
-//! Any request may be refused; the cluster has to keep its promises all the same, and to heal.
+//! The operator's admin requests: reassignments and their cancellation, preferred and unclean elections, changes of
+//! `min.insync.replicas`. Like a person, the operator meddles most with partitions that are in trouble. Any request
+//! may be refused; the cluster has to keep its promises all the same, and to heal.
 
 use super::brokers::{Brokers, Heard, Question};
 use super::ledger::{Ledger, Phase};
+use super::plan::{Plan, Theme};
+use super::replicas::partitions;
 use super::{REPLICAS_MAX, TOPIC};
 use crate::conversation::Answer;
-use crate::history::RecordId;
 use crate::network::Told;
-use crate::records;
+use crate::random::Random;
 use crate::world::{Actor, Stage};
-use millstream::batch::Codec;
-use millstream::metadata::OFFSETS_TOPIC_NAME;
+use millstream::metadata::{NO_LEADER, Partition, Resource};
 use millstream::wire::*;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The operator's own topic, of one partition.
-const SCRATCH: &str = "scratch";
 /// How long a broker may take for a request.
-const TIMEOUT_MS: i32 = 1_000;
+const TIMEOUT_US: u64 = 1_000_000;
+const UNCLEAN_ELECTION: i8 = 1;
 
-/// What was asked.
-#[derive(Clone, Copy)]
-enum Request {
+#[derive(Clone, Copy, Debug)]
+enum Action {
     Reassign,
-    Elect,
-    Create,
-    Delete,
-    Produce,
-    DeleteRecords,
+    Cancel,
+    ElectPreferred,
+    ElectUnclean,
+    SetMinIsr,
 }
+
+/// An action on a topic's partition.
+type Request = (Action, (String, i32));
 
 /// See the module.
 pub struct Operator {
-    number: u32,
-    /// Of the clients' topic.
-    partitions: i32,
+    actions: Vec<Action>,
     nodes: Vec<i32>,
-    /// The offset of the last batch that was written to the own topic.
-    written: i64,
-    produced: u64,
     brokers: Brokers<Request>,
     ledger: Rc<RefCell<Ledger>>,
 }
 
 impl Operator {
-    /// The client of that number, beside a topic of so many partitions.
-    pub fn new(
-        number: u32,
-        partitions: i32,
-        brokers: usize,
-        ledger: Rc<RefCell<Ledger>>,
-    ) -> Operator {
+    /// An operator with the habits of the plan's themes.
+    pub fn new(plan: &Plan, ledger: Rc<RefCell<Ledger>>) -> Operator {
+        let mut actions = vec![Action::ElectPreferred];
+        if plan.has(Theme::Reassignments) {
+            actions.extend([Action::Reassign, Action::Cancel].repeat(4));
+            actions.push(Action::SetMinIsr);
+        }
+        if plan.has(Theme::UncleanElections) {
+            actions.extend([Action::ElectUnclean; 3]);
+        }
         Operator {
-            number,
-            partitions,
-            nodes: (1..=brokers as i32).collect(),
-            written: 0,
-            produced: 0,
-            brokers: Brokers::new("operator", brokers, SCRATCH),
+            actions,
+            nodes: plan
+                .brokers
+                .clone()
+                .map(|machine| plan.node(machine).0)
+                .collect(),
+            brokers: Brokers::new("operator", plan, TOPIC),
             ledger,
         }
     }
 
-    fn act(&mut self, stage: &mut Stage<'_>) {
-        let what = match stage.random.below(40) {
-            0..=3 => Request::Reassign,
-            4 => Request::Elect,
-            5 => Request::Delete,
-            6..=14 => Request::Create,
-            15..=20 => Request::DeleteRecords,
-            _ => Request::Produce,
-        };
-        let node = match (what, self.brokers.leader(0)) {
-            (Request::Produce | Request::DeleteRecords, Some((leader, _))) => leader,
-            _ => self.brokers.any(stage),
-        };
-        if self.brokers.asked(node, stage) != Some(0) {
-            return;
-        }
-        let asked = (TIMEOUT_MS as u64 * 1_000, what);
-        match what {
-            Request::Reassign => {
-                let request = self.reassignment(stage);
-                self.brokers.ask(node, stage, 0, &request, asked);
+    fn choose(&self, random: &mut Random) -> Option<Request> {
+        let action = *random.pick(&self.actions);
+        let is_routine = random.one_in(6);
+        let is_tempting = |partition: &Partition| {
+            let is_offline = partition.leader == NO_LEADER;
+            let is_moving = !partition.adding.is_empty();
+            match action {
+                Action::Reassign => {
+                    is_routine || !is_moving && partition.isr.len() < partition.replicas.len()
+                }
+                Action::Cancel => is_moving && (is_routine || is_offline),
+                Action::ElectPreferred => is_routine,
+                Action::ElectUnclean => is_offline,
+                Action::SetMinIsr => is_routine || partition.isr.len() < 2,
             }
-            Request::Elect => {
+        };
+        let ledger = self.ledger.borrow();
+        let targets: Vec<_> = partitions(&ledger.image)
+            .filter(|(.., partition)| is_tempting(partition))
+            .collect();
+        if targets.is_empty() {
+            return None;
+        }
+        let (topic, (_, index), _) = *random.pick(&targets);
+        Some((action, (topic.to_owned(), index)))
+    }
+
+    fn send(&mut self, host: i32, (action, target): Request, stage: &mut Stage<'_>) {
+        stage.note(format_args!("operator: {action:?} {target:?}"));
+        let pending = (TIMEOUT_US, (action, target.clone()));
+        match action {
+            Action::Reassign => {
+                stage.random.shuffle(&mut self.nodes);
+                let count = stage.random.between(1, REPLICAS_MAX) as usize;
+                let request = reassignment(target, Some(self.nodes[..count].to_vec()));
+                self.brokers.ask(host, stage, 0, &request, pending);
+            }
+            Action::Cancel => {
+                let request = reassignment(target, None);
+                self.brokers.ask(host, stage, 0, &request, pending);
+            }
+            Action::ElectPreferred => {
                 let request = ElectLeadersRequest {
                     topic_partitions: None,
                     ..Default::default()
                 };
-                self.brokers.ask(node, stage, 2, &request, asked);
+                self.brokers.ask(host, stage, 2, &request, pending);
             }
-            Request::Create => self.brokers.ask(node, stage, 7, &creation(), asked),
-            Request::Delete => {
-                let request = DeleteTopicsRequest {
-                    topic_names: vec![SCRATCH.into()],
+            Action::ElectUnclean => {
+                self.ledger
+                    .borrow_mut()
+                    .unclean_requests
+                    .push(target.clone());
+                let request = ElectLeadersRequest {
+                    election_type: UNCLEAN_ELECTION,
+                    topic_partitions: Some(vec![ElectLeadersTopic {
+                        topic: target.0.into(),
+                        partitions: vec![target.1],
+                    }]),
                     ..Default::default()
                 };
-                self.brokers.ask(node, stage, 5, &request, asked);
+                self.brokers.ask(host, stage, 2, &request, pending);
             }
-            Request::Produce => {
-                let request = self.batch();
-                self.brokers.ask(node, stage, 9, &request, asked);
+            Action::SetMinIsr => {
+                let request = min_isr_change(target.0, *stage.random.pick(&[1, 1, 2, 2, 3]));
+                self.brokers.ask(host, stage, 1, &request, pending);
             }
-            Request::DeleteRecords => {
-                let offset = self.written + stage.random.below(6) as i64;
-                self.brokers.ask(node, stage, 2, &deletion(offset), asked);
-            }
-        }
-    }
-
-    /// Any partition goes to any brokers, or its move is called off.
-    fn reassignment(
-        &mut self,
-        stage: &mut Stage<'_>,
-    ) -> AlterPartitionReassignmentsRequest<'static> {
-        let random = &mut stage.random;
-        let index = random.below(self.partitions as u64) as i32;
-        let (name, partition_index) =
-            *random.pick(&[(TOPIC, index), (SCRATCH, 0), (OFFSETS_TOPIC_NAME, 0)]);
-        random.shuffle(&mut self.nodes);
-        let count = random.between(1, REPLICAS_MAX) as usize;
-        let replicas = random.percent(90).then(|| self.nodes[..count].to_vec());
-        AlterPartitionReassignmentsRequest {
-            topics: vec![ReassignableTopic {
-                name: name.into(),
-                partitions: vec![ReassignablePartition {
-                    partition_index,
-                    replicas,
-                }],
-            }],
-            ..Default::default()
-        }
-    }
-
-    fn batch(&mut self) -> ProduceRequest<'static> {
-        let lengths = [100; 5];
-        let first = RecordId {
-            producer: self.number,
-            number: self.produced,
-        };
-        self.produced += lengths.len() as u64;
-        let batch = records::batch(first, &lengths, 0, Codec::None, None);
-        ProduceRequest {
-            acks: -1,
-            timeout_ms: TIMEOUT_MS,
-            topic_data: vec![ProduceTopic {
-                name: SCRATCH.into(),
-                partition_data: vec![ProducePartition {
-                    index: 0,
-                    records: Records::Bytes(batch.into()),
-                }]
-                .into(),
-                ..Default::default()
-            }]
-            .into(),
-            ..Default::default()
         }
     }
 
     fn answered(&mut self, answer: &Answer<Question<Request>>) {
-        let counts = &mut self.ledger.borrow_mut().counts;
-        match answer.asked.what {
-            Question::Own(Request::Produce) => {
-                let body: ProduceResponse<'_> = answer.body();
-                self.written = body.responses[0].partition_responses[0].base_offset.max(0);
+        let Question::Own((action, target)) = &answer.asked.what else {
+            return;
+        };
+        let mut ledger = self.ledger.borrow_mut();
+        let reassigned = || {
+            let body: AlterPartitionReassignmentsResponse<'_> = answer.body();
+            body.responses
+                .first()
+                .map(|topic| topic.partitions[0].error_code)
+        };
+        let (kind, error) = match action {
+            Action::Reassign => ("reassignments", reassigned()),
+            Action::Cancel => ("cancelled reassignments", reassigned()),
+            Action::ElectPreferred => return,
+            Action::ElectUnclean => {
+                let body: ElectLeadersResponse<'_> = answer.body();
+                let topic = body.replica_election_results.first();
+                let error = topic.map(|topic| topic.partition_result[0].error_code);
+                if error.is_some_and(|error| error != ErrorCode::REQUEST_TIMED_OUT) {
+                    let requests = &mut ledger.unclean_requests;
+                    let index = requests.iter().position(|request| request == target);
+                    requests.remove(index.expect("it was sent"));
+                }
+                ("requested unclean elections", error)
             }
-            Question::Own(Request::Reassign) => {
-                let body: AlterPartitionReassignmentsResponse<'_> = answer.body();
-                let all = body.responses.iter().flat_map(|it| &it.partitions);
-                counts.moves += all.filter(|it| it.error_code.is_none()).count() as u64;
+            Action::SetMinIsr => {
+                let body: IncrementalAlterConfigsResponse<'_> = answer.body();
+                let error = body.responses.first().map(|resource| resource.error_code);
+                ("min.insync.replicas changes", error)
             }
-            Question::Own(Request::DeleteRecords) => {
-                let body: DeleteRecordsResponse<'_> = answer.body();
-                counts.trims += u64::from(body.topics[0].partitions[0].low_watermark > 0);
-            }
-            _ => {}
-        }
+        };
+        ledger
+            .counts
+            .add(kind, u64::from(error == Some(ErrorCode::NONE)));
     }
 }
 
-fn creation() -> CreateTopicsRequest<'static> {
-    let settings = [
-        ("internal.segment.bytes", "2000"),
-        ("retention.ms", "-1"),
-        ("flush.messages", "7"),
-    ];
-    let configs = settings.map(|(name, value)| CreateTopicConfig {
-        name: name.into(),
-        value: Some(value.into()),
-    });
-    CreateTopicsRequest {
-        topics: vec![CreateTopic {
-            name: SCRATCH.into(),
-            num_partitions: 1,
-            replication_factor: 2,
-            assignments: Vec::new(),
-            configs: configs.into(),
-        }],
-        timeout_ms: TIMEOUT_MS,
-        validate_only: false,
-    }
-}
-
-fn deletion(offset: i64) -> DeleteRecordsRequest<'static> {
-    DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: SCRATCH.into(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: 0,
-                offset,
+fn reassignment(
+    (topic, partition_index): (String, i32),
+    replicas: Option<Vec<i32>>,
+) -> AlterPartitionReassignmentsRequest<'static> {
+    AlterPartitionReassignmentsRequest {
+        topics: vec![ReassignableTopic {
+            name: topic.into(),
+            partitions: vec![ReassignablePartition {
+                partition_index,
+                replicas,
             }],
         }],
-        timeout_ms: TIMEOUT_MS,
+        ..Default::default()
+    }
+}
+
+fn min_isr_change(topic: String, min_isr: u64) -> IncrementalAlterConfigsRequest<'static> {
+    IncrementalAlterConfigsRequest {
+        resources: vec![IncrementalAlterConfigsResource {
+            resource_type: Resource::TOPIC,
+            resource_name: topic.into(),
+            configs: vec![IncrementalAlterConfigsProperty {
+                name: "min.insync.replicas".into(),
+                config_operation: 0,
+                value: Some(min_isr.to_string().into()),
+            }],
+        }],
+        validate_only: false,
     }
 }
 
@@ -232,13 +216,15 @@ impl Actor for Operator {
 
     fn timer(&mut self, _name: u64, stage: &mut Stage<'_>) {
         if self.ledger.borrow().phase == Phase::Finishing {
-            self.ledger.borrow_mut().done.insert(self.number);
             return self.brokers.leave(stage);
         }
         self.brokers.give_late_ones_up(stage);
-        self.act(stage);
-        self.brokers.find_leaders(stage);
-        let pause_us = stage.random.magnitude(5_000, 400_000);
+        if let Some(request) = self.choose(stage.random)
+            && let Some(host) = self.brokers.idle(stage)
+        {
+            self.send(host, request, stage);
+        }
+        let pause_us = stage.random.magnitude(10_000, 500_000);
         stage.after(pause_us, 0);
     }
 }

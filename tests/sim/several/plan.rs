@@ -1,26 +1,79 @@
 //! What is in store for a cluster: everything is drawn from its seed before it runs.
 
-use super::REPLICAS_MAX;
-use super::cluster::{CONTROLLER, host};
-use crate::disk::Crash;
+use super::faults::{self, Fault, ways_from};
+use super::{COMPACTED, REPLICAS_MAX, SCRATCH};
 use crate::network::Way;
 use crate::random::Random;
 use crate::weather::Weather;
 use crate::world::Clock;
+use millstream::types::NodeId;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// Virtual time until the cluster is there and has its topic, before the first fault.
-const CALM_US: u64 = 4_000_000;
+/// A kind of trouble. Seeds take turns at their main theme, and draw further ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Theme {
+    /// Many crashes, power failures, pauses and network faults.
+    Machines,
+    /// Machines return from maintenance with empty, restored or foreign disks.
+    Disks,
+    /// The controller does.
+    Metadata,
+    /// Two processes have the same `node.id`.
+    Duplicates,
+    /// Reassignments, cancellations and changes of `min.insync.replicas` during an outage.
+    Reassignments,
+    /// Unclean elections during an outage.
+    UncleanElections,
+    /// A topic is deleted and recreated while a replica comes and goes.
+    Topics,
+    /// A topic is compacted while a replica comes and goes.
+    Compaction,
+    /// A few produce requests fill `queued.max.request.bytes`.
+    Budget,
+}
+
+impl Theme {
+    const ALL: [Theme; 9] = [
+        Theme::Machines,
+        Theme::Disks,
+        Theme::Metadata,
+        Theme::Duplicates,
+        Theme::Reassignments,
+        Theme::UncleanElections,
+        Theme::Topics,
+        Theme::Compaction,
+        Theme::Budget,
+    ];
+
+    /// The `n`th seed with this main theme.
+    pub fn seed(self, n: u64) -> u64 {
+        n * Theme::ALL.len() as u64 + self as u64
+    }
+}
+
+/// Properties of a broker or a topic.
+pub type Settings = Vec<(&'static str, String)>;
 
 /// What is drawn before a run starts.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// All of it comes from this.
     pub seed: u64,
-    /// Shards and clock of each broker.
-    pub brokers: Vec<(u16, Clock)>,
-    /// What all brokers are configured with.
-    pub settings: Vec<(String, String)>,
+    /// The kinds of trouble.
+    pub themes: Vec<Theme>,
+    /// Shards and clock of each machine.
+    pub machines: Vec<(u16, Clock)>,
+    /// The machines with a broker. One before them is only a controller, one after them is the spare.
+    pub brokers: Range<usize>,
+    /// The machine whose `node.id` the spare has, too.
+    pub duplicated: Option<usize>,
+    /// Log directories of each machine.
+    pub log_dirs: usize,
+    /// What all nodes are configured with.
+    pub settings: Settings,
+    /// `broker.session.timeout.ms`, in microseconds.
+    pub session_us: u64,
     /// Delays that are there on any day.
     pub weather: Weather,
     /// Microseconds that ways between brokers take beside that. With them followers are far apart when something
@@ -40,96 +93,144 @@ pub struct Plan {
     pub consumers: u32,
     /// Groups that commit.
     pub committers: u32,
-    /// Whether replicas are moved, and topics deleted.
-    pub has_operator: bool,
+    /// Further topics.
+    pub owned_topics: Vec<OwnedTopic>,
     /// When what happens, microseconds after the beginning.
     pub faults: Vec<(u64, Fault)>,
     /// The time of faults.
     pub duration_us: u64,
 }
 
-/// What happens to a cluster.
+/// A topic of one partition with a client of its own.
 #[derive(Clone, Debug)]
-pub enum Fault {
-    /// A broker ends unasked, and starts again after so long.
-    Crash(usize, Crash, u64),
-    /// A broker stops in order, and starts again after so long.
-    Stop(usize, u64),
-    /// A broker does nothing for so long.
-    Pause(usize, u64),
-    /// Nothing arrives by these ways for so long.
-    Cut(Vec<Way>, u64),
-    /// A way takes longer, by the first figure, for so long.
-    Slow(Way, u64, u64),
+pub struct OwnedTopic {
+    /// Its name.
+    pub name: &'static str,
+    /// The node ids that it is created on.
+    pub replicas: Vec<i32>,
+    /// Its configuration.
+    pub settings: Settings,
+    /// Whether it is deleted and created again.
+    pub is_recreated: bool,
+    /// Whether records are deleted as soon as they are committed.
+    pub is_queue: bool,
 }
 
 impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64) -> Plan {
         let random = &mut Random::new(seed).fork("cluster");
-        let count = *random.pick(&[3, 3, 3, 4, 5]);
-        let brokers = (0..count).map(|_| {
+        let main = seed % Theme::ALL.len() as u64;
+        let mut themes = Theme::ALL.to_vec();
+        themes.retain(|theme| random.one_in(10) || *theme as u64 == main);
+        let has = |theme| themes.contains(&theme);
+        let first = usize::from(random.one_in(4) && false);
+        let fewest = if has(Theme::Reassignments) { 4 } else { 3 };
+        let brokers = first..first + fewest.max(*random.pick(&[3, 3, 3, 3, 4, 5]));
+        let duplicated =
+            has(Theme::Duplicates).then(|| random.between(1, brokers.end as u64 - 1) as usize);
+        let count = brokers.end + usize::from(duplicated.is_some());
+        let machines = (0..count).map(|_| {
             let clock = Clock {
                 monotonic_us: random.below(1_000_000_000),
                 wall_ms: random.below(20_000) as i64 - 10_000,
             };
             (random.between(1, 3) as u16, clock)
         });
-        let brokers = brokers.collect();
-        let session_ms = random.between(1_500, 4_000);
-        let duration_us = random.between(12_000_000, 30_000_000);
-        let faults = random.between(1, 8);
-        let mut faults: Vec<(u64, Fault)> = (0..faults)
-            .map(|_| {
-                let at_us = random.between(CALM_US, duration_us);
-                (at_us, Fault::draw(random, count, session_ms * 1_000))
-            })
-            .collect();
-        if random.percent(33) {
-            faults.extend(Fault::exodus(
-                random,
-                count,
-                session_ms * 1_000,
-                duration_us,
-            ));
-        }
-        if random.percent(33) {
-            faults.extend(Fault::lonely_return(
-                random,
-                count,
-                session_ms * 1_000,
-                duration_us,
-            ));
-        }
-        let apart = &mut random.fork("short life");
-        if apart.percent(20) {
-            faults.extend(Fault::short_life(apart, count, duration_us));
-        }
-        faults.sort_by_key(|(at_us, _)| *at_us);
-        let min_in_sync = random.between(1, 2);
-        Plan {
+        let mut plan = Plan {
             seed,
+            machines: machines.collect(),
             brokers,
-            settings: settings(random, session_ms, min_in_sync),
+            duplicated,
+            log_dirs: 1 + usize::from(has(Theme::Disks) || random.one_in(4)),
+            themes,
+            settings: Vec::new(),
+            session_us: random.between(1_500, 4_000) * 1_000,
             weather: weather(random),
             detours: detours(random, count),
             partitions: random.between(2, 4) as i32,
-            // Two of them may both be away from the controller's broker, which never leaves the cluster.
-            replicas: *random.pick(&[2, 3, 3, 3]),
+            replicas: *random.pick(&[2, 3, 3]),
             segment_bytes: random.magnitude(2_000, 1 << 20),
-            min_in_sync,
+            min_in_sync: random.between(1, 2),
             producers: random.between(1, 3) as u32,
             consumers: random.between(1, 2) as u32,
             committers: random.between(0, 1) as u32,
-            has_operator: seed.is_multiple_of(3),
-            faults,
-            duration_us,
+            owned_topics: Vec::new(),
+            faults: Vec::new(),
+            duration_us: random.between(14_000_000, 22_000_000),
+        };
+        plan.settings = settings(&plan, random);
+        let uses_scratch = [Theme::Topics, Theme::UncleanElections, Theme::Reassignments];
+        if uses_scratch.iter().any(|theme| plan.has(*theme)) {
+            plan.owned_topics.push(owned_topic(SCRATCH, &plan, random));
         }
+        if plan.has(Theme::Compaction) {
+            plan.owned_topics
+                .push(owned_topic(COMPACTED, &plan, random));
+        }
+        plan.faults = faults::draw(&plan, random);
+        plan
+    }
+
+    /// Whether the cluster has this kind of trouble.
+    pub fn has(&self, theme: Theme) -> bool {
+        self.themes.contains(&theme)
+    }
+
+    /// A machine's `node.id`.
+    pub fn node(&self, machine: usize) -> NodeId {
+        let original = self.duplicated.filter(|_| machine == self.brokers.end);
+        NodeId(original.unwrap_or(machine) as i32 + 1)
     }
 }
 
-fn settings(random: &mut Random, session_ms: u64, min_in_sync: u64) -> Vec<(String, String)> {
-    let pairs = [
+fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTopic {
+    let is_unclean = plan.has(Theme::UncleanElections);
+    // The first broker stays up during an outage.
+    let machines = plan.brokers.clone().skip(usize::from(is_unclean));
+    let mut replicas: Vec<i32> = machines.map(|machine| plan.node(machine).0).collect();
+    random.shuffle(&mut replicas);
+    replicas.truncate(random.between(2, REPLICAS_MAX) as usize);
+    let mut settings = vec![
+        (
+            "internal.segment.bytes",
+            random.between(1_024, 2_000).to_string(),
+        ),
+        ("retention.ms", "-1".into()),
+        (
+            "min.insync.replicas",
+            random.pick(&[1, 1, 1, 2]).to_string(),
+        ),
+        (
+            "unclean.leader.election.enable",
+            (is_unclean && random.one_in(2)).to_string(),
+        ),
+    ];
+    if random.one_in(4) {
+        settings.push(("flush.messages", "7".into()));
+    }
+    if name == COMPACTED {
+        settings.extend([
+            ("cleanup.policy", "compact".into()),
+            ("min.cleanable.dirty.ratio", "0.01".into()),
+            (
+                "delete.retention.ms",
+                random.magnitude(100, 2_000).to_string(),
+            ),
+        ]);
+    }
+    OwnedTopic {
+        name,
+        replicas,
+        settings,
+        is_recreated: name == SCRATCH && plan.has(Theme::Topics),
+        is_queue: random.percent(if is_unclean { 70 } else { 10 }),
+    }
+}
+
+fn settings(plan: &Plan, random: &mut Random) -> Settings {
+    let session_ms = plan.session_us / 1_000;
+    let mut pairs = vec![
         ("broker.session.timeout.ms", session_ms),
         ("broker.heartbeat.interval.ms", session_ms / 5),
         ("replica.lag.time.max.ms", random.between(1_000, 10_000)),
@@ -148,10 +249,23 @@ fn settings(random: &mut Random, session_ms: u64, min_in_sync: u64) -> Vec<(Stri
         ("initial.broker.registration.timeout.ms", 600_000),
         ("offsets.topic.num.partitions", 1),
         ("offsets.topic.replication.factor", REPLICAS_MAX),
-        ("min.insync.replicas", min_in_sync),
+        ("min.insync.replicas", plan.min_in_sync),
     ];
-    let pair = |(name, value): (&str, u64)| (name.to_owned(), value.to_string());
-    pairs.map(pair).into()
+    if plan.has(Theme::Compaction) {
+        pairs.push(("log.cleaner.backoff.ms", random.between(200, 1_000)));
+    }
+    if plan.has(Theme::Budget) {
+        // A shard's budget is never less than the largest request.
+        let bytes = random.between(2_000, 4_000);
+        pairs.extend([
+            ("queued.max.request.bytes", bytes),
+            ("socket.request.max.bytes", bytes),
+        ]);
+    }
+    pairs
+        .into_iter()
+        .map(|(name, value)| (name, value.to_string()))
+        .collect()
 }
 
 /// Delays, and operations that do a part: what a disk or a network does on any day.
@@ -179,104 +293,3 @@ fn detours(random: &mut Random, brokers: usize) -> BTreeMap<Way, u64> {
     slow.map(|way| (way, random.magnitude(1_000, 300_000)))
         .collect()
 }
-
-/// From a broker to each other one.
-fn ways_from(here: usize, brokers: usize) -> impl Iterator<Item = Way> {
-    let others = (0..brokers).filter(move |it| *it != here);
-    others.map(move |there| (host(here), host(there)))
-}
-
-fn back((here, there): Way) -> Way {
-    (there, here)
-}
-
-impl Fault {
-    /// All brokers but the controller's leave, one of them without its power. That one is the first to return.
-    fn exodus(
-        random: &mut Random,
-        brokers: usize,
-        session_us: u64,
-        duration_us: u64,
-    ) -> Vec<(u64, Fault)> {
-        let at_us = random.between(CALM_US + session_us, duration_us);
-        let unlucky = random.between(1, brokers as u64 - 1) as usize;
-        let others = (1..brokers).filter(|it| *it != unlucky);
-        let mut exodus: Vec<(u64, Fault)> = others
-            .map(|broker| {
-                let from_us = at_us - session_us + random.below(2 * session_us);
-                let us = session_us * random.between(3, 6);
-                (from_us, Fault::Pause(broker, us))
-            })
-            .collect();
-        let down_us = random.between(session_us, session_us * 3);
-        exodus.push((at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us)));
-        exodus
-    }
-
-    /// A broker loses its power, and reaches only the controller when it is back.
-    fn lonely_return(
-        random: &mut Random,
-        brokers: usize,
-        session_us: u64,
-        duration_us: u64,
-    ) -> Vec<(u64, Fault)> {
-        let at_us = random.between(CALM_US, duration_us);
-        let unlucky = random.between(1, brokers as u64 - 1) as usize;
-        let down_us = random.below(session_us);
-        let ways = ways_from(unlucky, brokers).filter(|(_, there)| *there != host(CONTROLLER));
-        let ways = ways.flat_map(|way| [way, back(way)]).collect();
-        let cut_us = session_us * random.between(2, 5);
-        vec![
-            (at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us)),
-            (at_us + 1, Fault::Cut(ways, cut_us)),
-        ]
-    }
-
-    /// A broker is asked to stop while it joins the cluster and opens its logs.
-    fn short_life(random: &mut Random, brokers: usize, duration_us: u64) -> [(u64, Fault); 2] {
-        let at_us = random.between(CALM_US, duration_us);
-        let broker = random.below(brokers as u64) as usize;
-        let down_us = random.magnitude(100_000, 2_000_000);
-        let stop_us = at_us + down_us + random.magnitude(10_000, 500_000);
-        [
-            (at_us, Fault::Crash(broker, Crash::Kill, down_us)),
-            (stop_us, Fault::Stop(broker, down_us)),
-        ]
-    }
-
-    fn draw(random: &mut Random, brokers: usize, session_us: u64) -> Fault {
-        let broker = random.below(brokers as u64) as usize;
-        let other = (broker + 1 + random.below(brokers as u64 - 1) as usize) % brokers;
-        // Much less than a session, or so long that the controller does something about it.
-        let long_us = match random.percent(50) {
-            true => random.between(session_us, 4 * session_us),
-            false => random.magnitude(100_000, session_us),
-        };
-        match random.below(15) {
-            0..=5 => Fault::Crash(broker, Crash::Kill, long_us),
-            6 | 7 => Fault::Crash(broker, Crash::PowerLoss, long_us),
-            8 => Fault::Stop(broker, long_us),
-            9 | 10 => Fault::Pause(broker, long_us),
-            // Clients still reach it.
-            11 | 12 => {
-                let ways = ways_from(broker, brokers);
-                Fault::Cut(ways.flat_map(|way| [way, back(way)]).collect(), long_us)
-            }
-            13 => {
-                // All that it sends, or all that is sent to it, or one way to one other.
-                let ways = match random.below(3) {
-                    0 => ways_from(broker, brokers).collect(),
-                    1 => ways_from(broker, brokers).map(back).collect(),
-                    _ => vec![(host(broker), host(other))],
-                };
-                Fault::Cut(ways, long_us)
-            }
-            _ => {
-                let detour_us = random.magnitude(5_000, 1_000_000);
-                Fault::Slow((host(broker), host(other)), detour_us, long_us)
-            }
-        }
-    }
-}
-
-const _: () = assert!(CONTROLLER == 0, "it starts first, and stays");

@@ -2,12 +2,14 @@
 
 use super::TOPIC;
 use super::brokers::{Brokers, Heard, Question};
-use super::ledger::{Ledger, Phase};
+use super::ledger::{Ledger, Phase, Recipient};
+use super::plan::Plan;
+use super::stored::Stored;
 use crate::conversation::Answer;
 use crate::history::RecordId;
 use crate::network::Told;
 use crate::random::Random;
-use crate::records::batch;
+use crate::records;
 use crate::world::{Actor, Stage};
 use millstream::batch::Codec;
 use millstream::wire::{
@@ -45,6 +47,8 @@ pub struct Producer {
     in_flight_max: usize,
     version: i16,
     pace_us: u64,
+    /// The range of the timeouts of its requests.
+    timeout_ms: (u64, u64),
     /// It makes nothing until then.
     rests_until_us: u64,
     identity: Option<i64>,
@@ -67,13 +71,18 @@ struct Lane {
     is_known: bool,
     /// Counts how often it began anew: answers to what it sent before that are for those records only.
     round: u32,
+    /// Bumped after a legitimate loss, as Kafka's producer does (KIP-360).
+    producer_epoch: i16,
+    /// The record with sequence 0 in that epoch.
+    first_number: u64,
+    /// The oldest leader epoch that may have stored a batch of that producer epoch.
+    leader_epoch: i32,
 }
 
 #[derive(Clone)]
 struct Batch {
     first: u64,
-    count: usize,
-    bytes: Vec<u8>,
+    lengths: Vec<usize>,
 }
 
 enum What {
@@ -83,7 +92,7 @@ enum What {
         round: u32,
         first: u64,
         count: usize,
-        epoch: i32,
+        recipient: Recipient,
     },
 }
 
@@ -91,14 +100,14 @@ impl Producer {
     /// One of a kind that is drawn.
     pub fn new(
         client: u32,
-        brokers: usize,
+        plan: &Plan,
         random: &mut Random,
         ledger: Rc<RefCell<Ledger>>,
     ) -> Producer {
         let (acks, is_idempotent) =
             *random.pick(&[(-1, true), (-1, true), (-1, false), (1, false)]);
         if is_idempotent {
-            ledger.borrow_mut().is_exact(client);
+            ledger.borrow_mut().idempotent.insert(client);
         }
         let in_flight_max = match is_idempotent {
             true => random.between(1, IN_FLIGHT_MAX) as usize,
@@ -111,12 +120,36 @@ impl Producer {
             in_flight_max,
             version: random.between(9, 13) as i16,
             pace_us: random.magnitude(2_000, 30_000),
+            timeout_ms: (100, 3_000),
             rests_until_us: 0,
             identity: None,
             lanes: BTreeMap::new(),
-            brokers: Brokers::new(&format!("producer-{client}"), brokers, TOPIC),
+            brokers: Brokers::new(&format!("producer-{client}"), plan, TOPIC),
             ledger,
         }
+    }
+
+    /// An idempotent one that sends a full window to every partition at once, and waits as long as Kafka's does.
+    pub fn burst(
+        client: u32,
+        plan: &Plan,
+        random: &mut Random,
+        ledger: Rc<RefCell<Ledger>>,
+    ) -> Producer {
+        ledger.borrow_mut().idempotent.insert(client);
+        let mut producer = Producer {
+            acks: -1,
+            is_idempotent: true,
+            in_flight_max: IN_FLIGHT_MAX as usize,
+            pace_us: 2_000,
+            timeout_ms: (30_000, 30_000),
+            ..Producer::new(client, plan, random, ledger)
+        };
+        for partition in 0..plan.partitions {
+            let lane = producer.lanes.entry(partition).or_default();
+            (0..=IN_FLIGHT_MAX).for_each(|_| lane.add_batch(random));
+        }
+        producer
     }
 
     fn tick(&mut self, stage: &mut Stage<'_>) {
@@ -135,6 +168,7 @@ impl Producer {
         let is_done = self.lanes.values().all(|lane| lane.pending.is_empty());
         if ledger.phase == Phase::Finishing && is_done {
             ledger.done.insert(self.client);
+            return;
         }
         let wait_us = stage.random.between(1_000, self.pace_us * 2);
         stage.after(wait_us, 0);
@@ -165,24 +199,9 @@ impl Producer {
         let partitions = self.brokers.partitions();
         let partition = stage.random.below(partitions as u64) as i32;
         let lane = self.lanes.entry(partition).or_default();
-        if lane.pending.len() >= IN_FLIGHT_MAX as usize {
-            return;
+        if lane.pending.len() < IN_FLIGHT_MAX as usize {
+            lane.add_batch(stage.random);
         }
-        let count = stage.random.between(1, 4) as usize;
-        let lengths: Vec<usize> = (0..count)
-            .map(|_| stage.random.magnitude(16, 300) as usize)
-            .collect();
-        let id = RecordId {
-            producer: self.client,
-            number: lane.next_number,
-        };
-        let identity = self.identity.map(|it| (it, 0, id.number as i32));
-        lane.pending.push_back(Batch {
-            first: id.number,
-            count,
-            bytes: batch(id, &lengths, stage.wall_ms(), Codec::None, identity),
-        });
-        lane.next_number += count as u64;
     }
 
     fn pump(&mut self, stage: &mut Stage<'_>) {
@@ -191,7 +210,7 @@ impl Producer {
             if lane.sent >= lane.room(self.in_flight_max) {
                 continue;
             }
-            let Some((leader, epoch)) = self.brokers.leader(partition) else {
+            let Some((leader, _)) = self.brokers.leader(partition) else {
                 self.brokers.find_leaders(stage);
                 continue;
             };
@@ -203,24 +222,32 @@ impl Producer {
                 self.brokers.find_leaders(stage);
                 continue;
             }
-            self.send(partition, (leader, epoch), stage);
+            self.send(partition, leader, stage);
         }
     }
 
-    fn send(&mut self, partition: i32, (leader, epoch): (i32, i32), stage: &mut Stage<'_>) {
+    fn send(&mut self, partition: i32, leader: i32, stage: &mut Stage<'_>) {
         let lane = self.lanes.get_mut(&partition).expect("it has batches");
         while lane.sent < lane.room(self.in_flight_max) {
             let batch = &lane.pending[lane.sent];
-            let timeout_ms = stage.random.magnitude(100, 3_000) as i32;
+            let id = RecordId {
+                producer: self.client,
+                number: batch.first,
+            };
+            let sequence = (batch.first - lane.first_number) as i32;
+            let identity = self.identity.map(|id| (id, lane.producer_epoch, sequence));
+            let bytes = records::batch(id, &batch.lengths, stage.wall_ms(), Codec::None, identity);
+            let topic_id = self.brokers.topic.expect("it has leaders");
+            let timeout_ms = stage.random.magnitude(self.timeout_ms.0, self.timeout_ms.1) as i32;
             let request = ProduceRequest {
                 acks: self.acks,
                 timeout_ms,
                 topic_data: vec![ProduceTopic {
                     name: TOPIC.into(),
-                    topic_id: self.brokers.topic.expect("it has leaders"),
+                    topic_id,
                     partition_data: vec![ProducePartition {
                         index: partition,
-                        records: Records::Bytes(batch.bytes.as_slice().into()),
+                        records: Records::Bytes(bytes.into()),
                     }]
                     .into(),
                 }]
@@ -231,8 +258,11 @@ impl Producer {
                 partition,
                 round: lane.round,
                 first: batch.first,
-                count: batch.count,
-                epoch,
+                count: batch.lengths.len(),
+                recipient: self
+                    .ledger
+                    .borrow()
+                    .recipient(leader, (topic_id, partition)),
             };
             let wait_us = timeout_ms as u64 * 1_000;
             let what = (wait_us, what);
@@ -256,7 +286,7 @@ impl Producer {
                 round,
                 first,
                 count,
-                epoch,
+                recipient,
             }) => {
                 let body: ProduceResponse<'_> = answer.body();
                 let result = &body.responses[0].partition_responses[0];
@@ -264,14 +294,14 @@ impl Producer {
                 let at = (*partition, *round, *first);
                 if !error.is_none() {
                     stage.note(format_args!("{partition} #{first}: {error:?}"));
-                    self.refused(at, *epoch, error);
+                    self.refused(at, *recipient, error);
                     return self.brokers.find_leaders(stage);
                 }
-                self.note(*partition, (*first, *count), result.base_offset, *epoch);
+                self.note(*recipient, (*first, *count), result.base_offset);
                 let lane = self.lanes.get_mut(partition).expect("it was sent");
                 let is_next = lane.pending.front().is_some_and(|it| it.first == *first);
-                lane.is_known = true;
                 if lane.round == *round && is_next {
+                    lane.is_known = true;
                     lane.pending.pop_front();
                     lane.sent -= 1;
                 }
@@ -281,17 +311,27 @@ impl Producer {
     }
 
     /// A promise was given.
-    fn note(&self, partition: i32, (first, count): (u64, usize), base: i64, epoch: i32) {
+    fn note(&self, recipient: Recipient, (first, count): (u64, usize), base: i64) {
         let mut ledger = self.ledger.borrow_mut();
+        let epoch = ledger.response_epoch(recipient);
         for at in 0..count as u64 {
             let id = RecordId {
                 producer: self.client,
                 number: first + at,
             };
             let offset = base + at as i64;
-            match self.acks {
-                -1 => ledger.committed(partition, offset, id),
-                _ => ledger.written(partition, offset, id, epoch),
+            let promises = ledger.promises(recipient.key);
+            if self.acks == -1 {
+                promises.commit(Stored {
+                    offset,
+                    epoch,
+                    key: None,
+                    id: Some(id),
+                });
+                ledger.counts.add("acks=all records", 1);
+            } else {
+                promises.written.push((offset, id, epoch));
+                ledger.counts.add("acks=1 records", 1);
             }
         }
     }
@@ -299,7 +339,7 @@ impl Producer {
     fn refused(
         &mut self,
         (partition, round, first): (i32, u32, u64),
-        epoch: i32,
+        recipient: Recipient,
         error: ErrorCode,
     ) {
         let lane = self.lanes.get_mut(&partition).expect("it was sent");
@@ -307,12 +347,20 @@ impl Producer {
             return;
         }
         let is_next = lane.pending.front().is_some_and(|it| it.first == first);
-        // One that follows a refused batch is out of order. The first one is only for a deposed leader that does not
-        // know it yet, and lacks what its successor has acknowledged: a produce names no epoch.
-        let has_gap = !is_next || self.ledger.borrow().is_deposed(partition, epoch);
-        let follows = has_gap && error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+        let is_excused = error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && {
+            let mut ledger = self.ledger.borrow_mut();
+            let epoch = ledger.response_epoch(recipient);
+            let promises = ledger.promises(recipient.key);
+            let has_lost = promises.has_lost_since(lane.leader_epoch);
+            if has_lost {
+                lane.bump_epoch(epoch);
+            }
+            // A batch behind a refused one is out of order. Without a loss, the first one is so only for a broker
+            // that itself responds in a superseded epoch: it lacks what its successor has acknowledged.
+            has_lost || !is_next || promises.is_superseded(epoch)
+        };
         assert!(
-            follows || NEWS.contains(&error),
+            is_excused || NEWS.contains(&error),
             "producer {}: partition {partition}, record {first}: {error:?}",
             self.client
         );
@@ -328,6 +376,23 @@ impl Producer {
 }
 
 impl Lane {
+    fn add_batch(&mut self, random: &mut Random) {
+        let count = random.between(1, 4);
+        let lengths = (0..count).map(|_| random.magnitude(16, 300) as usize);
+        self.pending.push_back(Batch {
+            first: self.next_number,
+            lengths: lengths.collect(),
+        });
+        self.next_number += count;
+    }
+
+    fn bump_epoch(&mut self, leader_epoch: i32) {
+        self.producer_epoch += 1;
+        self.first_number = self.pending[0].first;
+        self.leader_epoch = leader_epoch;
+        self.is_known = false;
+    }
+
     /// How many batches may be under way.
     fn room(&self, in_flight_max: usize) -> usize {
         let max = if self.is_known { in_flight_max } else { 1 };

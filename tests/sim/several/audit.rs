@@ -1,0 +1,229 @@
+//! Watches a running cluster: follows the controller's decisions, and checks the replicas whenever something has
+//! happened to them.
+
+use super::cluster::{CONTROLLER, registered_machine};
+use super::elections::Elections;
+use super::ledger::{Ledger, View};
+use super::metadata_log::MetadataLog;
+use super::plan::Plan;
+use super::replicas::{Replicas, describe, partitions};
+use super::{COMPACTED, TOPIC};
+use crate::world::World;
+use millstream::metadata::{Image, OFFSETS_TOPIC_NAME};
+use millstream::server::Worker;
+use millstream::types::{NodeId, PartitionIndex};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The interval between two observations.
+const OBSERVE_US: u64 = 20_000;
+/// For so long after a change of metadata or a truncation, each observation checks where the logs end.
+const ALERT_US: u64 = 120_000;
+/// A truncated log is observed closely for so long: it may be too short only until its next fetch.
+const TRUNCATED_US: u64 = 20_000;
+const OBSERVE_TRUNCATED_US: u64 = 1_000;
+/// The longest intervals between checks of the logs' ends, and of their contents.
+const CHECK_ENDS_US: u64 = 500_000;
+const CHECK_CONTENTS_US: u64 = 5_000_000;
+
+/// See the module.
+#[derive(Default)]
+pub struct Audit {
+    /// Shared with the clients.
+    pub ledger: Rc<RefCell<Ledger>>,
+    /// Machines that run as a controller with the wrong metadata, and so are no part of the cluster.
+    pub impostors: BTreeSet<usize>,
+    elections: Elections,
+    metadata: MetadataLog,
+    /// The images of each machine's shards at the last observation.
+    images: Vec<Vec<Image>>,
+    syncs: u64,
+    truncations: u64,
+    truncated_until_us: u64,
+    alert_until_us: u64,
+    ends_due_us: u64,
+    contents_due_us: u64,
+}
+
+impl Audit {
+    /// Nothing has happened yet.
+    pub fn new(plan: &Plan) -> Audit {
+        let audit = Audit {
+            images: vec![Vec::new(); plan.machines.len()],
+            ..Audit::default()
+        };
+        let views = (0..plan.machines.len()).map(|machine| View {
+            node: plan.node(machine).0,
+            ..View::default()
+        });
+        audit.ledger.borrow_mut().views = views.collect();
+        audit
+    }
+
+    /// When the next observation is due, unless there is news before.
+    pub fn due_us(&self, now_us: u64) -> u64 {
+        if now_us < self.truncated_until_us {
+            now_us + OBSERVE_TRUNCATED_US
+        } else {
+            now_us + OBSERVE_US
+        }
+    }
+
+    /// Whether a log was truncated, or the controller may have made a decision.
+    pub fn has_news(&self, world: &World<Worker>) -> bool {
+        world.machines[CONTROLLER].disk.syncs() != self.syncs
+            || truncations(world) != self.truncations
+    }
+
+    /// Does the checks that are due.
+    pub fn observe(&mut self, world: &mut World<Worker>) {
+        let now_us = world.now_us();
+        self.update_views(world);
+        let syncs = world.machines[CONTROLLER].disk.syncs();
+        if std::mem::replace(&mut self.syncs, syncs) != syncs {
+            self.follow_controller(world);
+        }
+        let truncations = truncations(world);
+        if std::mem::replace(&mut self.truncations, truncations) != truncations {
+            self.truncated_until_us = now_us + TRUNCATED_US;
+            self.alert_until_us = now_us + ALERT_US;
+        }
+        if now_us < self.alert_until_us || now_us >= self.ends_due_us {
+            self.check_ends(world);
+        }
+        if now_us >= self.contents_due_us {
+            self.contents_due_us = now_us + CHECK_CONTENTS_US;
+            self.check_contents(world, |_| true);
+        }
+    }
+
+    /// The open logs of the cluster.
+    pub fn replicas(&self, world: &mut World<Worker>) -> Replicas {
+        let members = (0..world.machines.len()).filter(|machine| !self.impostors.contains(machine));
+        Replicas::of(world, members, &self.ledger.borrow().image)
+    }
+
+    /// Notes the high watermarks, and checks that in-sync replicas reach them.
+    pub fn check_ends(&mut self, world: &mut World<Worker>) {
+        self.ends_due_us = world.now_us() + CHECK_ENDS_US;
+        let replicas = self.replicas(world);
+        replicas.check_ends(&self.elections, &mut self.ledger.borrow_mut());
+    }
+
+    /// Checks the records of the topics that `is_wanted`.
+    pub fn check_contents(&self, world: &mut World<Worker>, is_wanted: impl Fn(&str) -> bool) {
+        let replicas = self.replicas(world);
+        replicas.check_contents(&self.elections, &self.ledger.borrow(), is_wanted);
+    }
+
+    /// A machine has lost its page cache or a disk.
+    pub fn damage(&mut self, machine: usize) {
+        let ledger = self.ledger.borrow();
+        let node = NodeId(ledger.views[machine].node);
+        if registered_machine(&ledger.image, node) == Some(machine) {
+            self.elections.damage(node);
+        }
+    }
+
+    /// A process starts. It has to catch up with the controller before it serves.
+    pub fn started(&mut self, machine: usize) {
+        let ledger = &mut *self.ledger.borrow_mut();
+        let epochs =
+            partitions(&ledger.image).map(|(_, key, partition)| (key, partition.leader_epoch.0));
+        ledger.views[machine].epochs = epochs.collect();
+    }
+
+    /// `cluster recover` has written a new metadata log.
+    pub fn recovered(&mut self, world: &mut World<Worker>) {
+        let disk = &world.machines[CONTROLLER].disk;
+        self.metadata = MetadataLog::load(disk);
+        self.elections.recover(&self.ledger.borrow().image);
+        self.install(world, self.metadata.image().clone());
+    }
+
+    /// Judges the decisions that have become durable.
+    pub fn follow_controller(&mut self, world: &mut World<Worker>) {
+        if self.impostors.contains(&CONTROLLER) {
+            return;
+        }
+        for image in self.metadata.poll(&world.machines[CONTROLLER].disk) {
+            self.install(world, image);
+        }
+    }
+
+    fn install(&mut self, world: &mut World<Worker>, image: Image) {
+        let before = self.ledger.borrow().image.clone();
+        let mut expanded = Vec::new();
+        for (topic, key, partition) in partitions(&image) {
+            let old = before
+                .partition(key.0, PartitionIndex(key.1))
+                .map(|(_, old)| old);
+            if old != Some(partition) {
+                world.note(format_args!(
+                    "metadata: {}",
+                    describe((topic, key, partition))
+                ));
+                self.alert_until_us = world.now_us() + ALERT_US;
+            }
+            // The other topics' records may be deleted before the next regular check.
+            if topic != TOPIC && old.is_some_and(|old| old.isr.len() < partition.isr.len()) {
+                expanded.push(topic);
+            }
+        }
+        let lossy = self.elections.judge(&self.ledger.borrow(), &image);
+        self.ledger.borrow_mut().install(image.clone());
+        for (topic, key, partition) in partitions(&image).filter(|(_, key, _)| lossy.contains(key))
+        {
+            let survivors = if [COMPACTED, OFFSETS_TOPIC_NAME].contains(&topic) {
+                None
+            } else {
+                self.replicas(world).records(partition.leader, key)
+            };
+            let mut ledger = self.ledger.borrow_mut();
+            let lost = ledger
+                .promises(key)
+                .lose(partition.leader_epoch.0, survivors.unwrap_or_default());
+            world.note(format_args!(
+                "metadata: {topic}-{} may lose {lost} records",
+                key.1
+            ));
+            ledger.counts.add("lossy elections", 1);
+            ledger.counts.add("records lost legitimately", lost as u64);
+        }
+        if !expanded.is_empty() {
+            self.check_contents(world, |topic| expanded.contains(&topic));
+        }
+    }
+
+    fn update_views(&mut self, world: &World<Worker>) {
+        for (machine, known) in self.images.iter_mut().enumerate() {
+            let images = || world.machines[machine].nodes().map(Worker::image);
+            let is_unchanged = images().count() == known.len()
+                && images()
+                    .zip(&*known)
+                    .all(|(image, known)| image.shares_all_with(known));
+            if is_unchanged || self.impostors.contains(&machine) {
+                continue;
+            }
+            *known = images().cloned().collect();
+            let view = &mut self.ledger.borrow_mut().views[machine];
+            for (topic, index, _) in known.iter().take(1).flat_map(Image::partitions) {
+                let epochs = known.iter().map(|image| {
+                    let partition = image.partition(topic.id, index);
+                    partition.map_or(0, |(_, partition)| partition.leader_epoch.0)
+                });
+                let epoch = view.epochs.entry((topic.id, index.0)).or_default();
+                *epoch = epochs.min().unwrap_or(0).max(*epoch);
+            }
+        }
+    }
+}
+
+fn truncations(world: &World<Worker>) -> u64 {
+    world
+        .machines
+        .iter()
+        .map(|machine| machine.disk.cuts())
+        .sum()
+}

@@ -1,0 +1,219 @@
+//! Judges each decision of the controller against the fault model in `mod.rs`: who may lead, who may stop being a
+//! candidate (a member of the ISR or the ELR), and which elections may lose records.
+
+use super::cluster::registered_machine;
+use super::ledger::{Ledger, PartitionKey};
+use super::replicas::describe;
+use millstream::metadata::{Image, NO_LEADER, Partition, Resource};
+use millstream::types::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// What the simulation knows about the replicas and the controller cannot know.
+#[derive(Default)]
+pub struct Elections {
+    partitions: BTreeMap<PartitionKey, History>,
+    /// Brokers that have lost data since they last registered.
+    unreported: BTreeSet<NodeId>,
+    /// Brokers that have registered and are not unfenced yet.
+    restarted: BTreeSet<NodeId>,
+}
+
+#[derive(Default)]
+struct History {
+    last_leader: Option<NodeId>,
+    /// Brokers that have lost data since they last joined the ISR.
+    damaged: BTreeSet<NodeId>,
+    /// Every candidate has shut down uncleanly since the last election.
+    is_exhausted: bool,
+    /// From `cluster recover` until the partition has a leader: whether an intact candidate has survived.
+    has_survivor: Option<bool>,
+}
+
+impl Elections {
+    /// A broker has lost its page cache or a disk.
+    pub fn damage(&mut self, node: NodeId) {
+        self.unreported.insert(node);
+        for history in self.partitions.values_mut() {
+            history.damaged.insert(node);
+        }
+    }
+
+    /// Whether the broker must have the committed records of every partition whose ISR names it.
+    pub fn is_accountable(&self, node: NodeId) -> bool {
+        !self.unreported.contains(&node)
+    }
+
+    /// The metadata is lost, and `cluster recover` chooses new candidates by their logs.
+    pub fn recover(&mut self, lost: &Image) {
+        for (topic, index, partition) in lost.partitions() {
+            let history = self.partitions.entry((topic.id, index.0)).or_default();
+            let has_survivor = candidates(partition).any(|node| !history.damaged.contains(&node));
+            history.has_survivor = Some(has_survivor && history.has_survivor != Some(false));
+        }
+    }
+
+    /// Checks the step from the ledger's image to the next. Returns the partitions whose new leader may
+    /// legitimately lack committed records.
+    pub fn judge(&mut self, ledger: &Ledger, next: &Image) -> Vec<PartitionKey> {
+        self.note_registrations(&ledger.image, next);
+        let mut lossy = Vec::new();
+        for (topic, index, after) in next.partitions() {
+            let key = (topic.id, index.0);
+            let history = self.partitions.entry(key).or_default();
+            history.damaged.extend(&self.unreported);
+            if let Some((_, before)) = ledger.image.partition(topic.id, index) {
+                let change = Change {
+                    topic: &topic.name,
+                    key,
+                    before,
+                    after,
+                    restarted: &self.restarted,
+                };
+                history.is_exhausted |= change.exhausts_candidates();
+                if before == after {
+                    continue;
+                }
+                let is_unclean_allowed = ledger.allows_unclean_election(&topic.name, index.0);
+                if !is_unclean_allowed && history.has_survivor.is_none() {
+                    change.check_candidates(min_isr(next, &topic.name, after));
+                }
+                if history.is_lossy(&change, is_unclean_allowed) {
+                    lossy.push(key);
+                }
+                // One batch may fence the leader and its successor.
+                if let [last] = after.last_known_elr[..]
+                    && before.leader != NO_LEADER
+                    && after.elr.contains(&last)
+                {
+                    history.last_leader = Some(last);
+                }
+            }
+            if after.leader != NO_LEADER {
+                history.last_leader = Some(after.leader);
+                history.is_exhausted = false;
+                history.has_survivor = None;
+            }
+            let is_damaged =
+                |node: &NodeId| self.unreported.contains(node) || !after.isr.contains(node);
+            history.damaged.retain(is_damaged);
+        }
+        let is_fenced = |node: &NodeId| next.broker(*node).is_some_and(|broker| broker.fenced);
+        self.restarted.retain(is_fenced);
+        lossy
+    }
+
+    fn note_registrations(&mut self, before: &Image, after: &Image) {
+        for broker in after.brokers() {
+            let node = broker.id;
+            if before.broker(node).map(|known| known.incarnation) == Some(broker.incarnation) {
+                continue;
+            }
+            if registered_machine(before, node) != registered_machine(after, node) {
+                self.damage(node);
+            }
+            self.unreported.remove(&node);
+            self.restarted.insert(node);
+        }
+    }
+}
+
+impl History {
+    /// Whether the change is an election that may lose records. Panics if it is not allowed to.
+    fn is_lossy(&self, change: &Change<'_>, is_unclean_allowed: bool) -> bool {
+        let leader = change.after.leader;
+        if leader == NO_LEADER {
+            return false;
+        }
+        if let Some(has_survivor) = self.has_survivor {
+            let is_unclean = is_unclean_allowed && !is_candidate(change.before, leader);
+            return !has_survivor
+                || is_unclean
+                || self.is_exhausted && self.damaged.contains(&leader);
+        }
+        // The request that adds a replica to the ISR may complete a reassignment and make it the leader.
+        let has_just_joined = change.before.leader != NO_LEADER
+            && !change.after.replicas.contains(&change.before.leader)
+            && change.before.removing.contains(&change.before.leader)
+            && !change.after.recovering;
+        if !self.is_exhausted && (is_candidate(change.before, leader) || has_just_joined) {
+            return false;
+        }
+        let is_last_damaged = self
+            .last_leader
+            .is_some_and(|last| self.damaged.contains(&last));
+        if self.last_leader == Some(leader) && !is_last_damaged {
+            return false;
+        }
+        assert!(
+            is_unclean_allowed || self.is_exhausted && is_last_damaged,
+            "an unclean election that nobody allowed: {change}"
+        );
+        true
+    }
+}
+
+struct Change<'a> {
+    topic: &'a str,
+    key: PartitionKey,
+    before: &'a Partition,
+    after: &'a Partition,
+    restarted: &'a BTreeSet<NodeId>,
+}
+
+impl Change<'_> {
+    /// Whether the last candidate has reported an unclean shutdown. An only replica stays a candidate regardless.
+    fn exhausts_candidates(&self) -> bool {
+        let is_withdrawn = |node: NodeId| {
+            self.restarted.contains(&node)
+                && (!is_candidate(self.after, node) || self.after.replicas.len() == 1)
+        };
+        candidates(self.before).next().is_some() && candidates(self.before).all(is_withdrawn)
+    }
+
+    /// Below `min.insync.replicas` a replica that leaves the ISR stays a candidate, and so does every candidate of a
+    /// partition without a leader, until its broker restarts.
+    fn check_candidates(&self, min_isr: usize) {
+        let (before, after) = (self.before, self.after);
+        let is_accounted_for =
+            |node: &NodeId| is_candidate(after, *node) || self.restarted.contains(node);
+        let staying = before
+            .isr
+            .iter()
+            .filter(|node| after.isr.is_empty() || after.replicas.contains(node));
+        let needed = min_isr.min(staying.count());
+        let kept = before
+            .replicas
+            .iter()
+            .filter(|node| is_accounted_for(node))
+            .count();
+        assert!(
+            kept >= needed && (!after.isr.is_empty() || before.elr.iter().all(is_accounted_for)),
+            "a replica with every committed record may no longer lead: {self}"
+        );
+    }
+}
+
+impl fmt::Display for Change<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [before, after] =
+            [self.before, self.after].map(|state| describe((self.topic, self.key, state)));
+        write!(f, "{before} became {after}")
+    }
+}
+
+fn candidates(partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.isr.iter().chain(&partition.elr).copied()
+}
+
+fn is_candidate(partition: &Partition, node: NodeId) -> bool {
+    candidates(partition).any(|candidate| candidate == node)
+}
+
+fn min_isr(image: &Image, topic: &str, partition: &Partition) -> usize {
+    let configured = [Resource::topic(topic), Resource::cluster()]
+        .iter()
+        .find_map(|resource| image.config_value(resource, "min.insync.replicas"))
+        .map_or(1, |value| value.parse().expect("a number"));
+    configured.min(partition.replicas.len() - partition.adding.len())
+}

@@ -1,0 +1,174 @@
+//! The operator's mistakes with disks, and their repair.
+//!
+//! A broker with an empty or restored disk needs no repair. A node that runs as a controller with the wrong metadata
+//! is an *impostor*: brokers reach it at a known address until the operator notices.
+
+use super::{Fleet, Step};
+use crate::disk::{Crash, Tree};
+use crate::network::ACTORS;
+use crate::several::cluster::{self, CONTROLLER, LOG_DIRS, host};
+use crate::several::faults::{Contents, Fault, Swap};
+use crate::several::metadata_log::MetadataLog;
+use millstream::recover;
+use std::path::Path;
+
+/// A copy of each log directory.
+type Copies = [Tree; LOG_DIRS.len()];
+
+/// What the operator has in store for a machine.
+#[derive(Default)]
+pub(super) struct Disks {
+    /// Happens before the next start.
+    pub swap: Option<Swap>,
+    backup: Copies,
+    /// The real disks of an impostor.
+    original: Copies,
+    /// The last swap.
+    swapped: Option<Swap>,
+    /// Where the metadata log of an impostor with a restored disk ended.
+    restored_end: Option<i64>,
+}
+
+impl Fleet<'_> {
+    pub(super) fn back_up(&mut self, machine: usize) {
+        self.world.note(format_args!("disks {machine}: backup"));
+        self.machines[machine].disks.backup = self.copy(machine);
+    }
+
+    fn copy(&self, machine: usize) -> Copies {
+        LOG_DIRS.map(|log_dir| self.world.machines[machine].disk.copy(Path::new(log_dir)))
+    }
+
+    fn mount(&self, machine: usize, copies: &Copies, first_log_dir: usize) {
+        for (log_dir, copy) in LOG_DIRS.iter().zip(copies).skip(first_log_dir) {
+            self.world.machines[machine]
+                .disk
+                .replace(Path::new(log_dir), copy);
+        }
+    }
+
+    /// Makes the mistake that is due before this start.
+    pub(super) fn swap_disks(&mut self, machine: usize) {
+        let Some(swap) = self.machines[machine].disks.swap.take() else {
+            return;
+        };
+        self.world.note(format_args!("disks {machine}: {swap:?}"));
+        self.machines[machine].disks.swapped = Some(swap);
+        let original = self.copy(machine);
+        let (kind, copies) = match swap.contents {
+            Contents::Empty => ("empty disks", &Copies::default()),
+            Contents::Backup => ("restored disks", &self.machines[machine].disks.backup),
+            Contents::OtherCluster(_) => ("other clusters", &Copies::default()),
+        };
+        self.mount(machine, copies, swap.first_log_dir);
+        self.count(kind);
+        let starts = match swap.contents {
+            Contents::OtherCluster(starts) => starts,
+            _ if machine == CONTROLLER && swap.first_log_dir == 0 => 1,
+            _ => return self.audit.damage(machine),
+        };
+        self.machines[machine].disks.original = original;
+        if swap.contents == Contents::Backup {
+            self.machines[machine].disks.restored_end = Some(self.metadata_end(machine));
+        }
+        self.start_impostor(machine, starts);
+        for other in 1..self.machines.len() {
+            if self.must_wait_for_repair(other) {
+                self.begin(Fault::Crash(other, Crash::Kill, 0));
+            }
+        }
+        self.schedule(swap.noticed_after_us, Step::Repair(machine));
+    }
+
+    fn start_impostor(&mut self, machine: usize, starts: u64) {
+        self.audit.impostors.insert(machine);
+        self.world
+            .change_ways(|network, _| network.cut_way((ACTORS, host(machine))));
+        for other in &mut self.machines {
+            other.has_met_impostor |= machine == CONTROLLER;
+        }
+        for _ in 0..starts {
+            self.world.crash(machine, Crash::Kill);
+            self.launcher.is_standalone.set(true);
+            self.world.boot(machine, None).expect("the impostor starts");
+        }
+    }
+
+    fn metadata_end(&self, machine: usize) -> i64 {
+        MetadataLog::load(&self.world.machines[machine].disk).end()
+    }
+
+    /// Whether the broker knows nothing that a restored controller lacks, and so could not tell it from the real one.
+    pub(super) fn must_wait_for_repair(&self, machine: usize) -> bool {
+        let restored_end = self.machines[CONTROLLER].disks.restored_end;
+        restored_end.is_some_and(|end| self.metadata_end(machine) <= end)
+    }
+
+    /// The machines that `cluster recover` reads.
+    fn sources(&self) -> impl Iterator<Item = usize> {
+        (1..self.machines.len()).filter(|machine| {
+            !self.is_replaced(*machine) && !self.audit.impostors.contains(machine)
+        })
+    }
+
+    /// Ends an impostor, and starts the machine with its real disks or with recovered metadata.
+    pub(super) fn repair(&mut self, machine: usize) {
+        self.world.note(format_args!("disks {machine}: repair"));
+        self.crash(machine, Crash::Kill);
+        self.audit.impostors.remove(&machine);
+        let disks = &mut self.machines[machine].disks;
+        let own_end = disks.restored_end.take().unwrap_or(0);
+        let is_lost =
+            machine == CONTROLLER && disks.swapped.is_some_and(|swap| !swap.is_reversible);
+        if is_lost
+            && self
+                .sources()
+                .any(|source| self.metadata_end(source) > own_end)
+        {
+            self.recover_metadata();
+        } else {
+            self.mount(machine, &self.machines[machine].disks.original, 0);
+        }
+        self.world
+            .change_ways(|network, now_us| network.heal_way((ACTORS, host(machine)), now_us));
+        self.schedule(0, Step::Boot(machine));
+    }
+
+    /// `millstream cluster recover --execute`.
+    fn recover_metadata(&mut self) {
+        let mut sources = Vec::new();
+        for machine in self.sources() {
+            let disk = &*self.world.machines[machine].disk;
+            for log_dir in &LOG_DIRS[..self.plan.log_dirs] {
+                sources.extend(recover::read_directory(disk, Path::new(log_dir)));
+            }
+        }
+        let controller = &self.world.machines[CONTROLLER];
+        let options = recover::Options {
+            now: controller.now(self.world.now_us()).wall,
+            seed: self.world.now_us(),
+            force: false,
+        };
+        let config = cluster::config(self.plan, CONTROLLER, true);
+        recover::plan(&config, &*controller.disk, &sources, options)
+            .and_then(|plan| plan.execute(&*controller.disk))
+            .unwrap_or_else(|error| panic!("cluster recover: {error}"));
+        self.count("metadata recoveries");
+        self.audit.damage(CONTROLLER);
+        self.audit.recovered(&mut self.world);
+    }
+
+    /// A process refuses to start. As in Kafka, it may if one restored disk has a partition that the other has too.
+    pub(super) fn resolve_refusal(&mut self, machine: usize, error: &str) {
+        let swapped = self.machines[machine].disks.swapped.take();
+        let is_partly_restored =
+            swapped.is_some_and(|swap| swap.contents == Contents::Backup && swap.first_log_dir > 0);
+        assert!(
+            is_partly_restored && error.contains("move one of the two"),
+            "machine {machine} does not start: {error}"
+        );
+        self.crash(machine, Crash::Kill);
+        self.mount(machine, &Copies::default(), 1);
+        self.schedule(0, Step::Boot(machine));
+    }
+}

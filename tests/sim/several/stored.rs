@@ -1,0 +1,68 @@
+//! Reads a replica from its machine's disk.
+
+use super::cluster::LOG_DIRS;
+use crate::disk::SimDisk;
+use crate::history::RecordId;
+use crate::records::identify;
+use millstream::batch::{HEADER_BYTES, records, scan, verify};
+use millstream::io::Disk;
+use millstream::metrics::LogReport;
+use std::path::{Path, PathBuf};
+
+/// A record in a segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stored {
+    /// Its offset.
+    pub offset: i64,
+    /// The leader epoch that wrote it.
+    pub epoch: i32,
+    /// Its key.
+    pub key: Option<u64>,
+    /// Its value; `None` for a tombstone.
+    pub id: Option<RecordId>,
+}
+
+/// The directory of an open log.
+pub fn directory(log: &LogReport) -> PathBuf {
+    Path::new(LOG_DIRS[log.log_dir]).join(format!("{}-{}", log.topic, log.partition))
+}
+
+/// The segments of a log, concatenated.
+pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
+    let directory = directory(log);
+    let mut bytes = Vec::new();
+    for entry in disk.list(&directory).unwrap_or_default() {
+        if entry.name.ends_with(".log") {
+            bytes.extend(disk.content(&directory.join(entry.name)).expect("a file"));
+        }
+    }
+    bytes
+}
+
+/// The records between the log's start and end offsets.
+pub fn read(disk: &SimDisk, log: &LogReport) -> Vec<Stored> {
+    let bytes = segments(disk, log);
+    let mut stored = Vec::new();
+    for (position, header) in scan(&bytes) {
+        let batch = &bytes[position..position + header.size()];
+        verify(batch).unwrap_or_else(|fault| panic!("{}: {fault:?} {header:?}", log.topic));
+        stored.extend(records(&batch[HEADER_BYTES..]).map(|record| {
+            let record = record.expect("a valid record");
+            let key = record.key.and_then(|key| key.try_into().ok());
+            Stored {
+                offset: header.base_offset.0 + i64::from(record.offset_delta),
+                epoch: header.leader_epoch.0,
+                key: key.map(u64::from_be_bytes),
+                id: record.value.map(identify),
+            }
+        }));
+    }
+    stored.retain(|record| (log.log_start.0..log.log_end.0).contains(&record.offset));
+    stored
+}
+
+/// The record at that offset.
+pub fn find(records: &[Stored], offset: i64) -> Option<&Stored> {
+    let index = records.binary_search_by_key(&offset, |record| record.offset);
+    index.ok().map(|index| &records[index])
+}
