@@ -60,6 +60,8 @@ pub enum Mutation {
     ElectedWithoutCandidates,
     /// A broker does not report that it has lost a log, and is elected with an empty one.
     LostLogElected,
+    /// A follower's fetch waits for the request budget behind the produces that wait for it.
+    FollowersWaitForBudget,
 }
 
 #[cfg(feature = "mutations")]

@@ -30,6 +30,7 @@ use crate::limits::{
     PIPELINED_REQUESTS_MAX, SLOW_FRAME_BYTES_PER_SECOND, SLOW_FRAME_US, UNSENT_BYTES_MAX,
 };
 use crate::metrics::{Meter, Requests};
+use crate::mutation::{Mutation, planted};
 use crate::types::Now;
 use crate::wire::ApiKey;
 use bytes::{Buf, BytesMut};
@@ -500,7 +501,10 @@ impl Connection {
     #[cold]
     fn skip_line(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
         let api = self.link.frames.next_api(length)?;
-        if api == ApiKey::PRODUCE || length > budget.headroom() {
+        if api == ApiKey::PRODUCE
+            || length > budget.headroom()
+            || planted(Mutation::FollowersWaitForBudget)
+        {
             return None;
         }
         // Its bytes are in memory already, and a connection has one such request at a time.
