@@ -69,7 +69,11 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, Fault)> {
         match theme {
             Theme::Machines => schedule.machine_faults(),
             Theme::Disks => schedule.maintenance(),
-            Theme::Metadata => schedule.metadata_loss(),
+            Theme::LostMetadata => {
+                let other = Contents::OtherCluster(schedule.random.between(2, 4));
+                schedule.metadata_loss(&[Contents::Empty, other]);
+            }
+            Theme::RestoredMetadata => schedule.metadata_loss(&[Contents::Backup]),
             Theme::Duplicates => schedule.replacement(),
             Theme::Reassignments | Theme::UncleanElections => schedule.cascade(),
             Theme::Topics | Theme::Compaction => schedule.unreliable_machine(),
@@ -142,12 +146,8 @@ impl Schedule<'_> {
     }
 
     /// The first start after that time finds other data, from that log directory on.
-    fn swap(&mut self, at_us: u64, machine: usize, first_log_dir: usize) {
-        let contents = match self.random.below(5) {
-            0 | 1 => Contents::Backup,
-            2 if first_log_dir == 0 => Contents::OtherCluster(self.random.between(1, 4)),
-            _ => Contents::Empty,
-        };
+    fn swap(&mut self, at_us: u64, machine: usize, first_log_dir: usize, choices: &[Contents]) {
+        let contents = *self.random.pick(choices);
         if contents == Contents::Backup {
             let backup_us = self.random.magnitude(SECOND_US / 8, at_us - SECOND_US);
             if backup_us > SECOND_US && self.random.one_in(2) {
@@ -177,22 +177,25 @@ impl Schedule<'_> {
             }
             let down_us = machine as u64 * SECOND_US + self.sessions(0, 1);
             self.restart(at_us, machine, down_us);
-            if machine == CONTROLLER && self.random.percent(70) {
-                self.swap(at_us, machine, 1);
-            } else if self.random.percent(40) {
-                let first_log_dir = self.random.below(2) as usize;
-                self.swap(at_us, machine, first_log_dir);
+            let choices = [Contents::Empty, Contents::Backup, Contents::OtherCluster(1)];
+            if self
+                .random
+                .percent(if machine == CONTROLLER { 70 } else { 15 })
+            {
+                self.swap(at_us, machine, 1, &choices[..2]);
+            } else if self.random.percent(30) {
+                self.swap(at_us, machine, 0, &choices);
             }
             at_us += self.random.below(SECOND_US);
         }
     }
 
     /// The controller restarts with the wrong disks.
-    fn metadata_loss(&mut self) {
+    fn metadata_loss(&mut self, choices: &[Contents]) {
         let at_us = self.early_time() + self.sessions(0, 1);
         let down_us = self.random.magnitude(100_000, 2 * SECOND_US);
         self.restart(at_us, CONTROLLER, down_us);
-        self.swap(at_us, CONTROLLER, 0);
+        self.swap(at_us, CONTROLLER, 0, choices);
     }
 
     /// A second machine starts with a broker's id, usually because the first one seems dead.

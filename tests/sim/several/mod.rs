@@ -34,7 +34,8 @@
 //! # Not modelled
 //!
 //! A controller with the wrong metadata is not reached by those who cannot tell it from the real one: clients and, if
-//! it was restored, brokers that know nothing newer than its backup.
+//! it was restored, brokers that know nothing newer than its backup. The controller's real disks are not lost for good
+//! while they alone know that a topic was created or deleted.
 
 mod audit;
 mod brokers;
@@ -79,7 +80,7 @@ const REPLICAS_MAX: u64 = 3;
 /// Virtual time within which all replicas are in sync and equal after the last fault.
 const HEALED_US_MAX: u64 = 60_000_000;
 
-const SEEDS: u64 = 27;
+const SEEDS: u64 = 30;
 /// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
 const MUTATION_SEEDS: u64 = 400;
 
@@ -91,7 +92,9 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
     (Mutation::OldLeaderAcknowledges, Theme::Machines),
     (Mutation::EligibleTakenBlindly, Theme::Disks),
     (Mutation::FetchedPastDivergence, Theme::Machines),
-    (Mutation::AnyControllerObeyed, Theme::Metadata),
+    (Mutation::AnyControllerObeyed, Theme::LostMetadata),
+    (Mutation::AnyControllerObeyed, Theme::RestoredMetadata),
+    (Mutation::FollowersWaitForBudget, Theme::Budget),
     (Mutation::EmptiedLogNamesNoEpoch, Theme::UncleanElections),
     (Mutation::CompactedGapKept, Theme::Compaction),
     (Mutation::TombstoneMissed, Theme::Compaction),
@@ -124,6 +127,12 @@ const COVERAGE: &[&str] = &[
 ];
 const COVERAGE_SEEDS: u64 = 100;
 
+/// The bug that `SIM_MUTATION` names.
+fn chosen_mutation() -> Option<Mutation> {
+    let known: Vec<_> = MUTATIONS.iter().map(|(mutation, _)| *mutation).collect();
+    mutation_of_the_environment(&known)
+}
+
 fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
     let test = "several::a_cluster_keeps_its_promises";
     attempt(seed, mutation, (detail, test), |trace| {
@@ -134,8 +143,7 @@ fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary,
 /// `SIM_CLUSTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on. `SIM_SEED=7`: only this one, aloud.
 #[test]
 fn a_cluster_keeps_its_promises() {
-    let known: Vec<_> = MUTATIONS.iter().map(|(mutation, _)| *mutation).collect();
-    let mutation = mutation_of_the_environment(&known);
+    let mutation = chosen_mutation();
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Plan::draw(seed));
         let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
@@ -185,21 +193,19 @@ fn a_cluster_keeps_its_promises() {
 
 #[test]
 fn each_planted_bug_of_replication_is_caught() {
-    let limits: Vec<_> = MUTATIONS
-        .iter()
-        .map(|(mutation, _)| (*mutation, MUTATION_SEEDS))
-        .collect();
-    catch_all(&limits, |index, planted, detail| {
-        let entry = MUTATIONS
-            .iter()
-            .find(|(mutation, _)| Some(*mutation) == planted);
-        let seed = entry.expect("a listed mutation").1.seed(index);
-        match run(seed, planted, detail) {
-            // A seed that fails without the bug proves nothing.
-            Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
-            _ => Ok(()),
+    for &(mutation, theme) in MUTATIONS {
+        if chosen_mutation().is_some_and(|chosen| chosen != mutation) {
+            continue;
         }
-    });
+        catch_all(&[(mutation, MUTATION_SEEDS)], |index, planted, detail| {
+            let seed = theme.seed(index);
+            match run(seed, planted, detail) {
+                // A seed that fails without the bug proves nothing.
+                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
+                _ => Ok(()),
+            }
+        });
+    }
 }
 
 #[test]

@@ -17,8 +17,10 @@ pub enum Theme {
     Machines,
     /// Machines return from maintenance with empty, restored or foreign disks.
     Disks,
-    /// The controller does.
-    Metadata,
+    /// The controller returns with empty disks or those of another cluster.
+    LostMetadata,
+    /// The controller returns from a backup.
+    RestoredMetadata,
     /// Two processes have the same `node.id`.
     Duplicates,
     /// Reassignments, cancellations and changes of `min.insync.replicas` during an outage.
@@ -34,10 +36,11 @@ pub enum Theme {
 }
 
 impl Theme {
-    const ALL: [Theme; 9] = [
+    const ALL: [Theme; 10] = [
         Theme::Machines,
         Theme::Disks,
-        Theme::Metadata,
+        Theme::LostMetadata,
+        Theme::RestoredMetadata,
         Theme::Duplicates,
         Theme::Reassignments,
         Theme::UncleanElections,
@@ -122,9 +125,9 @@ impl Plan {
         let random = &mut Random::new(seed).fork("cluster");
         let main = seed % Theme::ALL.len() as u64;
         let mut themes = Theme::ALL.to_vec();
-        themes.retain(|theme| random.one_in(10) || *theme as u64 == main);
+        themes.retain(|theme| random.one_in(12) || *theme as u64 == main);
         let has = |theme| themes.contains(&theme);
-        let first = usize::from(random.one_in(4) && false);
+        let first = usize::from(random.one_in(4));
         let fewest = if has(Theme::Reassignments) { 4 } else { 3 };
         let brokers = first..first + fewest.max(*random.pick(&[3, 3, 3, 3, 4, 5]));
         let duplicated =

@@ -9,6 +9,7 @@ use crate::network::ACTORS;
 use crate::several::cluster::{self, CONTROLLER, LOG_DIRS, host};
 use crate::several::faults::{Contents, Fault, Swap};
 use crate::several::metadata_log::MetadataLog;
+use millstream::metadata::Image;
 use millstream::recover;
 use std::path::Path;
 
@@ -104,6 +105,17 @@ impl Fleet<'_> {
         restored_end.is_some_and(|end| self.metadata_end(machine) <= end)
     }
 
+    /// Whether a broker's copy of the metadata goes beyond that offset, and has the current topics.
+    fn is_recoverable(&self, offset: i64) -> bool {
+        let topics = |image: &Image| image.topics().map(|topic| topic.id).collect::<Vec<_>>();
+        let copies = self
+            .sources()
+            .map(|machine| MetadataLog::load(&self.world.machines[machine].disk));
+        copies.max_by_key(MetadataLog::end).is_some_and(|copy| {
+            copy.end() > offset && topics(copy.image()) == topics(&self.audit.ledger.borrow().image)
+        })
+    }
+
     /// The machines that `cluster recover` reads.
     fn sources(&self) -> impl Iterator<Item = usize> {
         (1..self.machines.len()).filter(|machine| {
@@ -120,11 +132,7 @@ impl Fleet<'_> {
         let own_end = disks.restored_end.take().unwrap_or(0);
         let is_lost =
             machine == CONTROLLER && disks.swapped.is_some_and(|swap| !swap.is_reversible);
-        if is_lost
-            && self
-                .sources()
-                .any(|source| self.metadata_end(source) > own_end)
-        {
+        if is_lost && self.is_recoverable(own_end) {
             self.recover_metadata();
         } else {
             self.mount(machine, &self.machines[machine].disks.original, 0);
