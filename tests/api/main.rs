@@ -83,6 +83,7 @@ mod other_brokers;
 mod produce;
 mod produce_checks;
 mod public_paths;
+mod quarantine;
 mod records;
 mod recover;
 mod registration;

@@ -1,0 +1,273 @@
+//! The quarantine of real brokers, and `millstream log quarantine`.
+
+use crate::broker::{BINARY, Broker, Directory};
+use crate::command_line::Ran;
+use crate::members::until;
+use crate::metrics::ask;
+use crate::records::{batch, builder, changed, placed, put, sequenced, values};
+use crate::three::{Three, partition};
+use millstream::types::Timestamp;
+use millstream::wire::ErrorCode;
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const SEGMENT: &str = "00000000000000000000.log";
+
+fn quarantine(arguments: &str, path: &Path) -> Ran {
+    let mut command = Command::new(BINARY);
+    command
+        .args(["log", "quarantine"])
+        .args(arguments.split(' '))
+        .arg(path);
+    Ran::of(command.output().unwrap())
+}
+
+fn reasons(log_dir: &Path) -> Vec<Value> {
+    let entries: Vec<Value> =
+        serde_json::from_str(&quarantine("list --json", log_dir).ok()).unwrap();
+    entries
+        .iter()
+        .map(|entry| entry["reason"].clone())
+        .collect()
+}
+
+fn offsets(lines: &str) -> Vec<Value> {
+    let records = lines
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    records.map(|record| record["offset"].clone()).collect()
+}
+
+fn wait_for_metric(broker: &Broker, sample: &str) {
+    until(
+        || ask(broker.metrics_port(), b"GET /metrics HTTP/1.0\r\n\r\n"),
+        |page| page.lines().any(|line| line == sample),
+    );
+}
+
+fn entry(log_dir: &Path, name: &str, segment: &[u8]) -> PathBuf {
+    let path = log_dir.join(name);
+    fs::create_dir_all(&path).unwrap();
+    fs::write(path.join(SEGMENT), segment).unwrap();
+    path
+}
+
+#[test]
+fn a_replica_without_its_topic_id_is_quarantined_and_its_records_can_be_produced_again() {
+    let mut three = Three::start(&[]);
+    let old = three.topic_on("t", &[1, 2]);
+    let lines = r#"{"key":"k","value_base64":"/w==","headers":{"h":"x"}}
+{"key":"k","value":null}"#;
+    three.run("produce t --input json", lines).ok();
+    let directory = three.broker(2).partition(&old, 0);
+    let log_dir = directory.parent().unwrap();
+    three.take(2).stop();
+    fs::write(directory.join("partition.metadata"), "").unwrap();
+    three.delete_topic("t");
+    let new = three.topic_on("t", &[1, 2]);
+    three.client(1).append(&new, 0, batch(&["a", "b", "c"]));
+    three.start_broker(2);
+    until(
+        || partition(&mut three.client(1), &new).unwrap().isr_nodes,
+        |isr| isr.len() == 2,
+    );
+    assert_eq!(three.log(2, &new), three.log(1, &new));
+    assert_eq!(reasons(log_dir), ["unidentified"]);
+    let listed: Value = serde_json::from_str(&quarantine("list --json", log_dir).ok()).unwrap();
+    let segment = Path::new(listed[0]["path"].as_str().unwrap()).join(SEGMENT);
+    // Without an index Kafka recovers the segment instead of trusting its end.
+    assert!(segment.exists() && !segment.with_extension("index").exists());
+    assert!(three.broker(2).said().contains("quarantined records of"));
+    wait_for_metric(three.broker(2), "millstream_quarantine_entries 1");
+
+    let exported = quarantine("export", log_dir).ok();
+    assert_eq!(offsets(&exported), [0, 1]);
+    assert!(exported.contains(r#""value_base64":"/w==","headers":[{"key":"h","value":"x"}]"#));
+    let rescued = three.topic_on("rescued", &[1]);
+    three.run("produce rescued --input json", &exported).ok();
+    let scratch = Directory::new();
+    let copy = entry(scratch.path(), "t-0.copy-stray", &three.log(1, &rescued));
+    assert_eq!(quarantine("export", &copy).ok(), exported);
+
+    quarantine("purge --execute", log_dir).ok();
+    wait_for_metric(three.broker(2), "millstream_quarantine_entries 0");
+}
+
+#[test]
+fn the_last_leader_is_not_elected_again_without_its_topic_id() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.run("produce t", "kept").ok();
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(3).stop();
+    three.take(2).stop();
+    fs::write(directory.join("partition.metadata"), "").unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    until(
+        || partition(&mut three.client(1), &topic).unwrap().isr_nodes,
+        |isr| isr.len() == 2,
+    );
+    assert_eq!(values(&three.log(2, &topic)), ["kept"]);
+}
+
+#[test]
+fn an_only_replica_without_its_topic_id_opens_whole() {
+    let mut three = Three::start(&[]);
+    for id in [2, 1] {
+        let topic = three.topic_on(&format!("t{id}"), &[id as i32]);
+        three.client(id).append(&topic, 0, batch(&["a", "b"]));
+        let file = three
+            .broker(id)
+            .partition(&topic, 0)
+            .join("partition.metadata");
+        let text = fs::read(&file).unwrap();
+        three.take(id).stop();
+        fs::remove_file(&file).unwrap();
+        three.start_broker(id);
+        three.wait_for_leader(&topic, id as i32);
+        until(
+            || {
+                three
+                    .client(id)
+                    .produce(&topic, 0, batch(&["c"]))
+                    .error_code
+            },
+            |error| *error == ErrorCode::NONE,
+        );
+        assert_eq!(values(&three.log(id, &topic)), ["a", "b", "c"]);
+        assert_eq!(fs::read(&file).unwrap(), text);
+    }
+}
+
+#[test]
+fn an_unclean_election_leaves_the_lost_records_in_quarantine() {
+    let mut three = Three::start(&["unclean.leader.election.enable=true"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.run("produce t", "both\n").ok();
+    three.take(3).stop();
+    three.run("produce t", "lost\nlost too\n").ok();
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 3);
+    three.start_broker(2);
+    wait_for_metric(three.broker(2), "millstream_quarantine_entries 1");
+    let log_dir = directory.parent().unwrap();
+    assert_eq!(reasons(log_dir), ["truncated"]);
+    assert_eq!(offsets(&quarantine("export", log_dir).ok()), [1, 2]);
+}
+
+#[test]
+fn a_broker_expires_its_own_entries_and_nothing_else() {
+    let mut three = Three::start(&[
+        "log.initial.task.delay.ms=0",
+        "millstream.quarantine.retention.bytes=10",
+    ]);
+    let topic = three.topic_on("t", &[2]);
+    let directory = three.broker(2).partition(&topic, 0);
+    let log_dir = directory.parent().unwrap();
+    three.take(2).stop();
+    entry(log_dir, "old-0.1000-truncated-stray", b"1");
+    entry(log_dir, "large-0", &[1; 11]);
+    entry(
+        log_dir,
+        "kafka-0.0123456789abcdef0123456789abcdef-stray",
+        &[1; 20],
+    );
+    fs::write(entry(log_dir, "backup-1", &[1; 30]).join("notes.txt"), "").unwrap();
+    three.start_broker(2);
+    for sample in [
+        r#"evictions_total{limit="age"} 1"#,
+        r#"evictions_total{limit="size"} 1"#,
+        "permanent_bytes 50",
+    ] {
+        wait_for_metric(three.broker(2), &format!("millstream_quarantine_{sample}"));
+    }
+    assert_eq!(reasons(log_dir), ["stray", "stray"]);
+}
+
+#[test]
+fn recovery_quarantines_committed_records_behind_damage() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    for line in ["a", "b", "c"] {
+        three.run("produce t", line).ok();
+    }
+    let directory = three.broker(2).partition(&topic, 0);
+    let log_dir = directory.parent().unwrap();
+    let mut segment = three.log(2, &topic);
+    three.take(2).stop();
+    let end_of_second = segment.len() / 3 * 2;
+    segment[end_of_second - 2] ^= 1;
+    fs::write(directory.join(SEGMENT), segment).unwrap();
+    for name in [".kafka_cleanshutdown", "recovery-point-offset-checkpoint"] {
+        fs::remove_file(log_dir.join(name)).unwrap();
+    }
+    three.start_broker(2);
+    assert_eq!(reasons(log_dir), ["damaged"]);
+    let exported = quarantine("export", log_dir);
+    assert_eq!(offsets(&exported.out), [2]);
+    assert_eq!(exported.code, 1);
+}
+
+#[test]
+fn purge_deletes_only_entries_and_only_when_told_to() {
+    let directory = Directory::new();
+    let log_dir = directory.path();
+    let paths = [
+        "t-0",
+        "t-0.keep-stray",
+        "t-0.5-truncated-stray",
+        "u-0.5-truncated-stray",
+    ]
+    .map(|name| entry(log_dir, name, b""));
+    let left = || paths.each_ref().map(|path| path.exists());
+    assert!(
+        quarantine("export", log_dir)
+            .failed(1)
+            .contains("several topics")
+    );
+    quarantine("purge", log_dir).ok();
+    quarantine("purge --execute", &paths[0]).failed(1);
+    assert_eq!(left(), [true; 4]);
+    quarantine("purge --execute --topic t", log_dir).ok();
+    assert_eq!(left(), [true, true, false, true]);
+    quarantine("purge --execute", &paths[1]).ok();
+    assert_eq!(left(), [true, false, false, true]);
+}
+
+#[test]
+fn export_leaves_out_markers_and_aborted_records() {
+    const ATTRIBUTES: usize = 21;
+    const PRODUCER_ID: usize = 43;
+    let data = |producer| {
+        changed(sequenced(producer, 0, 0, 1), |bytes| {
+            put(bytes, ATTRIBUTES, &[0, 0x10])
+        })
+    };
+    let marker = |producer: i64, commits: bool| {
+        let mut builder = builder();
+        builder.push(
+            Timestamp(0),
+            Some(&[0, 0, 0, commits.into()]),
+            Some(&[0; 6]),
+            &[],
+        );
+        changed(builder.finish(), |bytes| {
+            put(bytes, ATTRIBUTES, &[0, 0x30]);
+            put(bytes, PRODUCER_ID, &producer.to_be_bytes());
+        })
+    };
+    let batches = [data(7), data(6), marker(7, false), data(7), marker(7, true)];
+    let segment: Vec<u8> = batches
+        .into_iter()
+        .zip(0..)
+        .flat_map(|(batch, offset)| placed(batch, offset, 0))
+        .collect();
+    let directory = Directory::new();
+    let path = entry(directory.path(), "t-0.5-truncated-stray", &segment);
+    assert_eq!(offsets(&quarantine("export", &path).ok()), [1, 3]);
+}
