@@ -97,6 +97,8 @@ pub struct Controller {
     paused_until_us: u64,
     /// The sessions before the decision that is being appended.
     sessions_before: Option<Sessions>,
+    /// Brokers with an expired session whose fence is being appended.
+    pub(super) fencing: Vec<NodeId>,
     pub(super) reserve: Reserve,
     pub(super) unclean_elections: u64,
     /// Failed appends and snapshots.
@@ -156,6 +158,7 @@ impl Controller {
             applied: Offset(-1),
             paused_until_us: u64::MAX,
             sessions_before: None,
+            fencing: Vec::new(),
             reserve: Reserve::default(),
             unclean_elections: 0,
             write_errors: 0,
@@ -588,6 +591,11 @@ impl ControlPlane {
         );
         controller.reserve.review_later(now);
         controller.unclean_elections += current.unclean.len() as u64;
+        for broker in controller.fencing.drain(..) {
+            tracing::warn!(
+                "broker {broker} does not answer: it is fenced, and others lead in its place"
+            );
+        }
         for line in &current.unclean {
             tracing::warn!("{line}");
         }
@@ -630,6 +638,7 @@ impl ControlPlane {
         };
         let controller = self.controller();
         controller.write_errors += 1;
+        controller.fencing.clear();
         if let Some(sessions) = controller.sessions_before.take() {
             controller.sessions = sessions;
         }

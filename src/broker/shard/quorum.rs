@@ -192,11 +192,7 @@ impl Controller {
             .is_some_and(|at| at <= now.monotonic_us)
         {
             let decision = cluster.fence_silent(&mut self.sessions, now);
-            for broker in &decision.outcome {
-                tracing::warn!(
-                    "broker {broker} does not answer: it is fenced, and others lead in its place"
-                );
-            }
+            self.fencing = decision.outcome;
             return decision.records;
         }
         if self.may_elect_uncleanly {
