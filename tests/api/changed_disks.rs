@@ -1,11 +1,12 @@
 //! An operator changes a stopped broker's log directories.
 
-use crate::broker::{Broker, Directory};
+use crate::broker::{Broker, Directory, free_port};
 use crate::members::until;
-use crate::records::{batch, values};
-use crate::three::{Three, partition};
+use crate::records::{batch, builder, now_ms, values};
+use crate::three::{Three, partition, topic_on};
+use millstream::types::Timestamp;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Broker 3 stops after the record "both", its leader 2 after "leader". `change` gets the leader's partition directory.
 /// Returns the records that are left once both are in sync again.
@@ -76,4 +77,140 @@ fn a_log_directory_with_a_copied_identity_gets_its_own() {
     assert_eq!(broker.client().append(&topic, 0, batch(&["new"])), 1);
     assert_eq!(identity(&original), copied);
     assert_ne!(identity(&added), copied);
+}
+
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+
+fn ending_with(directory: &Path, suffix: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| path.to_string_lossy().ends_with(suffix))
+        .collect()
+}
+
+#[test]
+fn the_last_leader_does_not_truncate_others_after_its_segments_were_wiped() {
+    assert_eq!(
+        records_after(|log| fs::remove_file(log.join(FIRST_SEGMENT)).unwrap()),
+        ["both"]
+    );
+    assert_eq!(
+        records_after(|log| fs::write(log.join(FIRST_SEGMENT), "").unwrap()),
+        ["both"]
+    );
+}
+
+#[test]
+fn a_compacted_replica_keeps_its_records_without_producer_snapshots() {
+    let mut three = Three::start(&[
+        "log.cleanup.policy=compact",
+        "log.cleaner.backoff.ms=20",
+        "log.cleaner.min.cleanable.ratio=0",
+        "log.segment.bytes=1048576",
+        "log.flush.offset.checkpoint.interval.ms=3600000",
+    ]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.take(3).stop();
+    // Each segment ends with a record that the next one replaces.
+    for key in ["a", "b", "c"] {
+        for (key, value) in [(key, vec![0; 600_000]), ("replaced", vec![0])] {
+            let mut records = builder();
+            records.push(
+                Timestamp(now_ms()),
+                Some(key.as_bytes()),
+                Some(&value[..]),
+                &[],
+            );
+            three.client(2).append(&topic, 0, records.finish());
+        }
+    }
+    let log = three.broker(2).partition(&topic, 0);
+    until(
+        || fs::read_to_string(log.with_file_name("cleaner-offset-checkpoint")).unwrap_or_default(),
+        |checkpoint| checkpoint.contains("t 0 4"),
+    );
+    three.take(2).kill();
+    for snapshot in ending_with(&log, ".snapshot") {
+        fs::remove_file(snapshot).unwrap();
+    }
+    three.start_broker(2);
+    three.wait_for_leader(&topic, 2);
+    assert_eq!(ending_with(&log, ".log").len(), 3);
+}
+
+#[test]
+fn synced_records_after_a_damaged_batch_length_are_quarantined() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    for value in ["a", "b", "c"] {
+        broker.client().append(&topic, 0, batch(&[value]));
+    }
+    let segment = broker.partition(&topic, 0).join(FIRST_SEGMENT);
+    broker.stop();
+    Broker::start(&directory, &[]).kill();
+    let mut bytes = fs::read(&segment).unwrap();
+    let second = bytes.len() / 3;
+    bytes[second + 9] ^= 0x40;
+    fs::write(&segment, &bytes).unwrap();
+    Broker::start(&directory, &[]).stop();
+    let entries = ending_with(&directory.data(), "-damaged-stray");
+    assert_eq!(entries.len(), 1);
+    assert_eq!(
+        fs::read(entries[0].join(FIRST_SEGMENT)).unwrap(),
+        bytes[second..]
+    );
+}
+
+#[test]
+fn only_directories_that_a_broker_has_marked_are_deleted() {
+    let directory = Directory::new();
+    Broker::start(&directory, &[]).stop();
+    let marked = format!("t-0.{:032x}-delete", 7);
+    let paths = ["do-not-delete", "t-0.do-not-delete", marked.as_str()]
+        .map(|name| directory.data().join(name));
+    for path in &paths {
+        fs::create_dir(path).unwrap();
+    }
+    Broker::start(&directory, &[]).stop();
+    assert_eq!(paths.map(|path| path.exists()), [true, true, false]);
+}
+
+#[test]
+fn a_new_replica_is_created_although_another_log_directory_is_offline() {
+    let (first, second, port) = (Directory::new(), Directory::new(), free_port());
+    let names = "controller.listener.names=CONTROLLER";
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
+    let leader = Broker::start(
+        &first,
+        &[
+            "node.id=1",
+            "process.roles=broker,controller",
+            names,
+            &listeners,
+        ],
+    );
+    let failing = second.path().join("failing");
+    let log_dirs = format!("log.dirs={},{}", second.data().display(), failing.display());
+    let controller = format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}");
+    let settings = [
+        "node.id=2",
+        "process.roles=broker",
+        names,
+        &controller,
+        &log_dirs,
+    ];
+    Broker::start(&second, &settings).stop();
+    let mut client = leader.client();
+    let topic = topic_on(&mut client, "t", &[1, 2]);
+    fs::remove_dir_all(&failing).unwrap();
+    fs::write(&failing, "").unwrap();
+    let follower = Broker::start(&second, &settings);
+    until(
+        || partition(&mut client, &topic).map(|state| state.isr_nodes.len()),
+        |in_sync| *in_sync == Some(2),
+    );
+    assert!(second.data().join("t-0").exists(), "{}", follower.said());
 }

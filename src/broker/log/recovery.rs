@@ -145,14 +145,15 @@ impl std::error::Error for LoadError {}
 /// # Errors
 /// A file could not be read, or is none of ours. Nothing may be cut or deleted then.
 pub fn load(config: LogConfig, files: Files<'_>, now: Timestamp) -> Result<Loaded, LoadError> {
-    load_replica(config, files, None, now)
+    load_replica(config, files, None, Offset(0), now)
 }
 
-/// [`load`] for a log that may be committed only up to `high_watermark`.
+/// [`load`] for a log that may be committed only up to `high_watermark`, and is compacted up to `cleaned`.
 pub(crate) fn load_replica(
     config: LogConfig,
     mut files: Files<'_>,
     high_watermark: Option<Offset>,
+    cleaned: Offset,
     now: Timestamp,
 ) -> Result<Loaded, LoadError> {
     if let Some(huge) = files
@@ -174,6 +175,7 @@ pub(crate) fn load_replica(
     let mut loading = Loading {
         now,
         is_sound,
+        cleaned,
         given_up: Vec::new(),
         found: Vec::new(),
         rebuilt: Vec::new(),
@@ -195,6 +197,8 @@ struct Loading<'a> {
     files: Files<'a>,
     /// Its batches need not be checked: this process has written them, or has checked them before.
     is_sound: bool,
+    /// The cleaner's checkpoint.
+    cleaned: Offset,
     /// Segments that lie wholly behind the cut.
     given_up: Vec<Offset>,
     now: Timestamp,
@@ -500,6 +504,7 @@ impl Loading<'_> {
     /// in sync. The only copy of a log keeps what it has.
     ///
     /// Compaction leaves gaps, too, but only in closed segments, and closing ends with the snapshot after the segment.
+    /// Snapshots can be deleted or left unwritten on a full disk, so the cleaner's checkpoint counts as well.
     /// A gap that was copied from a compacted leader just before the crash cannot be told apart, and is fetched again.
     fn has_lost_end(&self, at: usize, end: Offset, log_start: Offset) -> bool {
         let files = &self.files;
@@ -508,10 +513,11 @@ impl Loading<'_> {
         };
         let is_gap = end >= files.recovery_point && end.max(log_start) < next.base;
         let is_closed = || {
-            files
-                .snapshots
-                .iter()
-                .any(|(offset, _)| *offset == next.base)
+            next.base <= self.cleaned
+                || files
+                    .snapshots
+                    .iter()
+                    .any(|(offset, _)| *offset == next.base)
         };
         let is_ignored = self.config.compact && planted(Mutation::CompactedGapKept);
         files.is_replicated && is_gap && !is_closed() && !is_ignored

@@ -3,14 +3,16 @@
 use super::boot::{
     Directory, StartError, at, name_of_twin, parse_future_directory, parse_partition_directory,
 };
-use crate::io::Disk;
+use crate::io::{Disk, OpenMode};
+use crate::log::{self, FileKind};
 use crate::metadata;
 use crate::shard::{FoundDirectory, Shard, owner_of};
 use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::quarantine::EntryName;
-use crate::types::{PartitionId, Uuid};
-use std::path::PathBuf;
+use crate::types::{Offset, PartitionId, Uuid};
+use std::io;
+use std::path::{Path, PathBuf};
 
 /// Tells the shards which partitions have a directory.
 pub(super) fn remember_partitions(
@@ -41,7 +43,7 @@ pub(super) fn remember_partitions(
                 copies.extend(key.map(|key| (key, log_dir, path)));
                 continue;
             }
-            if entry.name.ends_with("-delete") {
+            if is_deleted_partition(&entry.name) {
                 files::remove_directory_with_files(disk, &path)
                     .map_err(|error| at(&path, &error))?;
                 continue;
@@ -63,13 +65,17 @@ pub(super) fn remember_partitions(
                     shards[0].note_quarantine_entry();
                     continue;
                 }
-                known.insert(key, path);
+                known.insert(key, path.clone());
             }
             let found = FoundDirectory {
                 topic: topic.into(),
                 log_dir,
                 remembered: directory.remembered(topic, index),
             };
+            // Opening the partition reports a directory that cannot be read.
+            if is_wiped(disk, &path, found.remembered.recovery_point).unwrap_or(false) {
+                shards[0].note_wiped_log(id);
+            }
             // Without a topic id any shard may turn out to be the owner.
             for shard in &mut *shards {
                 if stored.is_none() || shard.id().0 == 0 || shard.id() == owner_of(id, count) {
@@ -85,4 +91,30 @@ pub(super) fn remember_partitions(
         }
     }
     Ok(())
+}
+
+/// `<topic>-<partition>.<hex>-delete`, as brokers name it. An operator's `do-not-delete` is not.
+fn is_deleted_partition(name: &str) -> bool {
+    name.strip_suffix("-delete")
+        .and_then(|stem| stem.rsplit_once('.'))
+        .is_some_and(|(_, unique)| {
+            unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())
+        })
+}
+
+/// Whether all segments of a log that was synced up to `recovery_point` were deleted or emptied by hand. Retention
+/// leaves an empty segment at the log's end instead.
+fn is_wiped(disk: &dyn Disk, directory: &Path, recovery_point: Offset) -> io::Result<bool> {
+    if recovery_point == Offset(0) {
+        return Ok(false);
+    }
+    for file in disk.list(directory)?.iter().rev() {
+        if let Some((base, FileKind::Log, _)) = log::parse_file_name(&file.name) {
+            let segment = disk.open(&directory.join(&file.name), OpenMode::Read)?;
+            if base >= recovery_point || disk.info(&segment)?.length > 0 {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }

@@ -17,12 +17,14 @@ use crate::batch::TimeSampling;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::limits;
 use crate::log::LogConfig;
-use crate::metadata::{Image, NO_LEADER, Resource, Topic};
+use crate::metadata::{self, Image, NO_LEADER, Resource, Topic, UNASSIGNED_DIRECTORY};
 use crate::metrics::Traffic;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::{self, Reason};
 use crate::store::{LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, Timestamp, Uuid};
+use crate::types::{
+    LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, Timestamp, Uuid,
+};
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -326,6 +328,9 @@ impl Shard {
                         .first()
                         .copied()
                         .filter(|_| self.partitions.image_offset.0 < 0)
+                        .filter(|_| {
+                            !is_new_follower(assigned, self.partitions.config.node_id, assigned_to)
+                        })
                 })
                 .unwrap_or_else(|| {
                     emptiest(
@@ -603,6 +608,14 @@ impl Shard {
         self.partitions.free_slots.push(slot);
         partition
     }
+}
+
+/// Whether a replica was never placed in a log directory, and cannot be elected before it has fetched the log.
+fn is_new_follower(partition: &metadata::Partition, node: NodeId, directory: Uuid) -> bool {
+    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    directory == UNASSIGNED_DIRECTORY
+        && partition.replicas.len() > 1
+        && !candidates.iter().any(|nodes| nodes.contains(&node))
 }
 
 /// The log directory for a new partition: where the fewest are, as in Kafka, but for those that are cordoned or have

@@ -8,7 +8,7 @@ use super::quarantine::QuarantineEvent;
 use super::{Change, Outbox, ReturnTo, Shard, Waiting};
 use crate::metadata::Topic;
 use crate::mutation::{Mutation, planted};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::Reason;
 use crate::store::{Remembered, Task, TaskOutcome};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, Uuid};
@@ -32,6 +32,8 @@ type Candidates = Vec<(PartitionId, FoundDirectory)>;
 #[derive(Default)]
 pub(super) struct Inventory {
     by_name: SortedMap<(Arc<str>, PartitionIndex), Candidates>,
+    /// Replicas whose directory has lost all its records.
+    wiped: SortedSet<PartitionId>,
 }
 
 impl Inventory {
@@ -82,6 +84,11 @@ impl Shard {
             .push((id, found));
     }
 
+    /// The start has found a partition's directory without the records that it had (shard 0).
+    pub(crate) fn note_wiped_log(&mut self, id: PartitionId) {
+        self.found.wiped.insert(id);
+    }
+
     /// Whether the start has not found a replica's log, and no failed directory may hold it (shard 0, before the first
     /// image).
     pub(crate) fn has_lost_log(&self, topic: &Topic, index: PartitionIndex) -> bool {
@@ -92,7 +99,12 @@ impl Shard {
             || assigned.any(|(id, directory)| {
                 *id == node && self.partitions.placement.find(*directory).is_some()
             });
-        was_searched && self.found.find(topic, index, node).is_none()
+        let id = PartitionId {
+            topic: topic.id,
+            index,
+        };
+        self.found.wiped.contains(&id)
+            || was_searched && self.found.find(topic, index, node).is_none()
     }
 
     /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).

@@ -262,16 +262,18 @@ fn open_cut(
         cut,
     };
     let high_watermark = is_replicated.then_some(remembered.high_watermark);
-    let mut loaded =
-        log::load_replica(config, found, high_watermark, now).map_err(LoadFault::Log)?;
+    let mut loaded = log::load_replica(config, found, high_watermark, remembered.cleaned, now)
+        .map_err(LoadFault::Log)?;
     let active_base = loaded.log.active_segment().base;
     let active = sources.remove(&(active_base, FileKind::Log));
     drop(sources);
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
-    let has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
-        .is_some_and(|reason| quarantine::save_truncated(disk, directory, &loaded, reason, now));
+    let has_quarantined =
+        committed_loss(remembered, cut, loaded.log.log_end()).is_some_and(|reason| {
+            quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)
+        });
     if !apply(disk, directory, &loaded)? {
         tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
         loaded.log.note_unwritten_files();
@@ -317,6 +319,8 @@ fn committed_loss(before: Remembered, cut: Option<Cut>, log_end: Offset) -> Opti
     let (lost_from, reason) = match cut {
         Some(Cut::All(_)) => (before.log_start, Reason::Truncated),
         Some(_) => (log_end.max(before.log_start), Reason::Truncated),
+        // The checkpoint of the high watermark may be older than that of the recovery point, or missing.
+        None if log_end < before.recovery_point => return Some(Reason::Damaged),
         None => (log_end, Reason::Damaged),
     };
     (lost_from < before.high_watermark).then_some(reason)

@@ -300,7 +300,7 @@ impl Disk {
             is_replicated: self.is_replicated,
             cut,
         };
-        load_replica(config, files, self.high_watermark, NOW)
+        load_replica(config, files, self.high_watermark, Offset(0), NOW)
     }
 
     /// Does what a load asks for, and goes on from there.

@@ -8,7 +8,7 @@ use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind, Loaded};
 use crate::store::files;
-use crate::types::Timestamp;
+use crate::types::{Offset, Timestamp};
 use std::io::{ErrorKind, Result};
 use std::ops::Range;
 use std::path::Path;
@@ -29,11 +29,14 @@ pub(in crate::store) fn save_truncated(
     disk: &dyn Disk,
     directory: &Path,
     loaded: &Loaded,
+    recovery_point: Offset,
     reason: Reason,
     now: Timestamp,
 ) -> bool {
+    // A power failure tears nothing that was synced: there, intact batches may follow a damaged header.
+    let may_be_torn = reason == Reason::Damaged && loaded.log.log_end() >= recovery_point;
     let saved = removed_parts(disk, directory, loaded).and_then(|parts| {
-        if parts.is_empty() || reason == Reason::Damaged && is_torn_tail(disk, directory, &parts)? {
+        if parts.is_empty() || may_be_torn && is_torn_tail(disk, directory, &parts)? {
             return Ok(false);
         }
         save(disk, directory, &parts, reason, now).map(|()| true)
