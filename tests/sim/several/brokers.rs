@@ -18,6 +18,9 @@ const PATIENCE_US: u64 = 3_000_000;
 /// The pause between two questions for the leaders.
 const ASK_AGAIN_US: u64 = 200_000;
 
+/// The pause before a lost connection is opened again.
+const RECONNECT_US: u64 = 100_000;
+
 /// What was asked.
 pub enum Question<T> {
     /// Who leads.
@@ -49,6 +52,8 @@ pub struct Brokers<T> {
     /// What the conversations may end with.
     excuses: History,
     asked_us: u64,
+    /// When each broker may be called again.
+    reconnect_us: BTreeMap<i32, u64>,
 }
 
 impl<T> Brokers<T> {
@@ -69,6 +74,7 @@ impl<T> Brokers<T> {
             topic_name,
             excuses,
             asked_us: 0,
+            reconnect_us: BTreeMap::new(),
         }
     }
 
@@ -105,7 +111,13 @@ impl<T> Brokers<T> {
     /// Requests of a broker that have no answer yet, if it can be asked. It is called otherwise.
     pub fn asked(&mut self, node: i32, stage: &mut Stage<'_>) -> Option<usize> {
         let conversation = self.conversations.get_mut(&node).expect("a broker");
-        conversation.open_to(address(node), stage);
+        if self
+            .reconnect_us
+            .get(&node)
+            .is_none_or(|due_us| *due_us <= stage.now_us)
+        {
+            conversation.open_to(address(node), stage);
+        }
         conversation.is_open().then(|| conversation.unanswered())
     }
 
@@ -190,6 +202,7 @@ impl<T> Brokers<T> {
             }
         }
         if news == News::Over {
+            self.reconnect_us.insert(node, stage.now_us + RECONNECT_US);
             heard.push(Heard::Lost(node));
         }
         heard

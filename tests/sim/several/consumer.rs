@@ -74,7 +74,7 @@ impl Consumer {
             client,
             version: random.between(12, 17) as i16,
             max_wait_ms: random.magnitude(50, 1000) as i32,
-            pace_us: random.magnitude(5_000, 200_000),
+            pace_us: random.magnitude(20_000, 250_000),
             brokers: Brokers::new(&format!("consumer-{client}"), plan, TOPIC),
             positions: BTreeMap::new(),
             ledger,

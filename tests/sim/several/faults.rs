@@ -258,14 +258,17 @@ impl Schedule<'_> {
     }
 
     fn machine_faults(&mut self) {
-        for _ in 0..self.random.between(1, 6) {
+        for _ in 0..self.random.between(0, 3) {
             self.independent_fault();
         }
-        if self.random.percent(40) {
+        if self.random.percent(25) {
             self.exodus();
         }
-        if self.random.percent(40) {
+        if self.random.percent(60) {
             self.lonely_return();
+        }
+        if self.random.percent(60) {
+            self.deposition();
         }
         if self.random.percent(30) {
             self.short_life();
@@ -289,12 +292,19 @@ impl Schedule<'_> {
 
     /// A broker loses its power, and reaches only the controller when it is back.
     fn lonely_return(&mut self) {
-        let (at_us, unlucky) = (self.any_time(), self.any_member());
+        let (at_us, unlucky) = (self.early_time(), self.any_member());
         let mut ways = self.isolation(unlucky);
         ways.retain(|(from, to)| ![from, to].contains(&&host(CONTROLLER)));
-        let (down_us, cut_us) = (self.sessions(0, 1), self.sessions(2, 5));
+        let (down_us, cut_us) = (self.sessions(0, 1) / 4, self.sessions(1, 3));
         self.add(at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us));
         self.add(at_us + 1, Fault::Cut(ways, cut_us));
+    }
+
+    /// A broker that clients still reach is cut off until others lead in its place.
+    fn deposition(&mut self) {
+        let at_us = self.early_time() + self.sessions(0, 2);
+        let (machine, cut_us) = (self.any_member(), self.sessions(1, 3));
+        self.add(at_us, Fault::Cut(self.isolation(machine), cut_us));
     }
 
     /// A broker is asked to stop while it joins the cluster and opens its logs.

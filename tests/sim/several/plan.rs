@@ -236,8 +236,8 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
     let mut pairs = vec![
         ("broker.session.timeout.ms", session_ms),
         ("broker.heartbeat.interval.ms", session_ms / 5),
-        ("replica.lag.time.max.ms", random.between(1_000, 10_000)),
-        ("replica.fetch.wait.max.ms", random.between(50, 500)),
+        ("replica.lag.time.max.ms", random.magnitude(1_024, 10_000)),
+        ("replica.fetch.wait.max.ms", random.between(100, 500)),
         ("replica.fetch.backoff.ms", random.between(20, 1_000)),
         ("replica.fetch.max.bytes", random.magnitude(500, 1 << 20)),
         ("replica.socket.timeout.ms", random.between(2_000, 30_000)),

@@ -25,6 +25,8 @@ const IN_FLIGHT_MAX: u64 = 5;
 /// Batches after which a producer rests, more or less.
 const BURST_BATCHES: u64 = 40;
 const REST_US_MAX: u64 = 5_000_000;
+/// The longest pause before a refused batch is sent again.
+const BACKOFF_US_MAX: u64 = 400_000;
 
 /// What a producer may be told without a promise being broken: it asks again.
 const NEWS: [ErrorCode; 9] = [
@@ -77,6 +79,8 @@ struct Lane {
     first_number: u64,
     /// The oldest leader epoch that may have stored a batch of that producer epoch.
     leader_epoch: i32,
+    /// Nothing is sent until then.
+    retry_us: u64,
 }
 
 #[derive(Clone)]
@@ -119,7 +123,7 @@ impl Producer {
             is_idempotent,
             in_flight_max,
             version: random.between(9, 13) as i16,
-            pace_us: random.magnitude(2_000, 30_000),
+            pace_us: random.magnitude(4_000, 60_000),
             timeout_ms: (100, 3_000),
             rests_until_us: 0,
             identity: None,
@@ -207,7 +211,7 @@ impl Producer {
     fn pump(&mut self, stage: &mut Stage<'_>) {
         for partition in self.lanes.keys().copied().collect::<Vec<_>>() {
             let lane = &self.lanes[&partition];
-            if lane.sent >= lane.room(self.in_flight_max) {
+            if lane.sent >= lane.room(self.in_flight_max) || stage.now_us < lane.retry_us {
                 continue;
             }
             let Some((leader, _)) = self.brokers.leader(partition) else {
@@ -295,6 +299,8 @@ impl Producer {
                 if !error.is_none() {
                     stage.note(format_args!("{partition} #{first}: {error:?}"));
                     self.refused(at, *recipient, error);
+                    let lane = self.lanes.get_mut(partition).expect("it was sent");
+                    lane.retry_us = stage.now_us + stage.random.below(BACKOFF_US_MAX);
                     return self.brokers.find_leaders(stage);
                 }
                 self.note(*recipient, (*first, *count), result.base_offset);
