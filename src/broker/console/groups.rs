@@ -143,11 +143,8 @@ fn collect(watched: &Watched, shard: ShardId, lags: &mut Lags) -> Timestamp {
     let mut from = None;
     let mut at = Timestamp::NONE;
     let mut last_group = None;
-    'pages: loop {
-        // A shard that says nothing is not waited for again.
-        let Some(page) = (watched.standings)(shard, from.take()) else {
-            break;
-        };
+    // A shard that says nothing is not waited for again.
+    'pages: while let Some(page) = (watched.standings)(shard, from.take()) {
         at = page.at;
         for standing in page.standings {
             if room == 0 {
