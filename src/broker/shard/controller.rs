@@ -296,7 +296,8 @@ impl Controller {
                 updates,
                 validate_only,
             } => {
-                let min_isr = config.topic_defaults.insync_replicas_min;
+                let from_file = config.with_dynamic(&SortedMap::new(), &SortedMap::new());
+                let min_isr = from_file.topic_defaults.insync_replicas_min;
                 metadata::update_features_for(
                     &self.state,
                     self.node,
