@@ -138,6 +138,21 @@ fn a_compacted_replica_keeps_its_records_without_producer_snapshots() {
     three.start_broker(2);
     three.wait_for_leader(&topic, 2);
     assert_eq!(ending_with(&log, ".log").len(), 3);
+
+    // Without the checkpoints as well the gap is ambiguous, and what follows it is quarantined.
+    three.take(2).kill();
+    let log_dir = log.parent().unwrap();
+    for file in [
+        ending_with(&log, ".snapshot"),
+        ending_with(log_dir, "-checkpoint"),
+    ]
+    .concat()
+    {
+        fs::remove_file(file).unwrap();
+    }
+    three.start_broker(2);
+    let entries = ending_with(log_dir, "-damaged-stray");
+    assert_eq!(ending_with(&entries[0], ".log").len(), 2);
 }
 
 #[test]

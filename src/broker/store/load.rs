@@ -270,8 +270,14 @@ fn open_cut(
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
-    let has_quarantined =
-        committed_loss(remembered, cut, loaded.log.log_end()).is_some_and(|reason| {
+    // Without checkpoints, recovery may have taken a gap left by compaction for a segment's lost end.
+    let is_uncertain = cut.is_none()
+        && remembered.high_watermark == Offset(0)
+        && loaded.log.config().compact
+        && !loaded.drop_segments.is_empty();
+    let has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
+        .or(is_uncertain.then_some(Reason::Damaged))
+        .is_some_and(|reason| {
             quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)
         });
     if !apply(disk, directory, &loaded)? {
