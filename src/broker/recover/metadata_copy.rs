@@ -49,6 +49,8 @@ pub(super) fn contains(disk: &dyn Disk, path: &Path, own: &State, copy: &State) 
             earlier.position == copy.position
                 && earlier.image.topics().eq(copy.image.topics())
                 && earlier.image.brokers().eq(copy.image.brokers())
+// Two starts from the same log differ only in their incarnation ids.
+&& earlier.image.controllers().eq(copy.image.controllers())
         }
         // That part of the log has been replaced by a snapshot.
         Ok(None) | Err(_) => true,
