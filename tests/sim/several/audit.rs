@@ -7,7 +7,8 @@ use super::ledger::{Ledger, View};
 use super::metadata_log::MetadataLog;
 use super::plan::Plan;
 use super::replicas::{Replicas, describe, partitions};
-use super::{COMPACTED, TOPIC};
+use super::{COMPACTED, TOPIC, stored};
+use crate::disk::SimDisk;
 use crate::world::World;
 use millstream::metadata::{Image, OFFSETS_TOPIC_NAME};
 use millstream::server::Worker;
@@ -123,6 +124,21 @@ impl Audit {
         let node = NodeId(ledger.views[machine].node);
         if registered_machine(&ledger.image, node) == Some(machine) {
             self.elections.damage(node);
+        }
+    }
+
+    /// A machine has got other disks.
+    pub fn disks_swapped(&mut self, machine: usize, disk: &SimDisk) {
+        self.damage(machine);
+        let ledger = self.ledger.borrow();
+        let node = NodeId(ledger.views[machine].node);
+        if registered_machine(&ledger.image, node) != Some(machine) {
+            return;
+        }
+        for (topic, key, partition) in partitions(&ledger.image) {
+            if !stored::exists(disk, topic, key.1) {
+                self.elections.erase(node, key, partition);
+            }
         }
     }
 

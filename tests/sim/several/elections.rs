@@ -26,6 +26,8 @@ struct History {
     damaged: BTreeSet<NodeId>,
     /// Every candidate has shut down uncleanly since the last election.
     is_exhausted: bool,
+    /// The only damaged replica, if its log is gone altogether and the assignment has not changed since.
+    erased: Option<NodeId>,
     /// From `cluster recover` until the partition has a leader: whether an intact candidate has survived.
     has_survivor: Option<bool>,
 }
@@ -36,6 +38,19 @@ impl Elections {
         self.unreported.insert(node);
         for history in self.partitions.values_mut() {
             history.damaged.insert(node);
+            history.erased = None;
+        }
+    }
+
+    /// A damaged broker has no log of the partition any more.
+    pub fn erase(&mut self, node: NodeId, key: PartitionKey, partition: &Partition) {
+        let history = self.partitions.entry(key).or_default();
+        let damaged = partition
+            .replicas
+            .iter()
+            .filter(|replica| history.damaged.contains(replica));
+        if partition.replicas.len() > 1 && damaged.eq([&node]) {
+            history.erased = Some(node);
         }
     }
 
@@ -74,6 +89,9 @@ impl Elections {
                 if before == after {
                     continue;
                 }
+                history
+                    .erased
+                    .take_if(|_| before.replicas != after.replicas);
                 let is_unclean_allowed = ledger.allows_unclean_election(&topic.name, index.0);
                 if !is_unclean_allowed && history.has_survivor.is_none() {
                     change.check_candidates(min_isr(next, &topic.name, after));
@@ -97,6 +115,9 @@ impl Elections {
             let is_damaged =
                 |node: &NodeId| self.unreported.contains(node) || !after.isr.contains(node);
             history.damaged.retain(is_damaged);
+            history
+                .erased
+                .take_if(|node| !history.damaged.contains(node));
         }
         let is_fenced = |node: &NodeId| next.broker(*node).is_some_and(|broker| broker.fenced);
         self.restarted.retain(is_fenced);
@@ -148,6 +169,10 @@ impl History {
         assert!(
             is_unclean_allowed || self.is_exhausted && is_last_damaged,
             "an unclean election that nobody allowed: {change}"
+        );
+        assert!(
+            is_unclean_allowed || self.erased != Some(leader),
+            "a replica without its log is elected over intact ones: {change}"
         );
         true
     }

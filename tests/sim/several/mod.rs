@@ -22,6 +22,7 @@
 //! 1. An unclean election that the operator asked for or enabled.
 //! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). With
 //!    `min.insync.replicas=1` one power failure is enough, if the other replicas leave the ISR before it is noticed.
+//!    A leader whose log is gone altogether must yield to the intact replicas.
 //! 3. The first election after `cluster recover`, if every candidate is damaged.
 //!
 //! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
@@ -99,6 +100,7 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
     (Mutation::CompactedGapKept, Theme::Compaction),
     (Mutation::TombstoneMissed, Theme::Compaction),
     (Mutation::AdoptedWithoutTopicId, Theme::Topics),
+    (Mutation::LostLogElected, Theme::Disks),
     (Mutation::OwnShutdownAssumedClean, Theme::Disks),
     (Mutation::BrokerEpochFromImage, Theme::Duplicates),
     (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),

@@ -27,6 +27,14 @@ pub fn directory(log: &LogReport) -> PathBuf {
     Path::new(LOG_DIRS[log.log_dir]).join(format!("{}-{}", log.topic, log.partition))
 }
 
+/// Whether any log directory has that partition.
+pub fn exists(disk: &SimDisk, topic: &str, index: i32) -> bool {
+    let name = format!("{topic}-{index}");
+    LOG_DIRS
+        .iter()
+        .any(|log_dir| disk.list(&Path::new(log_dir).join(&name)).is_ok())
+}
+
 /// The segments of a log, concatenated.
 pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
     let directory = directory(log);

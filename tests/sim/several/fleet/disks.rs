@@ -66,7 +66,11 @@ impl Fleet<'_> {
         let starts = match swap.contents {
             Contents::OtherCluster(starts) => starts,
             _ if machine == CONTROLLER && swap.first_log_dir == 0 => 1,
-            _ => return self.audit.damage(machine),
+            _ => {
+                return self
+                    .audit
+                    .disks_swapped(machine, &self.world.machines[machine].disk);
+            }
         };
         self.machines[machine].disks.original = original;
         if swap.contents == Contents::Backup {
