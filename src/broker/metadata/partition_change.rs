@@ -216,7 +216,9 @@ impl<'a> PartitionChange<'a> {
         if let Some(leader) = in_order.into_iter().find(|id| is_whole(*id)) {
             if self.elr.contains(&leader) {
                 self.isr = vec![leader];
-                self.elr.retain(|id| *id != leader);
+                // A leader that may commit alone leaves the other eligible replicas behind.
+                let commits_alone = self.in_sync_min() <= 1;
+                self.elr.retain(|id| *id != leader && !commits_alone);
             }
             return leader;
         }

@@ -194,3 +194,15 @@ fn out_of_range_ids_and_offsets_do_no_harm() {
         Offset(i64::MAX)
     );
 }
+
+#[test]
+fn a_leader_that_may_commit_alone_leaves_no_eligible_replica() {
+    let mut world = World::of(2);
+    world.configure("min.insync.replicas", "2");
+    world.lose(&[1]);
+    world.lose(&[2]);
+    world.configure("min.insync.replicas", "1");
+    assert_eq!(world.standing(), (-1, vec![], vec![1, 2]));
+    restart(&mut world, 2, 2, true);
+    assert_eq!(world.standing(), (2, vec![2], vec![]));
+}
