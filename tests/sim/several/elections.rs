@@ -84,6 +84,7 @@ impl Elections {
                     before,
                     after,
                     restarted: &self.restarted,
+                    is_empty: ledger.is_empty(key),
                 };
                 history.is_exhausted |= change.exhausts_candidates();
                 if before == after {
@@ -146,11 +147,14 @@ impl History {
         if leader == NO_LEADER {
             return false;
         }
+        let is_last_damaged = self
+            .last_leader
+            .is_some_and(|last| self.damaged.contains(&last));
         if let Some(has_survivor) = self.has_survivor {
             let is_unclean = is_unclean_allowed && !is_candidate(change.before, leader);
             return !has_survivor
                 || is_unclean
-                || self.is_exhausted && self.damaged.contains(&leader);
+                || self.is_exhausted && (is_last_damaged || self.damaged.contains(&leader));
         }
         // The request that adds a replica to the ISR may complete a reassignment and make it the leader.
         let has_just_joined = change.before.leader != NO_LEADER
@@ -160,14 +164,12 @@ impl History {
         if !self.is_exhausted && (is_candidate(change.before, leader) || has_just_joined) {
             return false;
         }
-        let is_last_damaged = self
-            .last_leader
-            .is_some_and(|last| self.damaged.contains(&last));
+
         if self.last_leader == Some(leader) && !is_last_damaged {
             return false;
         }
         assert!(
-            is_unclean_allowed || self.is_exhausted && is_last_damaged,
+            is_unclean_allowed || self.is_exhausted && (is_last_damaged || change.is_empty),
             "an unclean election that nobody allowed: {change}"
         );
         assert!(
@@ -184,6 +186,8 @@ struct Change<'a> {
     before: &'a Partition,
     after: &'a Partition,
     restarted: &'a BTreeSet<NodeId>,
+    /// Nothing is committed, so the last leader may never have created its log.
+    is_empty: bool,
 }
 
 impl Change<'_> {

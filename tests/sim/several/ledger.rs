@@ -105,6 +105,12 @@ impl Ledger {
         self.partitions.entry(key).or_default()
     }
 
+    /// Whether the partition has no committed record.
+    pub fn is_empty(&self, key: PartitionKey) -> bool {
+        let promises = &self.partitions[&key];
+        promises.high_watermark == 0 && promises.end() == 0
+    }
+
     /// The broker at that host (see `Brokers`), which is sent a request now.
     pub fn recipient(&self, host: i32, key: PartitionKey) -> Recipient {
         let view = &self.views[host as usize - 1];
