@@ -208,9 +208,33 @@ fn a_broker_that_is_killed_while_a_partition_moves_has_all_of_it() {
             consume(&broker) == lines(0..written),
             "round {round}: records are missing"
         );
+        // A kill between the two renames leaves two equal logs, and the start keeps the second as a stray.
+        for entry in std::fs::read_dir(&two.dirs[1]).unwrap() {
+            let path = entry.unwrap().path();
+            if path.to_string_lossy().ends_with("-stray") {
+                std::fs::remove_dir_all(path).unwrap();
+            }
+        }
         // What had begun goes on. Both directories have the partition for a moment.
         let placed = || (two.remains(), two.place("t-0").is_some());
         until(placed, |it| *it == (0, true));
     }
     broker.stop();
+}
+
+#[test]
+fn a_move_resumes_from_a_copy_that_has_no_topic_id_yet() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+    broker.stop();
+    let to = 1 - two.place("t-0").unwrap();
+    std::fs::create_dir(two.dirs[to].join(format!("t-0.{:032x}-future", 7))).unwrap();
+    let broker = two.start(&[]);
+    until(
+        || (two.remains(), two.place("t-0")),
+        |state| *state == (0, Some(to)),
+    );
+    assert_eq!(consume(&broker), lines(0..10));
 }

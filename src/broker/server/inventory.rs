@@ -39,8 +39,7 @@ pub(super) fn remember_partitions(
             let path = path.join(&entry.name);
             if let Some((name, index)) = parse_future_directory(&entry.name) {
                 let topic = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
-                let key = topic.map(|topic| (PartitionId { topic, index }, name.to_owned()));
-                copies.extend(key.map(|key| (key, log_dir, path)));
+                copies.push((topic, name.to_owned(), index, log_dir, path));
                 continue;
             }
             if is_deleted_partition(&entry.name) {
@@ -85,8 +84,12 @@ pub(super) fn remember_partitions(
         }
     }
     // Partitions that were moving to another log directory go on.
-    for ((id, topic), log_dir, copy) in copies {
-        if known.contains_key(&(id, topic)) {
+    for (topic, name, index, log_dir, copy) in copies {
+        // A copy that was interrupted before it had its topic id belongs to the partition of its name.
+        let source = known.keys().find(|(id, known_name)| {
+            id.index == index && *known_name == name && topic.is_none_or(|topic| topic == id.topic)
+        });
+        if let Some(&(id, _)) = source {
             shards[owner_of(id, count).0 as usize].resume_move(id, log_dir, Some(copy));
         }
     }
