@@ -174,6 +174,29 @@ fn tombstones_stay_until_all_replicas_are_in_the_isr() {
 }
 
 #[test]
+fn a_lagging_replica_keeps_its_log_if_unclean_elections_are_enabled() {
+    let mut settings = EAGER_CLEANER.to_vec();
+    settings.push("unclean.leader.election.enable=true");
+    let mut three = Three::start(&settings);
+    let topic = three.topic_on("t", &[1, 2]);
+    let mut client = three.client(1);
+    for key in ["a", "b", "c"] {
+        put(&mut client, &topic, key, Some("value"));
+    }
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    wait_for_isr(&three, 1, &topic, 1);
+    put(&mut client, &topic, "filler", Some("outdated"));
+    compact_away(&three, &topic, &[1], "outdated");
+    three.start_broker(2);
+    wait_for_isr(&three, 1, &topic, 2);
+    for entry in fs::read_dir(directory.parent().unwrap()).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        assert!(!name.ends_with("-stray"), "the log was discarded: {name}");
+    }
+}
+
+#[test]
 fn a_deleted_key_does_not_return_with_a_restored_replica() {
     let mut three = Three::start(&EAGER_CLEANER);
     let topic = three.topic_on("t", &[1, 2]);

@@ -509,7 +509,8 @@ impl Shard {
     }
 
     /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
-    /// the leader has already removed.
+    /// the leader has already removed. Never with unclean elections enabled: a replica that discarded its log could
+    /// be elected in the middle of the copy.
     pub(crate) fn may_miss_tombstones(
         &mut self,
         now: Now,
@@ -519,6 +520,7 @@ impl Shard {
         self.partitions.serving(id).is_ok_and(|(_, partition)| {
             let retention_ms = partition.config.delete_retention_ms;
             partition.config.cleanup_policy.compact
+                && !partition.config.unclean_leader_election
                 && partition
                     .store
                     .may_miss_tombstones(records, retention_ms, now)
