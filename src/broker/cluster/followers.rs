@@ -114,7 +114,7 @@ impl Followers {
         }
     }
 
-    /// Sets the cluster id that fetches carry, so that a broker of another cluster refuses them.
+    /// Sets the cluster id that fetches carry, so that a Millstream broker of another cluster refuses them.
     pub(super) fn set_cluster_id(&mut self, cluster_id: Arc<str>) {
         self.cluster_id = Some(cluster_id);
     }
