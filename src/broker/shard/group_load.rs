@@ -26,6 +26,12 @@ pub(super) struct Load {
 }
 
 impl Coordinators {
+    /// Whether a load can take its next step.
+    #[inline]
+    pub(super) fn has_ready_loads(&self, partitions: &Partitions) -> bool {
+        !self.group_loads.is_empty() || !partitions.internal_reads.is_empty()
+    }
+
     /// Begins to load a partition's groups; they go on with the round's end.
     pub(super) fn load_groups(&mut self, partitions: &mut Partitions, slot: u32) {
         let partition = partitions.slot(slot);

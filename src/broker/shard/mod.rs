@@ -389,8 +389,10 @@ impl Shard {
 
     /// A round of events has been dealt with: what they brought together is begun together.
     pub fn end_round(&mut self, now: Now, out: &mut Outbox) {
-        self.coordinators
-            .go_on_loading_groups(&mut self.partitions, now, out);
+        if self.coordinators.has_ready_loads(&self.partitions) {
+            self.coordinators
+                .go_on_loading_groups(&mut self.partitions, now, out);
+        }
         self.coordinators
             .tell_groups_of_topics(&mut self.partitions, now, out);
         self.partitions.drive(now, out);

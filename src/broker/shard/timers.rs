@@ -74,9 +74,10 @@ impl Shard {
                 .group_timers
                 .first()
                 .map(|(due_us, _)| *due_us),
-            Timer::GroupLoad => (!self.coordinators.group_loads.is_empty()
-                || !self.partitions.internal_reads.is_empty())
-            .then_some(0),
+            Timer::GroupLoad => self
+                .coordinators
+                .has_ready_loads(&self.partitions)
+                .then_some(0),
             Timer::Retention => self.retention.poll_timeout(),
             Timer::OfflineReplicas => self.missing.poll_timeout(),
             Timer::Moves => self.moves.poll_timeout(),
