@@ -145,7 +145,12 @@ impl Retention {
         let store = &mut partition.store;
         if !is_begun {
             // Settings may change before the first round, too, but only deleted records go.
-            store.trim(None, i64::MAX, now, &mut out.operations);
+            if store.durable_log_start() < store.log().log_start() {
+                // The checkpoint may lack space, which rolling a fully deleted segment frees.
+                store.trim(None, i64::MAX, now, &mut out.operations);
+            } else {
+                store.remove_before_start(&mut out.operations);
+            }
         } else if store.trim(rules.as_ref(), idle_ms, now, &mut out.operations) {
             out.send_control(partition.log_start());
         }
