@@ -246,14 +246,29 @@ impl Schedule<'_> {
         let topic = self.random.pick(&self.plan.owned_topics);
         let machine = *self.random.pick(&topic.replicas) as usize - 1;
         let mut at_us = self.early_time();
+        let is_flapping = !topic.is_recreated && self.random.one_in(2);
+        let pace_us = if is_flapping {
+            SECOND_US / 2
+        } else {
+            2 * SECOND_US
+        };
         while at_us < self.plan.duration_us {
-            let down_us = self.random.magnitude(SECOND_US / 4, 8 * SECOND_US);
-            if self.random.percent(70) {
-                self.add(at_us, Fault::PowerLossAtRoll(machine, down_us));
+            let down_us = if is_flapping {
+                self.random.below(pace_us)
+            } else {
+                self.random.between(pace_us / 4, 2 * pace_us)
+            };
+            if self.random.percent(80) {
+                let fault = if topic.is_recreated {
+                    Fault::Crash(machine, Crash::PowerLoss, down_us)
+                } else {
+                    Fault::PowerLossAtRoll(machine, down_us)
+                };
+                self.add(at_us, fault);
             } else {
                 self.restart(at_us, machine, down_us);
             }
-            at_us += down_us + self.random.between(2 * SECOND_US, 4 * SECOND_US);
+            at_us += down_us + self.random.between(pace_us, 2 * pace_us);
         }
     }
 

@@ -83,7 +83,7 @@ const HEALED_US_MAX: u64 = 60_000_000;
 
 const SEEDS: u64 = 30;
 /// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
-const MUTATION_SEEDS: u64 = 400;
+const MUTATION_SEEDS: u64 = 1_000;
 
 /// Planted bugs, each with the theme whose seeds are searched.
 const MUTATIONS: &[(Mutation, Theme)] = &[

@@ -95,9 +95,11 @@ impl Operator {
         let pending = (TIMEOUT_US, (action, target.clone()));
         match action {
             Action::Reassign => {
-                stage.random.shuffle(&mut self.nodes);
-                let count = stage.random.between(1, REPLICAS_MAX) as usize;
-                let request = reassignment(target, Some(self.nodes[..count].to_vec()));
+                // The first broker stays up in an outage, and with it every partition that it has.
+                let mut nodes = self.nodes[usize::from(stage.random.percent(70))..].to_vec();
+                stage.random.shuffle(&mut nodes);
+                nodes.truncate(stage.random.between(1, REPLICAS_MAX) as usize);
+                let request = reassignment(target, Some(nodes));
                 self.brokers.ask(host, stage, 0, &request, pending);
             }
             Action::Cancel => {

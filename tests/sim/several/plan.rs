@@ -194,11 +194,15 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
     let mut replicas: Vec<i32> = machines.map(|machine| plan.node(machine).0).collect();
     random.shuffle(&mut replicas);
     replicas.truncate(random.between(2, REPLICAS_MAX) as usize);
+    let is_recreated = name == SCRATCH && plan.has(Theme::Topics);
+    // A log that never rolls is never synced.
+    let segment_bytes = if is_recreated && random.percent(70) {
+        1 << 20
+    } else {
+        random.between(1_024, 2_000)
+    };
     let mut settings = vec![
-        (
-            "internal.segment.bytes",
-            random.between(1_024, 2_000).to_string(),
-        ),
+        ("internal.segment.bytes", segment_bytes.to_string()),
         ("retention.ms", "-1".into()),
         (
             "min.insync.replicas",
@@ -210,7 +214,7 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
             (is_unclean && random.one_in(2) && name != COMPACTED).to_string(),
         ),
     ];
-    if random.one_in(4) {
+    if random.one_in(8) {
         settings.push(("flush.messages", "7".into()));
     }
     if name == COMPACTED {
@@ -219,7 +223,7 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
             ("min.cleanable.dirty.ratio", "0.01".into()),
             (
                 "delete.retention.ms",
-                random.magnitude(100, 2_000).to_string(),
+                random.pick(&[100, 1_000, 60_000, 60_000]).to_string(),
             ),
         ]);
     }
@@ -227,7 +231,7 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
         name,
         replicas,
         settings,
-        is_recreated: name == SCRATCH && plan.has(Theme::Topics),
+        is_recreated,
         is_queue: random.percent(if is_unclean { 70 } else { 10 }),
     }
 }
@@ -256,7 +260,7 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
         ("min.insync.replicas", plan.min_in_sync),
     ];
     if plan.has(Theme::Compaction) {
-        pairs.push(("log.cleaner.backoff.ms", random.between(200, 1_000)));
+        pairs.push(("log.cleaner.backoff.ms", random.magnitude(256, 8_000)));
     }
     if plan.has(Theme::Budget) {
         // A shard's budget is never less than the largest request.
