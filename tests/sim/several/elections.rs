@@ -93,6 +93,11 @@ impl Elections {
                 history
                     .erased
                     .take_if(|_| before.replicas != after.replicas);
+                let removed = before
+                    .replicas
+                    .iter()
+                    .filter(|node| !after.replicas.contains(node));
+                history.damaged.extend(removed);
                 let is_unclean_allowed = ledger.allows_unclean_election(&topic.name, index.0);
                 if !is_unclean_allowed && history.has_survivor.is_none() {
                     change.check_candidates(min_isr(next, &topic.name, after));

@@ -15,9 +15,9 @@
 //!
 //! # Legitimate losses
 //!
-//! A *candidate* is a member of a partition's ISR or ELR. A replica is *damaged* from a power failure, or the exchange
-//! of a disk or of its machine, until it joins the ISR again. A committed record that nobody deleted may be lost only
-//! in these elections, the first two of which lose it in Apache Kafka too:
+//! A *candidate* is a member of a partition's ISR or ELR. A replica is *damaged* from a power failure, its removal, or
+//! the exchange of a disk or of its machine, until it joins the ISR again. A committed record that nobody deleted may
+//! be lost only in these elections, the first two of which lose it in Apache Kafka too:
 //!
 //! 1. An unclean election that the operator asked for or enabled.
 //! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). With
