@@ -44,7 +44,7 @@ struct Update {
 
 enum Phase {
     Idle,
-    /// Images wait until that time; no longer once the write has stalled.
+    /// A write in flight. Images wait for it until the deadline, which is `None` once it has stalled.
     Writing(Box<Update>, Option<u64>),
     /// The write is retried at that time.
     Failed(Box<Update>, u64),

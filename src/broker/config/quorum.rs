@@ -16,7 +16,7 @@ const SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The controllers that decide about a broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Controllers {
-    /// This node itself and nobody else.
+    /// This node is the only controller.
     Own,
     /// Other nodes. At least one of them is found at these addresses.
     Others(Vec<Address>),

@@ -353,7 +353,7 @@ impl Log {
     }
 
     /// The epoch that a follower sends with its fetch: that of its last record. A log whose records are all deleted
-    /// can diverge too, so it names the epoch in force at its end or, if that is lost, the oldest possible one.
+    /// can diverge too, so it names the epoch of its end offset or, if that is lost, the oldest possible one.
     pub(crate) fn last_fetched_epoch(&self) -> LeaderEpoch {
         let is_emptied = self.log_start == self.log_end && self.log_end > Offset(0);
         if is_emptied && !planted(Mutation::EmptiedLogNamesNoEpoch) {

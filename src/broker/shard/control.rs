@@ -28,21 +28,21 @@ pub(super) struct ControlPlane {
 /// A shard's message to the control plane.
 #[derive(Debug)]
 pub enum ControlMessage {
-    /// A log is durable up to there, sent to shard 0, which keeps the checkpoint.
+    /// Checkpoint the recovery point of a log.
     Durable {
         log_dir: usize,
         topic: Arc<str>,
         partition: PartitionId,
         recovery_point: Offset,
     },
-    /// A log is compacted up to there, sent to shard 0, which keeps the checkpoint.
+    /// Checkpoint the offset up to which a log is compacted.
     Cleaned {
         log_dir: usize,
         topic: Arc<str>,
         partition: PartitionId,
         cleaned: Offset,
     },
-    /// A log begins there, sent to shard 0, which keeps the checkpoint.
+    /// Checkpoint the start offset of a log.
     LogStart {
         log_dir: usize,
         topic: Arc<str>,
@@ -50,13 +50,13 @@ pub enum ControlMessage {
         log_start: Offset,
         first_segment: Offset,
     },
-    /// A log of the sender is about to be cut: the checkpoints forget what goes (to shard 0).
+    /// Lower the checkpoints of a log before its truncation. The response is `CutNoted`.
     Cut { from: ShardId, log: CutLog },
-    /// A log of the sender is about to lie in another log directory, whose checkpoints are to know it (to shard 0).
+    /// Add a log to the checkpoints of the directory that it moves to. The response is `PlaceNoted`.
     Place { from: ShardId, log: Box<ClosedLog> },
-    /// How far partitions with several replicas are committed, sent to shard 0, which keeps the checkpoint.
+    /// Checkpoint the high watermarks of replicated partitions.
     HighWatermarks(Vec<HighWatermark>),
-    /// To shard 0: the quarantine is to be swept.
+    /// Sweep the quarantine.
     Quarantine(super::QuarantineEvent),
     /// Write the log starts of a directory now. The response is `LogStartWritten`.
     WriteLogStart {
