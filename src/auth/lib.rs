@@ -1,0 +1,1 @@
+//! TLS and SASL for Millstream's broker and clients.

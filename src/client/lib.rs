@@ -1,0 +1,1 @@
+//! The Kafka client of Millstream's tools.
