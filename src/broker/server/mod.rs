@@ -7,7 +7,6 @@
 mod boot;
 mod complaints;
 mod discover;
-mod entrance;
 mod inventory;
 mod load_estimate;
 mod member;

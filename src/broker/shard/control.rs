@@ -1,6 +1,8 @@
-//! The state that exists once per broker: the controller, checkpoint files, quota ledgers, the quarantine's sweeper
-//! and the progress of the shutdown. Shard 0 runs it; every shard reaches it by a [`ControlMessage`].
+//! The state that exists once per broker: the acceptor, the controller, checkpoint files, quota ledgers, the
+//! quarantine's sweeper and the progress of the shutdown. Shard 0 runs it; every shard reaches it by a
+//! [`ControlMessage`].
 
+use super::acceptor::Acceptor;
 use super::{
     Checkpoints, ClosedLog, Controller, CutLog, HighWatermark, Mail, Outbox, Partitions,
     checkpoints, quarantine, quotas, stop,
@@ -12,6 +14,7 @@ use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use std::sync::Arc;
 
 pub(super) struct ControlPlane {
+    pub(super) acceptor: Acceptor,
     /// On shard 0 of a broker that is its own controller.
     pub(super) controller: Option<Controller>,
     /// The broker epoch for the clean-shutdown marker.
@@ -97,6 +100,7 @@ impl ControlPlane {
         checkpoints: Checkpoints,
     ) -> ControlPlane {
         ControlPlane {
+            acceptor: Acceptor::new(config.shards),
             controller,
             broker_epoch: -1,
             checkpoints,

@@ -7,6 +7,7 @@
 //! The shard never waits. An ask whose answer needs the disk leaves a [`Gather`], which collects the
 //! parts of the answer as completions bring them.
 
+mod acceptor;
 mod admin;
 mod checkpoints;
 mod commit;
@@ -282,79 +283,74 @@ impl Shard {
         self.partitions.owner(partition)
     }
 
+    /// Handles a request from any shard.
+    pub(crate) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        match ask {
+            Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
+            Ask::Read {
+                parts,
+                isolation,
+                replicas,
+            } => self.partitions.read(from, parts, isolation, &replicas, out),
+            Ask::Replicate { follower, parts } => {
+                self.partitions
+                    .read_replica(now, from, follower, parts, out);
+            }
+            Ask::Offsets { parts, isolation } => {
+                self.partitions.offsets(from, parts, isolation, out)
+            }
+            Ask::DeleteRecords(parts, timeout_ms) => {
+                self.deletions.delete_records(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    parts,
+                    timeout_ms,
+                    out,
+                );
+            }
+            Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
+            Ask::Group { partition, call } => {
+                self.coordinators.group_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::Charge(debits) => self
+                .control
+                .charge(&self.partitions, now, from, &debits, out),
+            Ask::ChargeReplicas { way, bytes, bound } => {
+                self.control
+                    .charge_replicas(now, from, way, (bytes, bound), out);
+            }
+            Ask::Inspect(ask) => self.inspect(from, ask, out),
+            Ask::MetadataLog(ask) => self.control.read_metadata_log(now, from, ask, None, out),
+            Ask::ObserveMetadataLog(ask, reader) => {
+                self.control
+                    .read_metadata_log(now, from, ask, Some(*reader), out)
+            }
+            Ask::MetadataSnapshot(id, position) => {
+                self.control.read_metadata_snapshot(from, id, position, out);
+            }
+            Ask::Forward { .. } | Ask::ChangeInSyncSet { .. } | Ask::NoteDirectory { .. } => {
+                unreachable!("the worker routes requests for the controller to the cluster")
+            }
+            Ask::Admin(ask) => self
+                .control
+                .admin(&mut self.partitions, now, from, ask, out),
+            Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
+            Ask::Install(change) => self.install(now, from, change, out),
+        }
+    }
+
     /// Takes one message.
     pub fn handle_mail(&mut self, now: Now, mail: Mail, out: &mut Outbox) {
         match mail {
-            Mail::Ask { from, ask } => match ask {
-                Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
-                Ask::Read {
-                    parts,
-                    isolation,
-                    replicas,
-                } => self.partitions.read(from, parts, isolation, &replicas, out),
-                Ask::Replicate { follower, parts } => {
-                    self.partitions
-                        .read_replica(now, from, follower, parts, out);
-                }
-                Ask::Offsets { parts, isolation } => {
-                    self.partitions.offsets(from, parts, isolation, out)
-                }
-                Ask::DeleteRecords(parts, timeout_ms) => {
-                    self.deletions.delete_records(
-                        &mut self.partitions,
-                        now,
-                        from,
-                        parts,
-                        timeout_ms,
-                        out,
-                    );
-                }
-                Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
-                Ask::Group { partition, call } => {
-                    self.coordinators.group_call(
-                        &mut self.partitions,
-                        now,
-                        from,
-                        partition,
-                        *call,
-                        out,
-                    );
-                }
-                Ask::Charge(debits) => {
-                    self.control
-                        .charge(&self.partitions, now, from, &debits, out)
-                }
-                Ask::ChargeReplicas { way, bytes, bound } => {
-                    self.control
-                        .charge_replicas(now, from, way, (bytes, bound), out);
-                }
-                Ask::Inspect(ask) => self.inspect(from, ask, out),
-                // The worker has the conversation with controllers: an ask that it did not look at comes back to it.
-                Ask::MetadataLog(ask) => self.control.read_metadata_log(now, from, ask, None, out),
-                Ask::ObserveMetadataLog(ask, reader) => {
-                    self.control
-                        .read_metadata_log(now, from, ask, Some(*reader), out)
-                }
-                Ask::MetadataSnapshot(id, position) => {
-                    self.control.read_metadata_snapshot(from, id, position, out);
-                }
-                ask @ (Ask::Forward { .. }
-                | Ask::Admin(AdminAsk::ProducerId)
-                | Ask::ChangeInSyncSet { .. }
-                | Ask::NoteDirectory { .. }) => {
-                    out.mail
-                        .push_back((self.partitions.id, Mail::Ask { from, ask }));
-                }
-                ask @ Ask::Admin(_) if self.control.controller.is_none() => {
-                    out.mail
-                        .push_back((self.partitions.id, Mail::Ask { from, ask }));
-                }
-                Ask::Admin(ask) => self
-                    .control
-                    .admin(&mut self.partitions, now, from, ask, out),
-                Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
-                Ask::Install(change) => self.install(now, from, change, out),
-            },
+            Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
             Mail::Watch {
                 from,
                 isolation,
@@ -377,7 +373,7 @@ impl Shard {
             } => self
                 .moves
                 .place_noted(&mut self.partitions, partition, is_written, out),
-            // The worker passes it to the installer of images.
+            // The worker routes it to the cluster; a shard that runs without one has nobody to notify.
             Mail::Missing { .. } => {}
             mail => {
                 let message = mail.into_control().expect("connections are the worker's");

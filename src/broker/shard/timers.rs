@@ -21,6 +21,7 @@ macro_rules! timers {
 }
 
 timers!(
+    Accept,
     Checkpoints,
     ProducerExpiry,
     Flush,
@@ -60,6 +61,7 @@ impl Shard {
     #[inline(always)]
     fn deadline_us(&self, timer: Timer) -> Option<u64> {
         match timer {
+            Timer::Accept => self.control.acceptor.poll_timeout(),
             Timer::Checkpoints => self.control.checkpoints.poll_timeout(),
             Timer::ProducerExpiry => Some(self.partitions.expire_us),
             Timer::Flush => self.partitions.flushes.first().map(|(due_us, _)| *due_us),
@@ -88,6 +90,7 @@ impl Shard {
 
     fn fire(&mut self, timer: Timer, now: Now, out: &mut Outbox) {
         match timer {
+            Timer::Accept => self.control.acceptor.handle_timeout(now, out),
             Timer::Checkpoints => self
                 .control
                 .write_checkpoints(&mut self.partitions, now, out),

@@ -1,10 +1,9 @@
-//! Where connections come in: the listeners, and how many connections may be open. Kept by shard 0, which
-//! deals them to the shards.
+//! Accepts connections, enforces the connection limits, and assigns each connection its first shard. Part of the
+//! control plane.
 
-use super::complaints::Complaints;
+use super::{Mail, Outbox, Shard};
 use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
-use crate::shard::{Mail, Outbox};
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
 use std::io;
@@ -14,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 const ACCEPT_PAUSE_US: u64 = 100_000;
 
 /// The broker's listeners.
-pub(super) struct Entrance {
+pub(crate) struct Acceptor {
     listeners: Vec<Option<Socket>>,
     accept_again_us: Option<u64>,
     /// Listeners that accept again at `accept_again_us`.
@@ -55,16 +54,39 @@ impl Role {
     }
 }
 
-impl Entrance {
-    pub(super) fn new(listeners: Vec<Socket>, shards: u16) -> Entrance {
-        let per_listener = vec![0; listeners.len()];
-        Entrance {
-            listeners: listeners.into_iter().map(Some).collect(),
+impl Shard {
+    pub(crate) fn acceptor_mut(&mut self) -> &mut Acceptor {
+        &mut self.control.acceptor
+    }
+
+    /// Whether the node has begun to accept connections.
+    pub(crate) fn is_accepting(&self) -> bool {
+        self.control.acceptor.is_open
+    }
+
+    /// Handles a completed accept. Returns the peer and the reason if a connection limit refuses it.
+    pub(crate) fn accepted(
+        &mut self,
+        now: Now,
+        listener: usize,
+        result: io::Result<(Socket, SocketAddr)>,
+        out: &mut Outbox,
+    ) -> Result<(), (SocketAddr, String)> {
+        self.control
+            .acceptor
+            .accepted(now, listener, result, &self.partitions.config, out)
+    }
+}
+
+impl Acceptor {
+    pub(super) fn new(shards: u16) -> Acceptor {
+        Acceptor {
+            listeners: Vec::new(),
             accept_again_us: None,
             paused: Vec::new(),
             limits: ConnectionLimits {
                 per_shard: vec![0; shards.into()],
-                per_listener,
+                per_listener: Vec::new(),
                 per_address: SortedMap::new(),
             },
             is_open: false,
@@ -72,21 +94,22 @@ impl Entrance {
         }
     }
 
+    /// Sets the listening sockets.
+    pub(crate) fn listen(&mut self, listeners: Vec<Socket>) {
+        self.limits.per_listener = vec![0; listeners.len()];
+        self.listeners = listeners.into_iter().map(Some).collect();
+    }
+
     /// Begins to accept.
-    pub(super) fn open(&mut self, out: &mut Outbox) {
+    pub(crate) fn open(&mut self, out: &mut Outbox) {
         self.is_open = true;
         for index in 0..self.listeners.len() {
             self.accept(index, out);
         }
     }
 
-    /// Whether it has begun to accept.
-    pub(super) fn is_open(&self) -> bool {
-        self.is_open
-    }
-
     /// Takes nobody in any more.
-    pub(super) fn close(&mut self, out: &mut Outbox) {
+    pub(crate) fn close(&mut self, out: &mut Outbox) {
         self.is_closed = true;
         self.accept_again_us = None;
         for (index, listener) in self.listeners.iter().enumerate() {
@@ -97,7 +120,7 @@ impl Entrance {
         }
     }
 
-    /// When it wants [`Entrance::handle_timeout`], microseconds.
+    /// When it wants [`Acceptor::handle_timeout`], microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         self.accept_again_us
     }
@@ -126,37 +149,32 @@ impl Entrance {
     }
 
     /// A connection has come in, or could not.
-    pub(super) fn accepted(
+    fn accepted(
         &mut self,
         now: Now,
         index: usize,
         result: io::Result<(Socket, SocketAddr)>,
         config: &BrokerConfig,
-        complaints: &mut Complaints,
         out: &mut Outbox,
-    ) {
+    ) -> Result<(), (SocketAddr, String)> {
         if self.is_closed {
             self.listeners[index] = None;
-            return;
+            return Ok(());
         }
         match result {
             Ok((socket, peer)) => {
-                match self.limits.enter(index, peer.ip(), config) {
-                    Ok(to) => {
-                        let mail = Mail::Connection {
-                            socket,
-                            peer,
-                            listener: index,
-                        };
-                        out.mail.push_back((to, mail));
-                    }
-                    // Dropping the socket closes it, which is what Kafka does.
-                    Err(why) if complaints.may_say(now) => {
-                        tracing::warn!(%peer, "connection refused: {why}");
-                    }
-                    Err(_) => {}
-                }
                 self.accept(index, out);
+                // Dropping a refused socket closes it, which is what Kafka does.
+                let to = self
+                    .limits
+                    .enter(index, peer.ip(), config)
+                    .map_err(|why| (peer, why))?;
+                let mail = Mail::Connection {
+                    socket,
+                    peer,
+                    listener: index,
+                };
+                out.mail.push_back((to, mail));
             }
             Err(error) => {
                 tracing::warn!(
@@ -167,10 +185,11 @@ impl Entrance {
                 self.accept_again_us = Some(now.monotonic_us + ACCEPT_PAUSE_US);
             }
         }
+        Ok(())
     }
 
     /// A connection of that shard has ended.
-    pub(super) fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
+    pub(crate) fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
         self.limits.left(shard, listener, address);
     }
 }
