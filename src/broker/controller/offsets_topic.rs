@@ -19,10 +19,7 @@ impl Cluster<'_> {
         let is_fenced = |image: &Image| image.broker(broker).is_none_or(|known| known.fenced);
         if heartbeat.records.is_empty()
             || !is_fenced(self.image)
-            || self
-                .image
-                .partitions()
-                .any(|(.., partition)| partition.replicas.contains(&broker))
+            || self.image.broker_load(broker).replicas > 0
         {
             return heartbeat;
         }
