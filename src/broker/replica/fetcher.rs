@@ -573,8 +573,8 @@ impl Fetcher {
     }
 
     /// Gives up the records of the last response, to copy the leader's log from its start, then [`Fetcher::moved`].
-    /// Returns that start, or nothing if such a copy is already under way.
-    pub(crate) fn restart_copy(&mut self, id: PartitionId) -> Option<Offset> {
+    /// Returns the leader's offsets, or nothing if such a copy is already under way.
+    pub(crate) fn restart_copy(&mut self, id: PartitionId) -> Option<Marks> {
         let followed = self.partitions.get_mut(&id)?;
         let Marks {
             log_start,
@@ -590,7 +590,7 @@ impl Fetcher {
             return None;
         }
         self.agenda.enter(id, followed, Phase::Moving);
-        Some(log_start)
+        Some(followed.leader)
     }
 
     /// The log ends in the middle of the first batch of the last answer: records were deleted up to there. If nothing

@@ -6,20 +6,22 @@ use super::boot::{
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind};
 use crate::metadata;
-use crate::shard::{FoundDirectory, Shard, owner_of};
+use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard, owner_of};
 use crate::sorted::SortedMap;
 use crate::store::files;
-use crate::store::quarantine::EntryName;
+use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::types::{Offset, PartitionId, Uuid};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Tells the shards which partitions have a directory.
+/// Tells the shards which partitions have a directory. Returns whether every log with a checkpointed recovery point
+/// still has its records and its topic id, without which it may be quarantined.
 pub(super) fn remember_partitions(
     disk: &dyn Disk,
     directories: &[Directory],
     shards: &mut [Shard],
-) -> Result<(), StartError> {
+) -> Result<bool, StartError> {
+    let mut is_intact = true;
     let count = shards.len() as u16;
     let mut known: SortedMap<(PartitionId, String), PathBuf> = SortedMap::new();
     let mut copies = Vec::new();
@@ -28,15 +30,28 @@ pub(super) fn remember_partitions(
             continue;
         }
         let path = &directory.path;
+        let mut intact_logs = 0;
         for entry in disk.list(path).map_err(|error| at(path, &error))? {
             if !entry.is_directory || entry.name == metadata::DIRECTORY {
                 continue;
             }
-            if EntryName::parse(&entry.name).is_some() {
+            let path = path.join(&entry.name);
+            if let Some(name) = EntryName::parse(&entry.name) {
                 shards[0].note_quarantine_entry();
+                if let Some((since, Reason::Outdated)) = name.admitted
+                    && let Ok(Some(topic)) = files::topic_of(disk, &path)
+                    && let Some(log) = OutdatedLog::read(disk, path, since)
+                {
+                    let id = PartitionId {
+                        topic,
+                        index: name.partition,
+                    };
+                    for shard in &mut *shards {
+                        shard.note_outdated_log(id, &log);
+                    }
+                }
                 continue;
             }
-            let path = path.join(&entry.name);
             if let Some((name, index)) = parse_future_directory(&entry.name) {
                 let topic = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
                 copies.push((topic, name.to_owned(), index, log_dir, path));
@@ -74,6 +89,8 @@ pub(super) fn remember_partitions(
             // Opening the partition reports a directory that cannot be read.
             if is_wiped(disk, &path, found.remembered.recovery_point).unwrap_or(false) {
                 shards[0].note_wiped_log(id);
+            } else if stored.is_some() && found.remembered.recovery_point > Offset(0) {
+                intact_logs += 1;
             }
             // Without a topic id any shard may turn out to be the owner.
             for shard in &mut *shards {
@@ -82,6 +99,8 @@ pub(super) fn remember_partitions(
                 }
             }
         }
+        let recovery_points = directory.checkpoints[RECOVERY_POINTS].values();
+        is_intact &= intact_logs == recovery_points.filter(|offset| offset.0 > 0).count();
     }
     // Partitions that were moving to another log directory go on.
     for (topic, name, index, log_dir, copy) in copies {
@@ -93,7 +112,7 @@ pub(super) fn remember_partitions(
             shards[owner_of(id, count).0 as usize].resume_move(id, log_dir, Some(copy));
         }
     }
-    Ok(())
+    Ok(is_intact)
 }
 
 /// `<topic>-<partition>.<hex>-delete`, as brokers name it. An operator's `do-not-delete` is not.

@@ -20,7 +20,6 @@ use crate::shard::{
     RECOVERY_POINTS, Random, Shard,
 };
 use crate::sorted::SortedSet;
-use crate::store::files;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -121,10 +120,12 @@ impl Node {
             .is_none()
             .then(|| StoredMetadata::read(config, disk));
         let markers = take_markers(disk, &mut self.directories)?;
-        let previous_epoch = clean_shutdown_epoch(disk, &self.directories, &markers).unwrap_or(-1);
-        let shards = self
+        let (shards, are_logs_intact) = self
             .make_shards(config, disk, metadata)
             .inspect_err(|_| put_back(disk, &markers))?;
+        let previous_epoch = clean_shutdown_epoch(&self.directories, &markers)
+            .filter(|_| are_logs_intact)
+            .unwrap_or(-1);
         let identity = Arc::new(Identity {
             node: config.node_id,
             cluster_id: Arc::from(cluster_id.as_str()),
@@ -158,12 +159,13 @@ impl Node {
         Ok(workers)
     }
 
+    /// Also returns whether the logs are as the last shutdown left them.
     fn make_shards(
         &mut self,
         config: &Arc<BrokerConfig>,
         disk: &dyn Disk,
         metadata: Option<MetadataLog>,
-    ) -> Result<Vec<Shard>, StartError> {
+    ) -> Result<(Vec<Shard>, bool), StartError> {
         let directories = &self.directories;
         let placement = Placement {
             log_dirs: directories
@@ -191,7 +193,7 @@ impl Node {
                 shard
             })
             .collect();
-        remember_partitions(disk, directories, &mut shards)?;
+        let are_logs_intact = remember_partitions(disk, directories, &mut shards)?;
         write_identities(config, disk, directories, &self.home)?;
         if let Some(metadata) = metadata {
             let mut controller =
@@ -199,28 +201,14 @@ impl Node {
             controller.admit_own_broker(self.identity.incarnation);
             shards[0].host_controller(controller);
         }
-        Ok(shards)
+        Ok((shards, are_logs_intact))
     }
 }
 
-/// The broker epoch of the last shutdown, if the logs are as it left them: every log directory has a marker with that
-/// epoch, and every partition that it has checkpointed. A log without its topic id may be quarantined, so it counts as
-/// missing.
-fn clean_shutdown_epoch(
-    disk: &dyn Disk,
-    directories: &[Directory],
-    markers: &[(PathBuf, Vec<u8>)],
-) -> Option<i64> {
-    for directory in directories {
-        if !directory.clean {
-            return None;
-        }
-        for ((topic, index), recovery_point) in &directory.checkpoints[RECOVERY_POINTS] {
-            let log = directory.path.join(format!("{topic}-{index}"));
-            if recovery_point.0 > 0 && !matches!(files::topic_of(disk, &log), Ok(Some(_))) {
-                return None;
-            }
-        }
+/// The broker epoch of the last shutdown, if every log directory has a marker with that epoch.
+fn clean_shutdown_epoch(directories: &[Directory], markers: &[(PathBuf, Vec<u8>)]) -> Option<i64> {
+    if !directories.iter().all(|directory| directory.clean) {
+        return None;
     }
     let mut epochs = markers
         .iter()

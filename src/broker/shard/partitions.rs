@@ -32,6 +32,7 @@ pub(super) struct Partitions {
     pub(super) slots: Vec<Option<Partition>>,
     pub(super) free_slots: Vec<u32>,
     pub(super) placement: Placement,
+    pub(super) recopies: super::cut::Recopies,
     /// What has become of partitions with several replicas.
     pub(super) replica_news: Vec<ReplicaNews>,
     /// When followers that may have fallen behind are looked for, microseconds.
@@ -85,6 +86,7 @@ impl Partitions {
             slots: Vec::new(),
             free_slots: Vec::new(),
             placement,
+            recopies: Default::default(),
             replica_news: Vec::new(),
             followers_due_us: u64::MAX,
             waiting: SortedMap::new(),

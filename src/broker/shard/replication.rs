@@ -402,6 +402,12 @@ impl Shard {
         if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
             return;
         }
+        let is_unclean =
+            matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
+        if is_unclean && self.restore_outdated_log(slot, out) {
+            return;
+        }
+        let partition = self.partitions.slot(slot);
         let (id, epoch) = (partition.id, partition.epoch);
         match partition.turn.take().expect("just seen") {
             // Nothing can be appended until the next start.
@@ -506,25 +512,6 @@ impl Shard {
                 self.partitions.replica_news.push(ReplicaNews::Failed(id));
             }
         }
-    }
-
-    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
-    /// the leader has already removed. Never with unclean elections enabled: a replica that discarded its log could
-    /// be elected in the middle of the copy.
-    pub(crate) fn may_miss_tombstones(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        records: &Pieces,
-    ) -> bool {
-        self.partitions.serving(id).is_ok_and(|(_, partition)| {
-            let retention_ms = partition.config.delete_retention_ms;
-            partition.config.cleanup_policy.compact
-                && !partition.config.unclean_leader_election
-                && partition
-                    .store
-                    .may_miss_tombstones(records, retention_ms, now)
-        })
     }
 
     /// Whether this broker fetches only so much a second of that partition and others.

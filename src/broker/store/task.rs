@@ -26,6 +26,8 @@ use std::sync::Arc;
 pub enum Task {
     /// Makes or opens a partition's log, or cuts it first. -> `Loaded`.
     Load(Box<LogToLoad>),
+    /// Exchanges a log with a quarantine entry, then opens it. -> `Loaded`.
+    SwapAndLoad(Box<quarantine::SwapAndLoad>),
     /// Makes the file of the next segment. -> `Opened`. Appends wait for this one, so it does
     /// nothing else.
     OpenNext {
@@ -281,6 +283,7 @@ impl io::Task for Task {
     fn is_awaited(&self) -> bool {
         match self {
             Task::Load(load) => load.is_likely_new(),
+            Task::SwapAndLoad(_) => false,
             Task::OpenNext { .. }
             | Task::OpenSegment { .. }
             | Task::Sync { .. }
@@ -323,6 +326,7 @@ impl io::Task for Task {
         use TaskOutcome::*;
         match self {
             Task::Load(load) => Loaded(Box::new(load.run(disk))),
+            Task::SwapAndLoad(swap) => Loaded(Box::new(swap.run(disk))),
             Task::OpenNext { directory, base } => Opened(files::open_next(disk, &directory, base)),
             Task::Seal(seal) => Finished(files::seal(
                 disk,

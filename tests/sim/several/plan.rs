@@ -210,8 +210,7 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
         ),
         (
             "unclean.leader.election.enable",
-            // With this setting a restored replica may keep deleted keys. The operator still requests such elections.
-            (is_unclean && random.one_in(2) && name != COMPACTED).to_string(),
+            (is_unclean && random.one_in(2)).to_string(),
         ),
     ];
     if random.one_in(8) {

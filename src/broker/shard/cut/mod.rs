@@ -5,11 +5,16 @@
 //! process that dies at any of these steps leaves a log that ends at the cut or behind it, and checkpoints that say
 //! nothing of what may be written there next.
 
+mod recopy;
+
+pub(super) use recopy::Recopies;
+
 use super::checkpoints::CutLog;
 use super::commit::Leadership;
 use super::missing::MissingPartition;
 use super::{ControlMessage, Life, Outbox, Partition, Partitions, ReplicaNews, Shard, Waiting};
 use crate::log::Cut;
+use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
 use crate::types::{Now, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
@@ -90,7 +95,10 @@ impl Partitions {
             cut: Some(cut),
             now,
         };
-        let task = Task::Load(Box::new(load));
+        let task = match self.recopies.swaps.get(&id).cloned() {
+            Some(swap) => Task::SwapAndLoad(Box::new(SwapAndLoad { swap, load })),
+            None => Task::Load(Box::new(load)),
+        };
         self.submit_task(Waiting::Reopened(slot), task, out);
     }
 }
@@ -113,6 +121,7 @@ impl Shard {
         }
         partition.life = Life::Cutting(Step::Emptying(cut));
         partition.store.shut_for_truncation(partition.epoch);
+        self.partitions.recopies.swaps.remove(&id);
         self.send_clients_away(slot, out);
         self.cleaner
             .give_compaction_up(&mut self.partitions, slot, out);
@@ -177,13 +186,18 @@ impl Shard {
         opened: OpenedLog,
         out: &mut Outbox,
     ) {
+        let id = self.partitions.slot(slot).id;
+        let swap = self.partitions.recopies.swaps.remove(&id);
         let partition = self.partitions.slot(slot);
         let before = &partition.store;
         if opened.has_quarantined {
             super::QuarantineEvent::Admitted.send(out);
         }
         let mut log = opened.log;
-        log.begin_high_watermark(before.log().high_watermark());
+        log.begin_high_watermark(match swap {
+            Some(Swap::Restore(outdated)) => outdated.high_watermark(),
+            _ => before.log().high_watermark(),
+        });
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
         store.inherit(before, &mut out.operations);
         // After an unclean election other records take the place of committed ones.
@@ -222,6 +236,7 @@ impl Shard {
             .replica_news
             .push(ReplicaNews::Unfollow(partition.id));
         self.partitions.roster.remove_one(partition.id);
+        self.partitions.recopies.swaps.remove(&partition.id);
         let missing = MissingPartition {
             id: partition.id,
             topic: partition.topic,
