@@ -49,6 +49,7 @@ pub mod log;
 pub mod metadata;
 pub mod quota;
 pub mod replica;
+pub mod security;
 pub use millstream_formats::{batch, wire};
 // -- the machine
 pub mod api;

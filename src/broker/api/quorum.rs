@@ -4,8 +4,8 @@
 //! The metadata log is read by Fetch and FetchSnapshot, as from any of Kafka's controllers. Requests for the
 //! controller are the same as at a broker, and are answered by the same handlers.
 
-use super::forwarded::is_controllers;
-use super::{APIS, Context, Event, Head, Pending, Progress, api_versions};
+use super::table::{self, Forwarding};
+use super::{Context, Event, Head, Pending, Progress};
 use crate::controller::Registration;
 use crate::io::Pieces;
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
@@ -14,7 +14,6 @@ use crate::shard::{
     AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
     SnapshotPart,
 };
-use crate::sorted::SortedMap;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
@@ -25,36 +24,6 @@ use crate::wire::{
     RequestHeader,
 };
 use bytes::BytesMut;
-
-/// The APIs of a controller besides those that brokers have, with their versions.
-pub(super) const APIS_OF_CONTROLLERS: &[(ApiKey, i16, i16)] = &[
-    (ApiKey::FETCH, 17, 18),
-    (ApiKey::ALTER_PARTITION, 2, 3),
-    (ApiKey::ENVELOPE, 0, 0),
-    (ApiKey::FETCH_SNAPSHOT, 0, 1),
-    (ApiKey::DESCRIBE_CLUSTER, 1, 2),
-    (ApiKey::BROKER_REGISTRATION, 0, 4),
-    (ApiKey::BROKER_HEARTBEAT, 0, 2),
-    (ApiKey::ALLOCATE_PRODUCER_IDS, 0, 0),
-    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, 0, 0),
-];
-
-/// Every API of the controller's listener, by key, with its versions.
-pub(super) fn served() -> impl Iterator<Item = (ApiKey, (i16, i16))> {
-    let handed_on = APIS.iter();
-    let handed_on = handed_on
-        .filter(|api| api.key == ApiKey::API_VERSIONS || is_shared(api.key))
-        .map(|api| (api.key, api.advertised));
-    let own = APIS_OF_CONTROLLERS.iter();
-    let own = own.map(|(key, first, last)| (*key, (*first, *last)));
-    let all: SortedMap<ApiKey, (i16, i16)> = own.chain(handed_on).collect();
-    all.into_iter()
-}
-
-/// Whether the controller's listener serves that API with the broker's handler.
-fn is_shared(key: ApiKey) -> bool {
-    key == ApiKey::DESCRIBE_CONFIGS || is_controllers(key)
-}
 
 /// The kind of endpoints that controllers have (KIP-919).
 const CONTROLLER_ENDPOINTS: i8 = 2;
@@ -71,23 +40,13 @@ pub enum FromBroker {
     Envelope(Head, Box<Pending>),
 }
 
-/// Takes a request.
-pub(super) fn begin(
+/// Passes a broker's request to the controller.
+pub(super) fn decide(
     context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let known = APIS_OF_CONTROLLERS
-        .iter()
-        .find(|(key, ..)| *key == head.key);
-    if known.is_some_and(|(_, first, last)| !(*first..=*last).contains(&head.version)) {
-        return Ok(head.not_served());
-    }
     let ask = match head.key {
-        ApiKey::FETCH => return fetch(context, head, &frame),
-        ApiKey::FETCH_SNAPSHOT => return fetch_snapshot(context, head, &frame),
-        ApiKey::DESCRIBE_CLUSTER => return describe_cluster(context, head, &frame),
-        ApiKey::ENVELOPE => return envelope(context, head, &frame),
         ApiKey::BROKER_REGISTRATION => {
             let request = head.decode::<BrokerRegistrationRequest<'_>>(&frame)?;
             BrokerAsk::Register(Box::new(Registration::from(&request)))
@@ -96,14 +55,6 @@ pub(super) fn begin(
         ApiKey::ALTER_PARTITION => BrokerAsk::AlterPartitions(head.decode(&frame)?),
         ApiKey::ALLOCATE_PRODUCER_IDS => BrokerAsk::AllocateProducerIds(head.decode(&frame)?),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => BrokerAsk::AssignReplicas(head.decode(&frame)?),
-        ApiKey::API_VERSIONS => return api_versions::begin(context, head, frame),
-        key if is_shared(key) => {
-            let api = APIS.iter().find(|api| api.key == key);
-            return match api {
-                Some(api) => Ok(api.enter(context, *head, frame)),
-                None => Ok(head.not_served()),
-            };
-        }
         _ => return Ok(head.not_served()),
     };
     let ask = Ask::Admin(AdminAsk::Broker(ask));
@@ -148,8 +99,12 @@ impl FromBroker {
 
 // -- the metadata log
 
-fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progress, DecodeError> {
-    let request: FetchRequest<'_> = head.decode(frame)?;
+pub(super) fn fetch(
+    context: &mut Context<'_>,
+    head: &Head,
+    frame: Pieces,
+) -> Result<Progress, DecodeError> {
+    let request: FetchRequest<'_> = head.decode(&frame)?;
     if is_foreign(context, request.cluster_id.as_deref()) {
         return Ok(head.reply(&FetchResponse {
             error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
@@ -292,12 +247,12 @@ fn snapshot_id(position: LogPosition) -> FetchSnapshotId {
     }
 }
 
-fn fetch_snapshot(
+pub(super) fn fetch_snapshot(
     context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: FetchSnapshotRequest<'_> = head.decode(frame)?;
+    let request: FetchSnapshotRequest<'_> = head.decode(&frame)?;
     if is_foreign(context, request.cluster_id.as_deref()) {
         return Ok(head.reply(&FetchSnapshotResponse {
             error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
@@ -359,12 +314,12 @@ fn snapshot_answered(
 
 // -- the rest
 
-fn describe_cluster(
-    context: &Context<'_>,
+pub(super) fn describe_cluster(
+    context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: DescribeClusterRequest = head.decode(frame)?;
+    let request: DescribeClusterRequest = head.decode(&frame)?;
     if request.endpoint_type != CONTROLLER_ENDPOINTS {
         return Ok(head.reply(&DescribeClusterResponse {
             error_code: ErrorCode::MISMATCHED_ENDPOINT_TYPE,
@@ -390,12 +345,12 @@ fn describe_cluster(
 }
 
 /// Takes a request out of its envelope and begins it.
-fn envelope(
+pub(super) fn envelope(
     context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let envelope: EnvelopeRequest<'_> = head.decode(frame)?;
+    let envelope: EnvelopeRequest<'_> = head.decode(&frame)?;
     let inner = Pieces::from(&envelope.request_data[..]);
     let mut reader = Reader::new(inner.chunks());
     let header = RequestHeader::decode(&mut reader)?;
@@ -408,14 +363,13 @@ fn envelope(
         is_forwarded: true,
     };
     drop(reader);
-    if !is_controllers(inside.key) {
+    let api = table::find(context, inside.key);
+    let Some(api) = api.filter(|api| api.forwarding != Forwarding::Never) else {
         return Ok(head.reply(&EnvelopeResponse {
             error_code: ErrorCode::INVALID_REQUEST,
             ..Default::default()
         }));
-    }
-    let api = APIS.iter().find(|api| api.key == inside.key);
-    let api = api.expect("the controller's APIs are served");
+    };
     Ok(seal(head, api.enter(context, inside, inner)))
 }
 

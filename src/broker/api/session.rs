@@ -1,11 +1,12 @@
 //! What a broker knows of itself and of a connection.
 
+use super::authorize::Caller;
 use super::fetch::FetchSession;
 use crate::metrics::FETCH_OF_FOLLOWER;
 use crate::quota::UsedUp;
+use crate::security::{Principal, host_address};
 use crate::types::{LeaderEpoch, NodeId, Now};
 use crate::wire::ApiKey;
-use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -53,6 +54,7 @@ pub struct Session {
     pub is_follower: bool,
     /// Of a follower's connection: what throttled partitions may be sent is used up.
     pub replicas_used_up: UsedUp,
+    pub(super) caller: Caller,
 }
 
 impl Session {
@@ -68,7 +70,18 @@ impl Session {
             held_until_us: None,
             is_follower: false,
             replicas_used_up: UsedUp::default(),
+            caller: Caller::new(Principal::anonymous()),
         }
+    }
+
+    /// The client's principal; while a forwarded request is handled, that of the original client.
+    pub fn principal(&self) -> &Principal {
+        self.caller.principal()
+    }
+
+    /// Sets the principal that the client has authenticated as.
+    pub fn set_principal(&mut self, principal: Principal) {
+        self.caller.set_principal(principal);
     }
 
     /// As what a request over it is counted: the fetches of followers stand apart.
@@ -87,18 +100,7 @@ impl Session {
     /// The client's address as DescribeGroups has it in Kafka: Java's way of writing one, behind the slash
     /// that separates it from a name, which is not looked up.
     pub(super) fn client_host(&self) -> String {
-        let mut host = String::from("/");
-        let written = match self.peer.to_canonical() {
-            IpAddr::V4(address) => write!(host, "{address}"),
-            IpAddr::V6(address) => {
-                let [first, rest @ ..] = address.segments();
-                let rest = rest.iter();
-                write!(host, "{first:x}")
-                    .and_then(|()| rest.into_iter().try_for_each(|it| write!(host, ":{it:x}")))
-            }
-        };
-        written.expect("strings take everything");
-        host
+        format!("/{}", host_address(self.peer))
     }
 
     /// Holds the client back once it has its answer (KIP-219).

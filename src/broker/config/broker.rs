@@ -1,5 +1,6 @@
 //! The broker's configuration as typed fields, units in the names.
 
+use super::authorizer::AuthorizerConfig;
 use super::cleaner::CleanerConfig;
 use super::consumer_groups::ConsumerGroups;
 use super::listeners::{self, Listener};
@@ -116,6 +117,8 @@ pub struct BrokerConfig {
     pub cleaner: CleanerConfig,
     /// `millstream.quarantine.*`.
     pub quarantine: QuarantineConfig,
+    /// `None` if ACLs are not enforced.
+    pub authorizer: Option<AuthorizerConfig>,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_ms: i64,
     /// `quota.window.num`, at least 1.
@@ -343,6 +346,7 @@ impl BrokerConfig {
             initial_task_delay_ms: settings.number("log.initial.task.delay.ms"),
             retention_clock: RetentionClock::of(settings.get(RetentionClock::NAME)),
             cleaner: cleaner(&settings, notes),
+            authorizer: AuthorizerConfig::new(&settings)?,
             quarantine: QuarantineConfig::new(|name| settings.number(name)),
             high_watermark_checkpoint_ms: settings
                 .number("replica.high.watermark.checkpoint.interval.ms"),

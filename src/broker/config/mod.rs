@@ -8,6 +8,7 @@
 //! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Nothing
 //! here reads a file, the environment or a clock; what the machine knows comes in as [`Machine`].
 
+mod authorizer;
 mod broker;
 mod cleaner;
 mod consumer_groups;
@@ -30,6 +31,7 @@ mod topic;
 #[cfg(test)]
 mod tests;
 
+pub use authorizer::AuthorizerConfig;
 pub use broker::{Address, AppendMode, BrokerConfig, FetchColdMode, RetentionClock};
 pub use cleaner::CleanerConfig;
 pub use consumer_groups::ConsumerGroups;

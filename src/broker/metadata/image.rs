@@ -40,7 +40,7 @@ pub struct Image {
     pub(super) controllers: Arc<SortedMap<NodeId, Arc<Controller>>>,
     pub(super) producer_ids: ProducerIds,
     pub(super) scram: Arc<SortedMap<(i8, String), Scram>>,
-    pub(super) acls: Arc<SortedMap<Uuid, Acl>>,
+    pub(super) acls: Arc<super::AclIndex>,
     pub(super) quotas: Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>>,
     pub(super) tokens: Arc<SortedMap<String, DelegationToken>>,
     /// The image with the records of an open metadata transaction (KIP-868) on top: it replaces this

@@ -15,6 +15,7 @@
 //!   log that we have written is one that Apache Kafka starts on.
 //! - Everything that the log has said is kept, understood by the broker or not, and is in a snapshot.
 
+mod acls;
 mod brokers;
 mod configs;
 mod coordination;
@@ -38,6 +39,7 @@ mod topics;
 mod upkeep;
 pub mod versions;
 
+pub use acls::AclIndex;
 pub use brokers::{cordon_directories, unregister_broker};
 pub use configs::{
     CORDONED_LOG_DIRS, ConfigChange, ConfigEdit, ConfigRules, ConfigStep, SettingsCheck,

@@ -9,6 +9,7 @@ use crate::batch;
 use crate::io::Pieces;
 use crate::metadata::Topic;
 use crate::net::Pool;
+use crate::security::Operation;
 use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused};
 use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, Uuid};
@@ -112,18 +113,13 @@ pub(super) fn begin(
     let mut lacks_id = false;
     for asked in &request.topic_data {
         let topic = match head.version {
-            13.. => context
-                .image
-                .topic_by_id(asked.topic_id)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
-            _ => context
-                .image
-                .topic(&asked.name)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            13.. => context.topic_by_id(Operation::Write, asked.topic_id),
+            _ => context.topic(Operation::Write, &asked.name),
         };
         let is_closed = topic.is_ok_and(|topic| is_closed(context, topic));
         for data in &asked.partition_data {
             let target = match topic {
+                Err(error @ ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Err(error),
                 _ if !(-1..=1).contains(&acks) => Err(ErrorCode::INVALID_REQUIRED_ACKS),
                 Err(error) => Err(error),
                 Ok(topic) => partition_of(topic, data.index),

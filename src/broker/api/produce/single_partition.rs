@@ -9,6 +9,7 @@ use crate::api::{Context, Head, Pending, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
 use crate::net::Reply;
+use crate::security::Operation;
 use crate::shard::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
@@ -75,7 +76,7 @@ fn target(
         return None;
     }
     let topic = context.lone_topic(&request.topic)?;
-    let is_open = !is_closed(context, topic);
+    let is_open = !is_closed(context, topic) && context.may_use_topic(Operation::Write, topic);
     is_open.then(|| partition_of(topic, request.partition).ok())?
 }
 

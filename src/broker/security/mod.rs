@@ -1,0 +1,12 @@
+//! Principals and authorization, with the semantics of Kafka's `StandardAuthorizer`.
+
+mod authorizer;
+mod principal;
+mod resource;
+
+pub use authorizer::{Authorizer, Rule, host_address};
+pub use principal::Principal;
+pub use resource::{CLUSTER_NAME, Operation, ResourceType};
+
+/// The log target of the audit log: who was denied what, and who changed what.
+pub const AUDIT: &str = "millstream::audit";
