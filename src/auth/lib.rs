@@ -1,1 +1,3 @@
 //! TLS and SASL for Millstream's broker and clients.
+
+pub mod sasl;

@@ -1,1 +1,3 @@
 //! The Kafka client of Millstream's tools.
+
+pub mod handshake;
