@@ -4,8 +4,10 @@
 //! filter listings and try alternatives, and log nothing. Without an authorizer everything is allowed.
 
 use super::Context;
-use crate::metadata::{AclIndex, Topic};
-use crate::security::{AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, ResourceType, Rule};
+use crate::metadata::{AclIndex, Resource, Topic};
+use crate::security::{
+    AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
+};
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
 use crate::wire::{ApiKey, ErrorCode};
@@ -124,6 +126,27 @@ impl<'a> Context<'a> {
         self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
+    /// Topics and groups guard their own configurations; all others belong to the cluster.
+    pub(super) fn authorize_config(
+        &self,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), ErrorCode> {
+        match resource.kind {
+            Resource::TOPIC => self.authorize(operation, ResourceType::Topic, &resource.name),
+            Resource::GROUP => self.authorize_group(operation, &resource.name),
+            _ => self.authorize_cluster(operation),
+        }
+    }
+
+    /// Creating a topic needs Create on the cluster or on the topic.
+    pub(super) fn authorize_topic_creation(&self, name: &str) -> Result<(), ErrorCode> {
+        if self.may_on_cluster(Operation::Create) {
+            return Ok(());
+        }
+        self.authorize(Operation::Create, ResourceType::Topic, name)
+    }
+
     /// A producer id needs IdempotentWrite on the cluster, or Write on any topic.
     pub(super) fn authorize_idempotent_write(&self) -> Result<(), ErrorCode> {
         match self.authorizer() {
@@ -214,13 +237,40 @@ impl<'a> Context<'a> {
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }
 
-    /// Logs a change that the caller made. Names in it must be quoted with `{:?}`.
+    /// The field `cluster_authorized_operations`.
+    pub(super) fn cluster_operations(&self, is_requested: bool) -> i32 {
+        if !is_requested {
+            i32::MIN
+        } else if self.may_on_cluster(Operation::Describe) {
+            self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
+        } else {
+            0
+        }
+    }
+
+    /// Whether no ACL can deny the caller anything.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.authorizer()
+            .is_none_or(|authorizer| authorizer.is_super_user())
+    }
+
+    /// Changes are audited unless the node has no security that could tell clients apart.
+    pub(super) fn is_audited(&self) -> bool {
+        self.config.authorizer.is_some() || *self.session.principal() != Principal::anonymous()
+    }
+
+    pub(super) fn requester(&self) -> Requester {
+        Requester {
+            principal: self.session.principal().clone(),
+            address: self.session.peer,
+        }
+    }
+
+    /// Logs a change outside of the metadata log. Names in it must be quoted with `{:?}`.
     pub(super) fn audit_change(&self, change: fmt::Arguments<'_>) {
-        let (principal, address) = (
-            self.session.principal().as_str(),
-            self.session.peer.to_canonical(),
-        );
-        tracing::info!(target: AUDIT, "{principal:?} from {address} {change}");
+        if self.is_audited() {
+            self.requester().audit(change);
+        }
     }
 
     fn audit_decision(
@@ -231,9 +281,9 @@ impl<'a> Context<'a> {
         rule: Rule<'_>,
     ) {
         let caller = &self.session.caller;
-        let (principal, address) = (caller.principal.as_str(), self.session.peer.to_canonical());
+        let client = self.requester();
         if rule.allows() {
-            tracing::debug!(target: AUDIT, "{principal:?} from {address} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}");
+            tracing::debug!(target: AUDIT, "audit: {client} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}");
             return;
         }
         let (end_us, count) = match caller.denials.get() {
@@ -243,10 +293,10 @@ impl<'a> Context<'a> {
         caller.denials.set((end_us, count));
         if count <= DENIALS_LOGGED_MAX {
             let api = caller.api.name();
-            tracing::info!(target: AUDIT, "{principal:?} from {address} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}");
+            tracing::info!(target: AUDIT, "audit: {client} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}");
         } else if count == DENIALS_LOGGED_MAX + 1 {
             let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);
-            tracing::info!(target: AUDIT, "{principal:?} from {address}: further denials on this connection are not logged for {seconds} s");
+            tracing::info!(target: AUDIT, "audit: {client}: further denials on this connection are not logged for {seconds} s");
         }
     }
 

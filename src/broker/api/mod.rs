@@ -9,6 +9,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod attribution;
 mod authorize;
 mod brokers;
 mod consumer_group_describe;
@@ -289,7 +290,7 @@ impl Api {
 
     fn take(&self, context: &mut Context<'_>, head: &Head, frame: Pieces) -> Progress {
         if self.forwarding == table::Forwarding::Always && forwarded::has_others(context) {
-            return forwarded::begin(context, &frame);
+            return forwarded::begin(context, head, &frame);
         }
         context.session.caller.api = head.key;
         let progress = match self.access {
@@ -298,6 +299,9 @@ impl Api {
             }
             _ => (self.begin)(context, head, frame),
         };
+        if self.forwarding != table::Forwarding::Never {
+            attribution::attribute_changes(context, head);
+        }
         progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
     }
 }

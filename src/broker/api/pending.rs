@@ -135,10 +135,10 @@ impl Pending {
                 it.decided(response)
             }
             (Pending::CreatePartitions(it), Event::Answer(Answer::Admin(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::DeleteTopics(it), Event::Answer(Answer::Admin(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::InitProducerId(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(answer)
@@ -165,7 +165,7 @@ impl Pending {
                 it.answered(answer)
             }
             (Pending::Forwarded(it), Event::Answer(Answer::Forwarded(response))) => {
-                it.answered(response)
+                it.answered(context, response)
             }
             (Pending::FindCoordinator(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(context, answer)
@@ -174,7 +174,7 @@ impl Pending {
                 it.answered(context, *reply)
             }
             (Pending::ListGroups(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::Boxed(Continuation(resume)), Event::Answer(answer)) => {
                 resume(context, answer)

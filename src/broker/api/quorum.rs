@@ -4,12 +4,14 @@
 //! The metadata log is read by Fetch and FetchSnapshot, as from any of Kafka's controllers. Requests for the
 //! controller are the same as at a broker, and are answered by the same handlers.
 
+use super::forwarded::OriginalClient;
 use super::table::{self, Forwarding};
 use super::{Context, Event, Head, Pending, Progress};
 use crate::controller::Registration;
 use crate::io::Pieces;
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
+use crate::security::Requester;
 use crate::shard::{
     AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
     SnapshotPart,
@@ -37,7 +39,7 @@ pub enum FromBroker {
     /// For a part of a snapshot, from that byte on.
     Snapshot(Head, LogPosition, usize),
     /// For the answer to a request that was handed on.
-    Envelope(Head, Box<Pending>),
+    Envelope(Head, Box<OriginalClient>, Box<Pending>),
 }
 
 /// Passes a broker's request to the controller.
@@ -69,8 +71,9 @@ fn wait(question: FromBroker) -> Progress {
 impl FromBroker {
     pub(super) fn handle(self, context: &mut Context<'_>, event: Event) -> Progress {
         match (self, event) {
-            (FromBroker::Envelope(head, pending), event) => {
-                seal(&head, pending.handle(context, event))
+            (FromBroker::Envelope(head, mut client, pending), event) => {
+                let progress = client.run(context, |context| pending.handle(context, event));
+                seal(&head, client, progress)
             }
             (FromBroker::Decision(head), Event::Answer(Answer::Admin(AdminAnswer::Broker(it)))) => {
                 match it {
@@ -333,6 +336,8 @@ pub(super) fn describe_cluster(
         endpoint_type: CONTROLLER_ENDPOINTS,
         cluster_id: identity.cluster_id.as_ref().into(),
         controller_id: identity.node.0,
+        cluster_authorized_operations: context
+            .cluster_operations(request.include_cluster_authorized_operations),
         brokers: vec![DescribeClusterBroker {
             broker_id: identity.node.0,
             host: own.host.as_str().into(),
@@ -351,9 +356,22 @@ pub(super) fn envelope(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let envelope: EnvelopeRequest<'_> = head.decode(&frame)?;
+    let refuse = |error_code| {
+        Ok(head.reply(&EnvelopeResponse {
+            error_code,
+            ..Default::default()
+        }))
+    };
+    let requester = match Requester::of_envelope(&envelope) {
+        Ok(requester) => requester,
+        Err(error) => return refuse(error),
+    };
     let inner = Pieces::from(&envelope.request_data[..]);
     let mut reader = Reader::new(inner.chunks());
-    let header = RequestHeader::decode(&mut reader)?;
+    let Ok(header) = RequestHeader::decode(&mut reader) else {
+        return refuse(ErrorCode::UNSUPPORTED_VERSION);
+    };
+    let mut client = OriginalClient::new(requester, header.client_id.as_deref());
     let inside = Head {
         key: header.api_key,
         version: header.api_version,
@@ -365,19 +383,26 @@ pub(super) fn envelope(
     drop(reader);
     let api = table::find(context, inside.key);
     let Some(api) = api.filter(|api| api.forwarding != Forwarding::Never) else {
-        return Ok(head.reply(&EnvelopeResponse {
-            error_code: ErrorCode::INVALID_REQUEST,
-            ..Default::default()
-        }));
+        return refuse(ErrorCode::INVALID_REQUEST);
     };
-    Ok(seal(head, api.enter(context, inside, inner)))
+    let progress = client.run(context, |context| api.enter(context, inside, inner));
+    Ok(seal(head, client, progress))
 }
 
 /// Puts the answer to a request that was handed on into an envelope.
-fn seal(head: &Head, progress: Progress) -> Progress {
+fn seal(head: &Head, client: Box<OriginalClient>, progress: Progress) -> Progress {
     let reply = match progress {
-        Progress::Wait(pending) => return wait(FromBroker::Envelope(*head, Box::new(pending))),
+        Progress::Wait(pending) => {
+            return wait(FromBroker::Envelope(*head, client, Box::new(pending)));
+        }
         Progress::Reply(reply) => reply,
+        // One client's malformed request must not close the connection that all clients of its broker share.
+        Progress::Disconnect(_) => {
+            return head.reply(&EnvelopeResponse {
+                error_code: ErrorCode::UNSUPPORTED_VERSION,
+                ..Default::default()
+            });
+        }
         end => return end,
     };
     let mut response = BytesMut::with_capacity(reply.len() as usize);

@@ -10,18 +10,12 @@
 //! kernel included, and handlers know no clock. A produce and a fetch are counted together with their
 //! bytes, every other request before it begins. ApiVersions alone cannot be told: its throttle time
 //! does not stand first.
-//!
-//! Quotas of `controller_mutation_rate` and `connection_creation_rate` are kept and described but bind
-//! nobody yet.
 
 use super::{Context, Head};
 use crate::limits;
 use crate::metadata::{self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE};
 use crate::shard::{Ask, Debit, Resource, Way};
 use crate::wire::ApiKey;
-
-/// Everybody, as long as there is no authentication.
-const USER: &str = "ANONYMOUS";
 
 /// Asks what a produce request of that many bytes costs; `false` if no quota binds the client. Without
 /// an answer to be waited for (acks=0) Kafka counts no time.
@@ -105,9 +99,14 @@ pub(super) fn fetch_bytes_max(context: &Context<'_>) -> Option<u64> {
     Some((bound * windows_ms as f64 / 1000.0) as u64)
 }
 
-fn quota(context: &Context<'_>, key: &str) -> Option<(metadata::QuotaOwner, f64)> {
+pub(super) fn quota(context: &Context<'_>, key: &str) -> Option<(metadata::QuotaOwner, f64)> {
     let client = context.session.client_id_or_empty();
-    metadata::client_quota(context.image, key, USER, client)
+    metadata::client_quota(
+        context.image,
+        key,
+        context.session.principal().name(),
+        client,
+    )
 }
 
 fn time(context: &Context<'_>, bytes: u64) -> Option<Debit> {

@@ -56,11 +56,7 @@ impl<'a> Authorizer<'a> {
         resource_type: ResourceType,
         name: &str,
     ) -> Rule<'a> {
-        if self
-            .super_users
-            .iter()
-            .any(|user| user == self.principal.as_str())
-        {
+        if self.is_super_user() {
             return Rule::SuperUser;
         }
         let mut fallback = Rule::NoAcls {
@@ -107,6 +103,12 @@ impl<'a> Authorizer<'a> {
                 .filter(|acl| has(acl, Acl::DENY))
                 .any(|deny| covers(deny, allow))
         })
+    }
+
+    pub(crate) fn is_super_user(&self) -> bool {
+        self.super_users
+            .iter()
+            .any(|user| user == self.principal.as_str())
     }
 
     fn applies(&self, acl: &Acl) -> bool {

@@ -7,6 +7,7 @@
 //! A failed append changes nothing, sessions included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync
 //! every request does, because what the disk holds is unknown until the next start.
 
+use super::admin::MutationBuckets;
 use super::admin::{AdminAnswer, AdminAsk, Alteration, TopicDeleted, TopicName};
 use super::mail::Answer;
 use super::published::Published;
@@ -23,6 +24,7 @@ use crate::controller::{self, Cluster, Sessions};
 use crate::io::{Outcome, Pieces};
 use crate::limits;
 use crate::metadata::{self, Image, Refusal, Snapshots, State, TopicDefaults, VoterNode};
+use crate::security;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Event, Store, Task, TaskOutcome};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
@@ -100,6 +102,7 @@ pub struct Controller {
     /// Brokers with an expired session whose fence is being appended.
     pub(super) fencing: Vec<NodeId>,
     pub(super) reserve: Reserve,
+    pub(super) mutation_buckets: MutationBuckets,
     pub(super) unclean_elections: u64,
     /// Failed appends and snapshots.
     pub(super) write_errors: u64,
@@ -160,6 +163,7 @@ impl Controller {
             sessions_before: None,
             fencing: Vec::new(),
             reserve: Reserve::default(),
+            mutation_buckets: MutationBuckets::default(),
             unclean_elections: 0,
             write_errors: 0,
         }
@@ -180,6 +184,7 @@ impl Controller {
     }
 
     fn respond(&mut self, to: ReturnTo, response: AdminAnswer, out: &mut Outbox) {
+        let response = response.audited();
         let offset = self.committed_offset();
         if offset <= self.applied || matches!(response, AdminAnswer::Broker(_)) {
             out.answer(to, Answer::Admin(response));
@@ -209,7 +214,7 @@ impl Controller {
     }
 
     /// Decides what an ask changes: records, and what follows them.
-    fn decide(
+    pub(super) fn decide(
         &mut self,
         now: Now,
         config: &Arc<BrokerConfig>,
@@ -268,6 +273,17 @@ impl Controller {
                 let answer = AdminAnswer::Elected(Ok(decision.outcome));
                 (decision.records, Then::Answer(from, answer))
             }
+            AdminAsk::DeleteAcls(filters) => {
+                let decision = security::delete_acls(&self.state.image, &filters);
+                (
+                    decision.records,
+                    Then::Answer(from, AdminAnswer::AclsDeleted(decision.outcome)),
+                )
+            }
+            AdminAsk::ForClient(change) => self.decide_for_client(now, config, from, *change),
+            AdminAsk::Forward { .. } => {
+                unreachable!("a node with its own controller forwards nothing")
+            }
             // Brokers hand out single ids from their blocks.
             AdminAsk::ProducerId => {
                 let response = AdminAnswer::ProducerId(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
@@ -312,6 +328,11 @@ impl Controller {
             } => {
                 let image = &self.state.image;
                 let decision = metadata::alter_client_quotas(image, &changes, validate_only);
+                return (decision.records, decision.outcome);
+            }
+            Alteration::CreateAcls(acls) => {
+                let decision =
+                    security::create_acls(&self.state.image, &acls, &mut || self.random.bytes());
                 return (decision.records, decision.outcome);
             }
             Alteration::Unregister(broker) => {
@@ -800,6 +821,11 @@ fn storage_failed(ask: &AdminAsk) -> AdminAnswer {
                 .map(|change| (change.resource.clone(), Err(storage_failure())))
                 .collect(),
         ),
+        AdminAsk::DeleteAcls(filters) => {
+            AdminAnswer::AclsDeleted(vec![Err(storage_failure()); filters.len()])
+        }
+        AdminAsk::ForClient(change) => storage_failed(&change.ask),
+        AdminAsk::Forward { .. } => unreachable!("a node with its own controller forwards nothing"),
         AdminAsk::ElectLeaders { .. } => AdminAnswer::Elected(Err(storage_failure())),
         AdminAsk::ProducerId => AdminAnswer::ProducerId(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
         AdminAsk::Broker(ask) => AdminAnswer::Broker(ask.refuse(ErrorCode::KAFKA_STORAGE_ERROR)),
@@ -842,6 +868,10 @@ fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
                 .map(|(resource, result)| (resource, result.and_then(|()| Err(why.clone()))))
                 .collect(),
         ),
+        AdminAnswer::AclsDeleted(results) => {
+            AdminAnswer::AclsDeleted(vec![Err(why.clone()); results.len()])
+        }
+        AdminAnswer::ForClient(result) => all_refused(result.answer, why),
         AdminAnswer::Elected(_) => AdminAnswer::Elected(Err(why.clone())),
         AdminAnswer::ProducerId(_) => AdminAnswer::ProducerId(Err(why.code)),
         AdminAnswer::Broker(answer) => AdminAnswer::Broker(answer.failed(why.code)),
