@@ -1,10 +1,12 @@
 //! TLS and SASL for Millstream's broker and clients.
 
+mod basic;
 mod client;
 mod protocol;
 pub mod sasl;
 pub mod tls;
 
+pub use basic::BasicAuth;
 pub use client::ClientSecurity;
 pub use protocol::SecurityProtocol;
 

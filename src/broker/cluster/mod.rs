@@ -129,10 +129,7 @@ impl Cluster {
     pub fn new(config: &BrokerConfig) -> Cluster {
         let replication = &config.replication;
         Cluster {
-            peers: Peers::new(
-                replication.connect_timeout_ms,
-                replication.socket_timeout_ms,
-            ),
+            peers: Peers::new(config),
             controllers: None,
             followers: Followers::new(config.node_id, replication),
             watch: Watch::default(),

@@ -5,8 +5,9 @@
 //! `millstream config` and the README all read it.
 //!
 //! [`load`] takes the text of a `server.properties` and the `--override`s and gives a [`BrokerConfig`]:
-//! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Nothing
-//! here reads a file, the environment or a clock; what the machine knows comes in as [`Machine`].
+//! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Apart
+//! from `security`, nothing here reads a file, the environment or a clock;
+//! what the machine knows comes in as [`Machine`].
 
 mod authorizer;
 mod broker;
@@ -25,6 +26,7 @@ mod providers;
 mod quarantine;
 mod quorum;
 mod replication;
+mod security;
 mod throttled;
 mod topic;
 
@@ -53,6 +55,7 @@ pub use quarantine::QuarantineConfig;
 pub use quorum::Controllers;
 pub(crate) use quorum::IGNORE_UNSUPPORTED;
 pub use replication::Replication;
+pub use security::{ListenerRole, ListenerSpec};
 pub use throttled::ThrottledPartitions;
 pub use topic::{CleanupPolicy, Compression, TimestampType, TopicConfig, validate_topic};
 

@@ -23,7 +23,7 @@ const RESERVED: &str =
 const REPLICATION: &str = "this part of replication is not served yet";
 const QUORUM: &str = "a controller of this release is the only voter of its metadata quorum";
 const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
-pub(super) const SECURITY: &str = "listeners are PLAINTEXT only in this release";
+pub(super) const SECURITY: &str = "this security feature is not supported";
 const TIERED: &str = "there is no tiered storage";
 const QUOTAS: &str = "this quota is not enforced yet";
 const METRICS: &str = "metrics are not published through Kafka's reporters";
@@ -82,7 +82,7 @@ const MAIN: &[Property] = &[
         .doc("What clients are told to connect to; by default the listeners, with the machine's name for an empty host."),
     string("listener.security.protocol.map").low().per_broker()
         .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
-        .doc("The protocol of each listener name, as NAME:PROTOCOL. A listener that is opened must be PLAINTEXT."),
+        .doc("The protocol of each listener name, as NAME:PROTOCOL."),
     string("inter.broker.listener.name")
         .doc("The listener that brokers use among themselves; by default the one named by security.inter.broker.protocol."),
     string("security.inter.broker.protocol").default("PLAINTEXT")
@@ -107,8 +107,8 @@ const MAIN: &[Property] = &[
         .doc("Samples by which the rates of client quotas are measured, the newest one included."),
     int("quota.window.size.seconds").default("1").at_least(1).low()
         .doc("The length of each of these samples."),
-    int("max.connection.creation.rate").default("2147483647").at_least(0).cluster_wide().later(QUOTAS)
-        .doc("Connections accepted in a second."),
+    int("max.connection.creation.rate").default("2147483647").at_least(0).cluster_wide()
+        .doc("Connections accepted per second; further ones wait. With a listener prefix, the limit of that listener."),
     long("connections.max.idle.ms").default("600000")
         .doc("A connection on which nothing happened for so long is closed; below 0 never."),
     long("queued.max.request.bytes").default("-1")
@@ -464,17 +464,10 @@ const MAIN: &[Property] = &[
 /// Families of Kafka's properties that have no effect here, by prefix, with the reason. Their members
 /// are accepted with a warning.
 pub static FAMILIES: &[(&str, &str)] = &[
-    ("ssl.", SECURITY),
-    ("sasl.", SECURITY),
-    ("listener.name.", SECURITY),
-    ("delegation.token.", SECURITY),
-    ("connections.max.reauth.ms", SECURITY),
-    ("connection.failed.authentication.delay.ms", SECURITY),
-    ("principal.builder.class", SECURITY),
-    ("security.providers", SECURITY),
-    ("super.users", SECURITY),
-    ("allow.everyone.if.no.acl.found", SECURITY),
-    ("early.start.listeners", SECURITY),
+    (
+        "listener.name.",
+        "a listener has no such setting, or the value is invalid",
+    ),
     ("remote.", TIERED),
     ("rsm.config.", TIERED),
     ("rlmm.config.", TIERED),

@@ -18,6 +18,9 @@
 //! has completed. (Pieces of its requests may then still be in the hands of an append that is in
 //! flight; the request that waits for it has taken over their reservation.)
 
+mod secure;
+
+use self::secure::PendingLogin;
 use super::budget::{Budget, Reservation};
 use super::disconnect::Disconnect;
 use super::frames::{BadLength, LENGTH_BYTES, is_produce, whole_frame};
@@ -95,6 +98,7 @@ pub struct Connection {
     peer: SocketAddr,
     settings: ConnectionSettings,
     link: Link,
+    login: Option<Box<PendingLogin>>,
     body: Option<Body>,
     slots: Slots,
     /// In the budget's line.
@@ -140,6 +144,7 @@ impl Connection {
             peer,
             settings,
             link: Link::new(socket, settings.cold_mode),
+            login: None,
             body: None,
             slots: Slots::default(),
             parked: false,
@@ -177,10 +182,9 @@ impl Connection {
             }
             Outcome::Received { buffers, result } => self.received(buffers, result, context),
             Outcome::Ready(Interest::Writable) => {
-                self.link.sender.writable();
-                Ok(0)
+                self.link.writable().map(|()| 0).map_err(Disconnect::from)
             }
-            Outcome::Sent(result) => self.link.sender.sent(result, metrics, now_us),
+            Outcome::Sent(result) => self.link.sent(result, metrics, now_us),
             Outcome::SentFile(result) => self.link.sender.sent_file(result, metrics, now_us),
             Outcome::Read { buffer, result } => {
                 let ended = self
@@ -197,10 +201,8 @@ impl Connection {
                 self.link.was_shut_down();
                 Ok(0)
             }
-            Outcome::Accepted(_)
-            | Outcome::Connecting(_)
-            | Outcome::Appended { .. }
-            | Outcome::Done(_) => {
+            Outcome::Done(outcome) => self.handshake_stepped(outcome, context).map(|()| 0),
+            Outcome::Accepted(_) | Outcome::Connecting(_) | Outcome::Appended { .. } => {
                 panic!("a connection asks for no such operation: {outcome:?}")
             }
         };
@@ -305,7 +307,9 @@ impl Connection {
         }
         self.end(why, context);
         self.slots.clear(context.budget);
-        self.link.sender.clear();
+        if let Some(operation) = self.link.stop_sending() {
+            self.submit(operation, context);
+        }
         self.closed = self.ending.take();
         let operation = self.link.shut_down();
         self.submit(operation, context);
@@ -323,7 +327,8 @@ impl Connection {
             return None;
         }
         let slow = self.body.as_ref().map(|body| body.check_us);
-        let all = [slow, self.idle_at_us(), self.held_until_us];
+        let login = self.login.as_ref().map(|login| login.deadline_us);
+        let all = [slow, login, self.idle_at_us(), self.held_until_us];
         let due_us = all.map(|at| at.unwrap_or(u64::MAX)).into_iter().min();
         due_us.filter(|due_us| *due_us < u64::MAX)
     }
@@ -333,6 +338,13 @@ impl Connection {
         let now_us = context.now.monotonic_us;
         if self.poll_timeout().is_none_or(|due_us| due_us > now_us) {
             return;
+        }
+        if self
+            .login
+            .as_ref()
+            .is_some_and(|login| login.deadline_us <= now_us)
+        {
+            return self.close(self.login_timed_out(), context);
         }
         if self
             .held_until_us
@@ -413,7 +425,11 @@ impl Connection {
         }
         let sender = &self.link.sender;
         let owes = self.slots.len() + sender.replies() > 0 || sender.in_flight();
-        if !owes && let Some(why) = self.ending.take() {
+        if !owes
+            && self.ending.is_some()
+            && !self.link.has_tls_output()
+            && let Some(why) = self.ending.take()
+        {
             return self.close(why, context);
         }
         if !self.link.is_reading() && stop == Stop::NeedsBytes && self.ending.is_none() {
@@ -429,6 +445,7 @@ impl Connection {
             && self.link.sender.replies() == 0
             && !self.link.sender.in_flight()
             && !self.slots.is_next_ready()
+            && !self.link.has_tls_output()
     }
 
     /// Hands out the frames that are there.
@@ -480,10 +497,7 @@ impl Connection {
                         context.metrics.counters.frames_parked += 1;
                     }
                 },
-                Err(BadLength(length)) => {
-                    let max = length_max;
-                    self.end(Disconnect::FrameLength { length, max }, context);
-                }
+                Err(BadLength(length)) => self.end(self.bad_length(length), context),
             }
         }
         Stop::MustWait
@@ -492,6 +506,9 @@ impl Connection {
     /// Reserves the bytes of the next frame, or queues the connection for them.
     #[inline]
     fn reserve(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
+        if self.is_logging_in() {
+            return Some(Reservation::NOTHING);
+        }
         budget
             .reserve(self.id, length)
             .or_else(|| self.skip_line(length, budget))
@@ -552,6 +569,9 @@ impl Connection {
         };
         context.metrics.counters.bytes_received += count as u64;
         context.metrics.counters.receives += 1;
+        if self.link.uses_tls() {
+            return self.received_ciphertext(buffers, context).map(|()| count);
+        }
         if self.take_whole(&mut buffers, context) {
             context.pool.give_back(buffers);
             return Ok(count);

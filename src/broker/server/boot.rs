@@ -477,7 +477,7 @@ fn read_checkpoint(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, Sta
 pub(super) fn endpoints(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<metadata::Endpoint> {
     let named = config.listeners.iter().zip(advertised);
     named
-        .map(|(listener, at)| endpoint(&listener.name, &at.host, at.port))
+        .map(|(listener, at)| endpoint(config, &listener.name, &at.host, at.port))
         .collect()
 }
 
@@ -492,23 +492,29 @@ pub(super) fn controller_endpoints(
     let mut all: Vec<_> = named
         .enumerate()
         .map(|(at, told)| match opened.clone().nth(at) {
-            Some(open) => endpoint(&told.name, &open.host, open.port),
-            None => endpoint(&told.name, &told.host, told.port),
+            Some(open) => endpoint(config, &told.name, &open.host, open.port),
+            None => endpoint(config, &told.name, &told.host, told.port),
         })
         .collect();
     if all.is_empty() {
-        all.push(endpoint("CONTROLLER", "localhost", 9093));
+        all.push(endpoint(config, "CONTROLLER", "localhost", 9093));
     }
     all
 }
 
-fn endpoint(name: &str, host: &str, port: u16) -> metadata::Endpoint {
-    const PLAINTEXT: i16 = 0;
+fn endpoint(config: &BrokerConfig, name: &str, host: &str, port: u16) -> metadata::Endpoint {
+    let listener = config
+        .listener_specs()
+        .iter()
+        .find(|listener| listener.name == name);
     metadata::Endpoint {
         name: name.into(),
         host: host.into(),
         port,
-        security_protocol: PLAINTEXT,
+        security_protocol: listener
+            .map(|listener| listener.protocol)
+            .unwrap_or_default()
+            .id(),
     }
 }
 

@@ -39,6 +39,7 @@ type Senders = Vec<Sender<(ShardId, Event)>>;
 /// without which it cannot go on.
 pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
     super::preflight::check(&config)?;
+    super::security::load(&config)?;
     let seat = find_cluster(&config)?;
     sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
     raise_descriptors();
@@ -139,6 +140,10 @@ fn run(
         let wakers = collect_wakers(shards, &readiness);
         let started = wakers.and_then(|wakers| {
             listen_for_signals(senders[0].clone(), wakers[0].clone())?;
+            let (senders, to_wake) = (senders.clone(), wakers.clone());
+            super::security::start_reloading(config, move || {
+                watch::ask_one(&senders, &to_wake, ShardId(0), Event::Image)
+            })?;
             Ok(wakers)
         });
         match started {
@@ -430,7 +435,11 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
             Ok(listening) => open.push(listening),
             Err(why) if !config.is_broker() => return Err(why),
             // A broker alone needs nobody to reach it as a controller.
-            Err(why) => tracing::warn!("other brokers cannot join this one: {why}"),
+            Err(why) => {
+                tracing::warn!("other brokers cannot join this one: {why}");
+                // A listener's index selects its security, so none may move up.
+                break;
+            }
         }
     }
     Ok(open)

@@ -81,6 +81,7 @@ mod lifecycle;
 mod refusals;
 mod requests;
 mod routing;
+mod security;
 
 /// One shard with its connections.
 pub struct Worker {

@@ -1,9 +1,13 @@
 //! Accepts connections, enforces the connection limits, and assigns each connection its first shard. Part of the
 //! control plane.
 
+mod rates;
+
+use self::rates::ConnectionRates;
 use super::{Mail, Outbox, Shard};
 use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
+use crate::metadata::Image;
 use crate::sorted::SortedMap;
 use crate::types::{Now, ShardId};
 use std::io;
@@ -12,12 +16,19 @@ use std::net::{IpAddr, SocketAddr};
 /// How long accepting pauses when the process has no descriptors left.
 const ACCEPT_PAUSE_US: u64 = 100_000;
 
+/// Connections over their address's quota that are kept open at once. Further ones are closed without a delay.
+const THROTTLED_MAX: usize = 256;
+
 /// The broker's listeners.
 pub(crate) struct Acceptor {
     listeners: Vec<Option<Socket>>,
-    accept_again_us: Option<u64>,
-    /// Listeners that accept again at `accept_again_us`.
-    paused: Vec<usize>,
+    /// The earliest time in `paused` and `throttled`.
+    due_us: Option<u64>,
+    /// Listeners, with the time at which they accept again.
+    paused: Vec<(u64, usize)>,
+    /// Refused connections, with the time at which they are closed. The delay slows the client's retries.
+    throttled: Vec<(u64, Socket)>,
+    rates: ConnectionRates,
     limits: ConnectionLimits,
     is_open: bool,
     is_closed: bool,
@@ -72,9 +83,14 @@ impl Shard {
         result: io::Result<(Socket, SocketAddr)>,
         out: &mut Outbox,
     ) -> Result<(), (SocketAddr, String)> {
-        self.control
-            .acceptor
-            .accepted(now, listener, result, &self.partitions.config, out)
+        self.control.acceptor.accepted(
+            now,
+            listener,
+            result,
+            &self.partitions.config,
+            &self.partitions.image,
+            out,
+        )
     }
 }
 
@@ -82,7 +98,9 @@ impl Acceptor {
     pub(super) fn new(shards: u16) -> Acceptor {
         Acceptor {
             listeners: Vec::new(),
-            accept_again_us: None,
+            due_us: None,
+            throttled: Vec::new(),
+            rates: ConnectionRates::default(),
             paused: Vec::new(),
             limits: ConnectionLimits {
                 per_shard: vec![0; shards.into()],
@@ -111,7 +129,9 @@ impl Acceptor {
     /// Takes nobody in any more.
     pub(crate) fn close(&mut self, out: &mut Outbox) {
         self.is_closed = true;
-        self.accept_again_us = None;
+        self.due_us = None;
+        self.paused.clear();
+        self.throttled.clear();
         for (index, listener) in self.listeners.iter().enumerate() {
             if let Some(socket) = listener.clone() {
                 let token = Token::Listener(index as u32);
@@ -122,20 +142,36 @@ impl Acceptor {
 
     /// When it wants [`Acceptor::handle_timeout`], microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.accept_again_us
+        self.due_us
     }
 
     /// Accepts again where that was paused long enough.
     pub(super) fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
-        if self
-            .accept_again_us
-            .is_some_and(|at| at <= now.monotonic_us)
-        {
-            self.accept_again_us = None;
-            for index in std::mem::take(&mut self.paused) {
-                self.accept(index, out);
-            }
+        self.throttled
+            .retain(|(at_us, _)| *at_us > now.monotonic_us);
+        let due: Vec<_> = self
+            .paused
+            .extract_if(.., |(at_us, _)| *at_us <= now.monotonic_us)
+            .collect();
+        for (_, index) in due {
+            self.accept(index, out);
         }
+        self.update_timer();
+    }
+
+    fn update_timer(&mut self) {
+        let closes = self.throttled.iter().map(|(at_us, _)| *at_us);
+        self.due_us = self
+            .paused
+            .iter()
+            .map(|(at_us, _)| *at_us)
+            .chain(closes)
+            .min();
+    }
+
+    fn pause(&mut self, index: usize, until_us: u64) {
+        self.paused.push((until_us, index));
+        self.update_timer();
     }
 
     fn accept(&mut self, index: usize, out: &mut Outbox) {
@@ -155,6 +191,7 @@ impl Acceptor {
         index: usize,
         result: io::Result<(Socket, SocketAddr)>,
         config: &BrokerConfig,
+        image: &Image,
         out: &mut Outbox,
     ) -> Result<(), (SocketAddr, String)> {
         if self.is_closed {
@@ -163,7 +200,26 @@ impl Acceptor {
         }
         match result {
             Ok((socket, peer)) => {
-                self.accept(index, out);
+                let (role, now_ms) = (Role::of(index, config), now.monotonic_us / 1000);
+                if role != Role::Controller
+                    && let Some(throttle_ms) =
+                        self.rates.charge_address(peer.ip(), image, config, now_ms)
+                {
+                    if self.throttled.len() < THROTTLED_MAX {
+                        self.throttled
+                            .push((now.monotonic_us + throttle_ms * 1000, socket));
+                        self.update_timer();
+                    }
+                    self.accept(index, out);
+                    return Err((peer, "its address exceeds connection_creation_rate".into()));
+                }
+                match self
+                    .rates
+                    .charge_listener(index, role == Role::Client, config, now_ms)
+                {
+                    Some(pause_ms) => self.pause(index, now.monotonic_us + pause_ms * 1000),
+                    None => self.accept(index, out),
+                }
                 // Dropping a refused socket closes it, which is what Kafka does.
                 let to = self
                     .limits
@@ -181,8 +237,7 @@ impl Acceptor {
                     "accepting pauses for {} ms: {error}",
                     ACCEPT_PAUSE_US / 1000
                 );
-                self.paused.push(index);
-                self.accept_again_us = Some(now.monotonic_us + ACCEPT_PAUSE_US);
+                self.pause(index, now.monotonic_us + ACCEPT_PAUSE_US);
             }
         }
         Ok(())

@@ -170,6 +170,8 @@ pub enum Task {
         /// Which.
         directories: Vec<PathBuf>,
     },
+    /// Runs a step of a TLS handshake. Touches no file. -> `TlsHandshake`.
+    TlsHandshake(Box<io::HandshakeStep>),
     /// Asks where a host may be reached; [`io::literal_address`] spares it for an address. -> `Resolved`.
     Resolve {
         /// Its name.
@@ -254,6 +256,8 @@ pub enum TaskOutcome {
     Finished(Result<()>),
     /// The room of each directory, in their order.
     Space(Vec<Result<io::Space>>),
+    /// The session after the step.
+    TlsHandshake(Box<io::HandshakeStep>),
     /// Where a host may be reached, the best address first.
     Resolved(Result<Vec<SocketAddr>>),
     /// What a stretch has for a reader.
@@ -313,6 +317,7 @@ impl io::Task for Task {
             | Task::CopyLog(_)
             | Task::MeasureSpace { .. }
             | Task::Resolve { .. }
+            | Task::TlsHandshake(_)
             | Task::TellTime { .. }
             | Task::LookUpTime { .. } => false,
         }
@@ -320,6 +325,21 @@ impl io::Task for Task {
 
     fn is_name_lookup(&self) -> bool {
         matches!(self, Task::Resolve { .. })
+    }
+
+    fn is_handshake(&self) -> bool {
+        matches!(self, Task::TlsHandshake(_))
+    }
+
+    fn tls_handshake(step: Box<io::HandshakeStep>) -> Option<Task> {
+        Some(Task::TlsHandshake(step))
+    }
+
+    fn completed_tls_handshake(outcome: TaskOutcome) -> Option<Box<io::HandshakeStep>> {
+        match outcome {
+            TaskOutcome::TlsHandshake(step) => Some(step),
+            _ => None,
+        }
     }
 
     fn run(self, disk: &dyn Disk) -> TaskOutcome {
@@ -402,6 +422,7 @@ impl io::Task for Task {
             Task::MeasureSpace { directories } => {
                 Space(directories.iter().map(|path| disk.space(path)).collect())
             }
+            Task::TlsHandshake(step) => TlsHandshake(step.run()),
             Task::Resolve { host, port } => Resolved(disk.resolve(&host, port)),
             Task::Convert(conversion) => Converted(Box::new(conversion.run())),
             Task::Sift(range) => Sifted(files::sift(disk, &range)),

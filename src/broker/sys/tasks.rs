@@ -11,6 +11,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+/// The name of the threads for TLS handshakes, which yield the processor to the shards.
+const HANDSHAKES: &str = "tls";
+
 /// A few named threads that run tasks for all kernels. Dropping it finishes what was submitted and
 /// joins them; what is submitted later never completes.
 pub struct TaskThreads<T: Task> {
@@ -24,6 +27,7 @@ pub(super) struct Queues<T: Task> {
     awaited: Sender<Job<T>>,
     other: Sender<Job<T>>,
     lookups: Sender<Job<T>>,
+    handshakes: Sender<Job<T>>,
 }
 
 impl<T: Task> Queues<T> {
@@ -33,6 +37,7 @@ impl<T: Task> Queues<T> {
         let queue = match &job {
             Job::Run { task, .. } if task.is_awaited() => &self.awaited,
             Job::Run { task, .. } if task.is_name_lookup() => &self.lookups,
+            Job::Run { task, .. } if task.is_handshake() => &self.handshakes,
             _ => &self.other,
         };
         let _ = queue.send(job);
@@ -45,6 +50,7 @@ impl<T: Task> Clone for Queues<T> {
             awaited: self.awaited.clone(),
             other: self.other.clone(),
             lookups: self.lookups.clone(),
+            handshakes: self.handshakes.clone(),
         }
     }
 }
@@ -69,11 +75,13 @@ impl<T: Task> TaskThreads<T> {
         let (awaited, awaited_queue) = unbounded();
         let (other, other_queue) = unbounded();
         let (lookups, lookup_queue) = unbounded();
+        let (handshakes, handshake_queue) = unbounded();
         let mut all = TaskThreads {
             queues: Queues {
                 awaited,
                 other,
                 lookups,
+                handshakes,
             },
             threads: Vec::new(),
         };
@@ -81,13 +89,19 @@ impl<T: Task> TaskThreads<T> {
             ("task", awaited_queue),
             ("bulk", other_queue),
             ("lookup", lookup_queue),
+            (HANDSHAKES, handshake_queue),
         ] {
             for number in 0..count.max(1) {
                 let queue = queue.clone();
                 let disk = disk.clone();
                 let thread = std::thread::Builder::new()
                     .name(format!("{kind}-{number}"))
-                    .spawn(move || work(&queue, &*disk))?;
+                    .spawn(move || {
+                        if kind == HANDSHAKES {
+                            super::cpu::lower_priority();
+                        }
+                        work(&queue, &*disk);
+                    })?;
                 all.threads.push(thread);
             }
         }
@@ -107,6 +121,7 @@ impl<T: Task> Drop for TaskThreads<T> {
             let _ = self.queues.awaited.send(Job::Stop);
             let _ = self.queues.other.send(Job::Stop);
             let _ = self.queues.lookups.send(Job::Stop);
+            let _ = self.queues.handshakes.send(Job::Stop);
         }
         for thread in self.threads.drain(..) {
             let _ = thread.join();

@@ -67,17 +67,13 @@ fn secured_controller_listener_is_never_served_in_plaintext() {
         "process.roles=broker\ncontroller.listener.names=C\ncontroller.quorum.voters=2@a:1\n";
     for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
         let map = format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:{protocol}");
-        let single = format!("{COMBINED}{map}");
-        assert_eq!(config(&single).controller_listeners, []);
-        for message in [
-            warnings(&single).concat(),
-            refused(&format!("{CONTROLLER}{map}")),
-            refused(&format!("{broker}{map}")),
-        ] {
-            assert!(
-                message.contains(protocol) && message.contains("C:PLAINTEXT"),
-                "{message}"
-            );
+        for roles in [COMBINED, CONTROLLER, broker] {
+            let config = config(&format!("{roles}{map}"));
+            // Without keys, only a node that can serve alone starts.
+            assert_eq!(config.load_security().is_ok(), roles == COMBINED);
+            let listener = config.listener(config.listeners.len());
+            assert_eq!(listener.protocol.name(), protocol);
+            assert!(listener.credentials().is_err());
         }
     }
 }

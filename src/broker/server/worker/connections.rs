@@ -37,17 +37,19 @@ impl Worker {
             .wrapping_add(1);
         let session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
         let connection = Connection::new(id, socket, peer, settings, now);
-        let live = Live {
+        let mut live = Live {
             connection,
             session,
             tickets: SmallVec::new(),
             timer: None,
             is_answered: false,
         };
+        let secured = live.secure(&self.config, now);
         self.metrics.counters.connections_opened += 1;
         self.connections.put(id, live);
-        self.with_connection(now, id, out, |connection, context| {
-            connection.start(context)
+        self.with_connection(now, id, out, |connection, context| match secured {
+            Ok(()) => connection.start(context),
+            Err(why) => connection.close(Disconnect::Refused(why), context),
         });
         if self.draining.is_some() {
             self.with_connection(now, id, out, |connection, context| {

@@ -28,6 +28,9 @@ impl Worker {
                 Outcome::ShutDown => {}
                 outcome => unreachable!("a listener does not end with {outcome:?}"),
             },
+            Token::Connection(id) if matches!(completion.outcome, Outcome::Done(_)) => {
+                self.handshake_stepped(now, id, completion.outcome, out);
+            }
             Token::Connection(id) => {
                 self.with_connection(now, id, out, |connection, context| {
                     connection.handle(completion.outcome, context);
