@@ -12,6 +12,7 @@
 mod authorizer;
 mod broker;
 mod cleaner;
+pub mod client;
 mod consumer_groups;
 mod describe;
 mod dynamic;
