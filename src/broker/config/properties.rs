@@ -372,8 +372,8 @@ const MAIN: &[Property] = &[
     boolean("controlled.shutdown.enable").default("true")
         .doc("Whether leadership is handed over before a stop."),
     // -- security
-    string("authorizer.class.name").default("").low().later(SECURITY)
-        .doc("The Java class that decides who may do what."),
+    string("authorizer.class.name").default("").low()
+        .doc("org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs."),
     // -- purgatories
     int("fetch.purgatory.purge.interval.requests").default("1000").not_needed(PURGATORY)
         .doc("After how many requests Kafka tidies its waiting fetches."),
@@ -482,7 +482,6 @@ pub static FAMILIES: &[(&str, &str)] = &[
     ("socket.connection.setup.timeout.", REPLICATION),
     ("unclean.leader.election.interval.ms", REPLICATION),
     ("alter.log.dirs.replication.quota.", QUOTAS),
-    ("controller.quota.", QUOTAS),
     ("client.quota.", QUOTAS),
     ("metric.", METRICS),
     ("metrics.", METRICS),

@@ -32,6 +32,7 @@ public final class Tools {
     /** The main class of each tool, and whether the broker's address comes before its arguments, after, or not at all. */
     private static final Map<String, String[]> MAINS = Map.ofEntries(
         tool("topics", TOOLS + "TopicCommand", "after"),
+        tool("acls", TOOLS + "AclCommand", "after"),
         tool("configs", TOOLS + "ConfigCommand", "after"),
         tool("get-offsets", TOOLS + "GetOffsetShell", "after"),
         tool("delete-records", TOOLS + "DeleteRecordsCommand", "after"),

@@ -38,6 +38,10 @@ def normal(text, command):
         for pattern, to in RULES:
             line = re.sub(pattern, to, line)
         lines.append(line.rstrip())
+    if command.startswith("acls "):
+        # Resources and their entries come in the order of hash maps.
+        blocks = re.split(r"\n(?!\s+\()", "\n".join(lines))
+        return sorted(" ".join(sorted(map(str.strip, block.splitlines()), reverse=True)) for block in blocks)
     return sorted(lines) if re.match(IN_NO_ORDER, command) else lines
 
 
