@@ -4,6 +4,7 @@
 //! serve                                  a broker
 //! topics | configs | cluster             what a cluster has, through `client`
 //! groups                                 who consumes what, and how far they have come
+//! txns                                   transactions, and the consumers that they block
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
 //! log                                    the files themselves, offline
@@ -35,6 +36,7 @@ mod text;
 mod time;
 mod topics;
 mod tune;
+mod txns;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
@@ -65,6 +67,7 @@ enum Command {
     Serve(Box<serve::Serve>),
     Topics(topics::Topics),
     Groups(groups::Groups),
+    Txns(txns::Txns),
     Cluster(cluster::Cluster),
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
@@ -82,6 +85,7 @@ impl Command {
             Command::Serve(serve) => serve.run(),
             Command::Topics(topics) => topics.run(),
             Command::Groups(groups) => groups.run(),
+            Command::Txns(txns) => txns.run(),
             Command::Cluster(cluster) => cluster.run(),
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),
