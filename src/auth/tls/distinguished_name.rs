@@ -1,5 +1,7 @@
 //! Distinguished names exactly as Java's `X500Principal.getName()` writes them, because ACLs and `super.users` hold
 //! that text. OpenSSL's RFC 2253 output differs in its keywords and escapes.
+//!
+//! The exception is BMPString and TeletexString. Java 17 reads both as UTF-8, which makes different names equal.
 
 use openssl::x509::X509Ref;
 use yasna::models::{ObjectIdentifier, TaggedDerValue};

@@ -27,4 +27,5 @@ pub use mapping::PrincipalMapper;
 pub use reload::{ReloadableTls, TlsUse};
 pub use session::{KeyUpdates, RECORD_BYTES_MAX, RawSession, TlsSession};
 pub use settings::TlsSettings;
+pub use store::store_subjects;
 pub use stream::TlsStream;

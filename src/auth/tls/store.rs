@@ -63,6 +63,32 @@ pub(super) fn load_trusted(source: &StoreSource) -> Result<Vec<X509>, String> {
     Ok(entries.certificates)
 }
 
+/// The subjects in the bytes of a store: of the key's chain if `key_password` is given, else of the trusted entries.
+/// For fuzzing.
+#[doc(hidden)]
+pub fn store_subjects(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Vec<String>, String> {
+    let certificates = if key_password.is_some() {
+        let identity = identity(parse(
+            bytes,
+            password,
+            Wanted::Key {
+                password: key_password,
+            },
+        )?)?;
+        [vec![identity.certificate], identity.issuers].concat()
+    } else {
+        parse(bytes, password, Wanted::Trusted)?.certificates
+    };
+    Ok(certificates
+        .iter()
+        .filter_map(|certificate| distinguished_name::subject(certificate))
+        .collect())
+}
+
 fn failure(source: &StoreSource, store: &str, inline: &str, cause: &str) -> String {
     match source {
         StoreSource::File { path, .. } => {
@@ -93,7 +119,7 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Parses a store of any format.
-pub(super) fn parse<'a>(
+fn parse<'a>(
     bytes: &[u8],
     password: Option<&'a str>,
     mut wanted: Wanted<'a>,
