@@ -4,6 +4,7 @@
 //! Counting begins and ends with [`counted`], so that only what stands between is in the figure; each
 //! does the same work [`TIMES`] times, warmed up before.
 
+mod acls;
 #[path = "../machine/mod.rs"]
 mod machine;
 #[path = "../machine/requests.rs"]
@@ -37,6 +38,7 @@ const BENCHES: &[Bench] = &[
     ("produce-1k-64-connections", || produce(1, 64, 1, 1000)),
     ("produce-1k-4-shards", || produce(4, 1, 1, 1000)),
     ("produce-1k-16-shards", || produce(16, 1, 1, 1000)),
+    ("produce-1k-10000-acls", acls::produce),
     ("produce-1k-10000-partitions", produce_to_many),
     ("produce-and-fetch-2-partitions", || several(&[0, 1])),
     ("produce-100-records", || produce(1, 1, 100, 100)),
