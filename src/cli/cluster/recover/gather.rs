@@ -127,11 +127,12 @@ impl Gathered {
         for address in
             controllers.flat_map(|controller| controller.endpoints.iter().map(address_of))
         {
+            // A controller that denies the request does not name its cluster, but it is running.
             if let Ok(reply) =
                 Direct::open(connect, &address).and_then(|mut node| node.call(1, &request))
                 && let Ok(response) = reply.body::<DescribeClusterResponse>()
-// A controller that denies the request does not name its cluster, but it is running.
-&& (*response.cluster_id == self.sources[0].cluster_id || response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+                && (*response.cluster_id == self.sources[0].cluster_id
+                    || response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
             {
                 return Err(running_controller(&address));
             }
