@@ -7,6 +7,7 @@
 //! txns                                   transactions, and the consumers that they block
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
+//! bench                                  a load generator
 //! log                                    the files themselves, offline
 //! tune                                   this machine against tuning.md
 //! completion | manual                    for a shell, and for man
@@ -15,6 +16,7 @@
 //! What goes wrong is one line on stderr that says what to do, with exit code 1; a command line that
 //! makes no sense exits with 2. Results go to stdout, as aligned columns or as JSON.
 
+mod bench;
 mod client;
 mod cluster;
 mod completion;
@@ -73,6 +75,7 @@ enum Command {
     Consume(Box<consume::Consume>),
     Configs(configs::Configs),
     Stats(stats::Stats),
+    Bench(Box<bench::Bench>),
     Log(log::LogFiles),
     Tune(tune::Tune),
     Completion(completion::Completion),
@@ -91,6 +94,7 @@ impl Command {
             Command::Consume(consume) => consume.run(),
             Command::Configs(configs) => configs.run(),
             Command::Stats(stats) => stats.run(),
+            Command::Bench(bench) => bench.run(),
             Command::Log(files) => files.run(),
             Command::Tune(tune) => tune.run(),
             Command::Completion(completion) => completion.run(),

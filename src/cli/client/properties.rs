@@ -1,5 +1,6 @@
 //! `--command-config`: a Kafka client's properties file.
 
+use super::Connect;
 use crate::failure::Failure;
 use crate::machine;
 use millstream_client::ClientSecurity;
@@ -39,6 +40,26 @@ impl CommandConfig {
         let load = || ClientSecurity::from_properties(&|name| self.properties.get(name).cloned());
         let security = self.security.get_or_init(load).clone();
         security.map_err(|error| Failure::new(format!("{}: {error}", self.path)))
+    }
+}
+
+impl Connect {
+    /// These options with other bootstrap servers and client properties.
+    pub(crate) fn with_cluster(
+        &self,
+        bootstrap: &[String],
+        properties: &BTreeMap<String, String>,
+    ) -> Connect {
+        let config = CommandConfig {
+            path: "the client properties".into(),
+            properties: properties.clone(),
+            security: Arc::default(),
+        };
+        Connect {
+            bootstrap: bootstrap.to_vec(),
+            command_config: Some(config),
+            ..self.clone()
+        }
     }
 }
 

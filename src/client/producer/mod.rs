@@ -193,8 +193,13 @@ impl Producer {
         self.partitions[partition].appended
     }
 
-    /// The free bytes of a partition's open batch, if it has one.
-    pub fn open_batch_space(&self, partition: usize) -> Option<usize> {
+    /// Whether a record with this many bytes of key and value joins the partition's open batch.
+    pub fn fits_open_batch(&self, partition: usize, bytes: usize) -> bool {
+        self.open_batch_space(partition)
+            .is_some_and(|space| space >= bytes + RECORD_OVERHEAD_BYTES)
+    }
+
+    fn open_batch_space(&self, partition: usize) -> Option<usize> {
         let batch = self.partitions[partition]
             .batches
             .back()
@@ -215,11 +220,8 @@ impl Producer {
     /// Appends a record. [`Producer::may_append`] must be true.
     pub fn append(&mut self, index: usize, record: &Record<'_>) {
         debug_assert!(self.may_append());
-        let size = record.key.map_or(0, <[u8]>::len) + record.value_bytes() + RECORD_OVERHEAD_BYTES;
-        if self
-            .open_batch_space(index)
-            .is_none_or(|space| space < size)
-        {
+        let size = record.key.map_or(0, <[u8]>::len) + record.value_bytes();
+        if !self.fits_open_batch(index, size) {
             let partition = &mut self.partitions[index];
             partition
                 .batches
