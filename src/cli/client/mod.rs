@@ -134,6 +134,11 @@ impl Client {
         }
     }
 
+    /// The options that it was created with.
+    pub(super) fn options(&self) -> &Connect {
+        &self.options
+    }
+
     /// How long a request may take.
     pub(super) fn timeout(&self) -> Duration {
         self.options.timeout

@@ -11,9 +11,11 @@ mod connection;
 pub mod disk;
 mod groups;
 mod input;
+mod key_stores;
 mod logs;
 pub mod machine;
 mod make;
+mod mapping_rules;
 mod messages;
 mod metadata_log;
 mod settings;
@@ -62,6 +64,8 @@ targets! {
     groups,
     start,
     settings,
+    key_stores,
+    mapping_rules,
     command_line,
 }
 
