@@ -69,11 +69,16 @@ fn secured_controller_listener_is_never_served_in_plaintext() {
         let map = format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:{protocol}");
         for roles in [COMBINED, CONTROLLER, broker] {
             let config = config(&format!("{roles}{map}"));
-            // Without keys, only a node that can serve alone starts.
-            assert_eq!(config.load_security().is_ok(), roles == COMBINED);
+            // A TLS client needs no key. Of the other nodes, only one that can serve alone starts without.
+            let is_tls_client = roles == broker && protocol == "SSL";
+            assert_eq!(
+                config.load_security().is_ok(),
+                roles == COMBINED || is_tls_client
+            );
             let listener = config.listener(config.listeners.len());
             assert_eq!(listener.protocol.name(), protocol);
-            assert!(listener.credentials().is_err());
+            assert_eq!(listener.credentials().is_ok(), is_tls_client);
+            assert_eq!(listener.tls().is_some(), is_tls_client);
         }
     }
 }
