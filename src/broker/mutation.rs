@@ -62,6 +62,8 @@ pub enum Mutation {
     LostLogElected,
     /// A follower's fetch waits for the request budget behind the produces that wait for it.
     FollowersWaitForBudget,
+    /// A fetch session does not learn of a change that comes between two of its requests.
+    SessionNotNotified,
 }
 
 #[cfg(feature = "mutations")]

@@ -5,7 +5,7 @@ use super::fetch::FetchSession;
 use crate::metrics::FETCH_OF_FOLLOWER;
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
-use crate::types::{LeaderEpoch, NodeId, Now};
+use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub struct Session {
     /// The incremental fetch session, if the client has opened one (KIP-227). It ends with the
     /// connection: a client that comes back is told that its session is unknown and opens another.
     pub fetch_session: Option<FetchSession>,
+    /// The address of the request that began last, at which a waiting session fetch is woken.
+    pub(crate) request: ReturnTo,
     /// Until when the client is held back for its quota, microseconds on the monotonic clock: not yet
     /// told to the connection.
     pub held_until_us: Option<u64>,
@@ -67,6 +69,7 @@ impl Session {
             client_id: None,
             fetch_session_id,
             fetch_session: None,
+            request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,
             replicas_used_up: UsedUp::default(),

@@ -236,6 +236,8 @@ pub enum Ask {
         /// One per partition.
         parts: Few<ReplicaPart>,
     },
+    /// The same for a fetch session, which stays subscribed to the partitions. Answered by [`Answer::Read`].
+    ReadSession(super::SessionRead),
     /// Find offsets by time or by name.
     Offsets {
         /// One per partition.

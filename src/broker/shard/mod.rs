@@ -19,6 +19,7 @@ mod delete_records;
 mod deprecated;
 mod directories;
 mod failure;
+mod feed;
 mod fetch;
 mod flush;
 mod group_load;
@@ -43,10 +44,12 @@ mod reserve;
 mod retention;
 mod roster;
 mod settings;
+mod slot_set;
 mod snapshots;
 mod standings;
 mod stop;
 mod strays;
+mod subscriptions;
 mod timers;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
@@ -57,6 +60,7 @@ pub use checkpoints::{
 pub use controller::{Controller, ControllerSeed};
 pub use delete_records::DeletePart;
 pub use directories::by_directory;
+pub(crate) use feed::{FetchParams, PartitionChange, SessionFeed};
 pub(crate) use fetch::replication_progress;
 pub use inspect::{EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, QuorumState, TimePart};
 pub use install::{FoundPartition, Placement, emptiest, log_config, topic_config};
@@ -69,6 +73,7 @@ pub use moves::MovePart;
 pub(crate) use published::HISTORY_REJECTED;
 pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
 pub use quarantine::QuarantineEvent;
+pub(crate) use quorum::alteration_result;
 pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;
@@ -77,6 +82,7 @@ pub(crate) use reserve::Reserve;
 pub use settings::{effective, judge};
 pub use stop::LOCK;
 pub use strays::FoundDirectory;
+pub(crate) use subscriptions::SessionRead;
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 
@@ -296,6 +302,7 @@ impl Shard {
                 self.partitions
                     .read_replica(now, from, follower, parts, out);
             }
+            Ask::ReadSession(read) => self.partitions.read_session(now, from, read, out),
             Ask::Offsets { parts, isolation } => {
                 self.partitions.offsets(from, parts, isolation, out)
             }

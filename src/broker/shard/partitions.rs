@@ -2,6 +2,8 @@
 //! wait for them. Appends, reads and commits are in the files of those names.
 
 use super::roster::Roster;
+use super::slot_set::SlotSet;
+use super::subscriptions::Subscription;
 use super::{
     Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, Waiting, fetch,
     owner_of, stop,
@@ -37,10 +39,14 @@ pub(super) struct Partitions {
     pub(super) replica_news: Vec<ReplicaNews>,
     /// When followers that may have fallen behind are looked for, microseconds.
     pub(super) followers_due_us: u64,
+    /// Led partitions that have changed since the last ISR check, or had a deadline then.
+    pub(super) isr_checks: SlotSet,
     pub(super) waiting: SortedMap<u64, Waiting>,
     pub(super) tickets: u64,
     pub(super) gathers: Places<Gather>,
     pub(super) watches: SortedMap<ReturnTo, fetch::Watch>,
+    /// The fetch sessions of each slot.
+    pub(super) subscriptions: Vec<Vec<Subscription>>,
     /// When producers that have not been heard of are forgotten next.
     pub(super) expire_us: u64,
     /// Partitions whose store has something to begin at the end of the round.
@@ -53,6 +59,8 @@ pub(super) struct Partitions {
     pub(super) late_acks: SortedSet<(u64, u32)>,
     /// When shard 0 is to hear how far partitions with several replicas are committed.
     pub(super) high_watermarks_due_us: Option<u64>,
+    /// Replicated partitions whose high watermark may differ from the checkpoint's.
+    pub(super) uncheckpointed: SlotSet,
     pub(super) stopping: stop::Stopping,
     /// Log directories whose disk has failed, by index.
     pub(super) failed_dirs: SortedSet<usize>,
@@ -93,6 +101,9 @@ impl Partitions {
             tickets: 0,
             gathers: Places::default(),
             watches: SortedMap::new(),
+            subscriptions: Vec::new(),
+            isr_checks: SlotSet::default(),
+            uncheckpointed: SlotSet::default(),
             expire_us: 0,
             to_drive: Vec::new(),
             gathered_bytes: 0,

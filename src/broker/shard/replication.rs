@@ -104,6 +104,8 @@ impl Partitions {
             leadership.install(now, assigned, image);
             let changes = leadership.take_changes();
             self.metrics.in_sync_sets_changed(changes);
+            // A follower may have been removed or registered again, and a consumer may have a nearer replica.
+            self.invalidate_subscriptions(slot, out);
             self.commit(now, slot, out);
             self.want_change(now, slot);
         }
@@ -184,6 +186,10 @@ impl Partitions {
         let (epoch, end) = log.epochs().end_offset_for(last_epoch, log.log_end());
         match replica::compare(last_epoch, part.offset, EpochEnd { epoch, end }) {
             Comparison::Agree => {}
+            // Truncating cannot help a follower that ends before the log start offset.
+            Comparison::Diverging(_) if part.offset < log.log_start() => {
+                return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
             Comparison::Diverging(known) => {
                 return Err(Box::new(ReadResult {
                     elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
@@ -235,30 +241,36 @@ impl Partitions {
         }
     }
 
+    /// Includes a led partition in the next ISR check.
+    pub(super) fn schedule_isr_check(&mut self, now: Now, slot: u32) {
+        self.isr_checks.insert(slot);
+        self.followers_due_us = self
+            .followers_due_us
+            .min(now.monotonic_us + FOLLOWERS_LOOK_US);
+    }
+
     /// Followers may have fallen behind, or a change may have to be asked for again.
     pub(super) fn look_after_followers(&mut self, now: Now, out: &mut Outbox) {
-        let (mut next_us, mut leads) = (u64::MAX, false);
-        for slot in 0..self.slots.len() as u32 {
+        self.followers_due_us = u64::MAX;
+        for slot in self.isr_checks.take() {
             let Some(partition) = &mut self.slots[slot as usize] else {
                 continue;
             };
             let Leadership::Leading(leadership) = &mut partition.leadership else {
                 continue;
             };
-            leads = true;
-            let due_us = leadership.poll_timeout();
-            if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
+            let Some(due_us) = leadership.poll_timeout() else {
+                continue;
+            };
+            if due_us <= now.monotonic_us {
                 leadership.handle_timeout(now);
                 self.commit(now, slot, out);
                 self.want_change(now, slot);
             }
-            next_us = next_us.min(due_us.unwrap_or(u64::MAX));
+            self.schedule_isr_check(now, slot);
+            let next_us = due_us.max(now.monotonic_us + FOLLOWERS_PAUSE_US);
+            self.followers_due_us = self.followers_due_us.min(next_us);
         }
-        let latest_us = now.monotonic_us + FOLLOWERS_LOOK_US;
-        self.followers_due_us = match leads {
-            true => next_us.clamp(now.monotonic_us + FOLLOWERS_PAUSE_US, latest_us),
-            false => u64::MAX,
-        };
     }
 
     /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
@@ -350,6 +362,8 @@ impl Shard {
         self.partitions.replica_news.push(ReplicaNews::Unfollow(id));
         if assigned.leader != me {
             self.step_down(slot, out);
+        } else {
+            self.partitions.wake_watchers(slot, out);
         }
         self.take_turn(now, slot, image, out);
     }
@@ -434,10 +448,6 @@ impl Shard {
                         )))
                     }
                 };
-                self.partitions.followers_due_us = self
-                    .partitions
-                    .followers_due_us
-                    .min(now.monotonic_us + FOLLOWERS_LOOK_US);
                 self.coordinators.coordinate(&mut self.partitions, slot);
                 self.partitions.commit(now, slot, out);
             }

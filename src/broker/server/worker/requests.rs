@@ -25,6 +25,7 @@ impl Worker {
         }
         self.load_estimate.expect(pieces.len() as u64);
         let ticket = self.pending.open();
+        live.session.request = ReturnTo::request(self.shard.id(), ticket);
         let mut context = context_of!(self, now, live, asks);
         let (api, progress) = api::begin(&mut context, pieces);
         let meter = match api {
