@@ -5,6 +5,7 @@
 //! topics | configs | cluster             what a cluster has, through `client`
 //! groups                                 who consumes what, and how far they have come
 //! txns                                   transactions, and the consumers that they block
+//! acls                                   who may do what
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
 //! bench                                  a load generator
@@ -16,6 +17,7 @@
 //! What goes wrong is one line on stderr that says what to do, with exit code 1; a command line that
 //! makes no sense exits with 2. Results go to stdout, as aligned columns or as JSON.
 
+mod acls;
 mod bench;
 mod client;
 mod cluster;
@@ -74,6 +76,7 @@ enum Command {
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
     Configs(configs::Configs),
+    Acls(acls::Acls),
     Stats(stats::Stats),
     Bench(Box<bench::Bench>),
     Log(log::LogFiles),
@@ -93,6 +96,7 @@ impl Command {
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),
             Command::Configs(configs) => configs.run(),
+            Command::Acls(acls) => acls.run(),
             Command::Stats(stats) => stats.run(),
             Command::Bench(bench) => bench.run(),
             Command::Log(files) => files.run(),
