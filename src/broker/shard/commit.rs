@@ -307,7 +307,7 @@ impl Partitions {
         }
         self.high_watermarks_due_us = None;
         let slots = self.uncheckpointed.take().into_iter();
-        let partitions = slots.filter_map(|slot| self.slots[slot as usize].as_ref());
+        let partitions = slots.filter_map(|slot| self.slots.get(slot as usize)?.as_ref());
         let partitions =
             partitions.filter(|it| it.leadership.is_shared() && !it.has_lowered_checkpoints());
         let marks = partitions.map(|partition| HighWatermark {
