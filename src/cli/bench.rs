@@ -29,11 +29,12 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
     \x20 millstream bench compare before.json after.json -o comparison"
 )]
 pub(super) struct Bench {
-    #[command(flatten)]
-    connect: Connect,
-
+    // Before `connect`, which removes the servers from the matches.
     #[command(flatten)]
     servers: NamedServers,
+
+    #[command(flatten)]
+    connect: Connect,
 
     #[command(flatten)]
     options: Options,
