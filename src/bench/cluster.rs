@@ -4,15 +4,13 @@ use crate::settings::Mode;
 use crate::units::plural;
 use crate::workload::Plan;
 use crate::{Properties, Result, interrupt, progress};
-use millstream_client::admin::{Admin, NewTopic, OffsetSpec};
+use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
 use millstream_client::{Error, Metadata};
 use millstream_formats::wire::ErrorCode;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Kafka's controller refuses an operation of more than 10,000 records.
-const IDLE_TOPIC_PARTITIONS_MAX: usize = 5000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) fn unique_id() -> u32 {
@@ -71,16 +69,9 @@ impl Cluster {
             .iter()
             .map(|name| cluster.ensure_topic(plan, name, settings.partitions))
             .collect::<Result<_>>()?;
-        for (index, first) in (0..settings.idle_partitions)
-            .step_by(IDLE_TOPIC_PARTITIONS_MAX)
-            .enumerate()
-        {
-            let name = format!("{prefix}-idle-{index}");
-            cluster.ensure_topic(
-                plan,
-                &name,
-                IDLE_TOPIC_PARTITIONS_MAX.min(settings.idle_partitions - first),
-            )?;
+        if settings.idle_partitions > 0 {
+            let name = format!("{prefix}-idle");
+            cluster.ensure_topic(plan, &name, settings.idle_partitions)?;
             cluster.offsets(&name, OffsetSpec::Latest)?;
         }
         let is_consume = settings.mode == Mode::Consume;
@@ -110,13 +101,20 @@ impl Cluster {
                 has_producers: is_new || !is_consume,
             });
         }
-        cluster.metadata = cluster.retry(interrupt::check, |admin| admin.metadata(&names))?;
+        let counts: Vec<usize> = cluster
+            .topics
+            .iter()
+            .map(|topic| topic.start_offsets.len())
+            .collect();
+        cluster.metadata = cluster.metadata_with(&names, &counts)?;
         Ok(cluster)
     }
 
     /// A group id or transactional id. It starts with the topic, so that one prefixed ACL of each type covers a run.
     pub(crate) fn client_name(&self, topic: &str, index: usize) -> String {
-        format!("{topic}-{:08x}-{index}", self.run_id)
+        let run = format!("-{:08x}", self.run_id);
+        let run = if topic.contains(&run) { "" } else { &run };
+        format!("{topic}{run}-{index}")
     }
 
     /// An offset of every partition, by topic.
@@ -133,6 +131,31 @@ impl Cluster {
 
     fn offsets(&mut self, topic: &str, spec: OffsetSpec) -> Result<Vec<i64>> {
         self.retry(interrupt::check, |admin| admin.list_offsets(topic, spec))
+    }
+
+    /// Waits for metadata in which the topics have at least these partition counts. A broker may lag behind the controller.
+    fn metadata_with(&mut self, topics: &[String], counts: &[usize]) -> Result<Metadata> {
+        self.retry(interrupt::check, |admin| {
+            let metadata = admin.metadata(topics)?;
+            for (name, count) in topics.iter().zip(counts) {
+                if metadata
+                    .topics
+                    .get(name)
+                    .is_none_or(|topic| topic.partitions.len() < *count)
+                {
+                    let (operation, code) = (
+                        format!("find all partitions of {name}"),
+                        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    );
+                    return Err(Error::Broker {
+                        operation,
+                        code,
+                        message: None,
+                    });
+                }
+            }
+            Ok(metadata)
+        })
     }
 
     /// Creates a topic unless it exists. Returns whether this run created it.
@@ -159,9 +182,10 @@ impl Cluster {
         let replication_factor = settings
             .replication_factor
             .unwrap_or(metadata.brokers.len().min(3) as i16);
+        let (first, steps) = creation_steps(partitions as i32);
         let topic = NewTopic {
             name,
-            partitions: partitions as i32,
+            partitions: first,
             replication_factor,
             configs: &configs,
         };
@@ -184,6 +208,10 @@ impl Cluster {
             ));
         }
         result?;
+        for count in steps.filter(|_| is_ours) {
+            self.retry(interrupt::check, |admin| admin.grow_topic(name, count))?;
+            self.metadata_with(&[name.to_owned()], &[count as usize])?;
+        }
         if is_ours && !self.is_temporary {
             progress(&format!(
                 "created topic {name} with {}",

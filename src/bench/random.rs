@@ -28,3 +28,17 @@ impl Random {
         ((self.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fractions_are_above_zero_and_at_most_one() {
+        let mut random = Random::new(5);
+        let all: Vec<f64> = (0..10_000).map(|_| random.fraction()).collect();
+        assert!(all.iter().all(|it| *it > 0.0 && *it <= 1.0));
+        let mean = all.iter().sum::<f64>() / all.len() as f64;
+        assert!((mean - 0.5).abs() < 0.02, "{mean}");
+    }
+}

@@ -131,7 +131,7 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N", value_parser = within(1..=COUNT_MAX), help_heading = TOPICS)]
     pub(crate) active_partitions: Option<usize>,
 
-    /// Also creates this many partitions, in other topics, that no client uses.
+    /// Also creates this many partitions, in another topic, that no client uses.
     #[arg(long, default_value = "0", value_name = "N", value_parser = within(0..=COUNT_MAX), help_heading = TOPICS)]
     pub(crate) idle_partitions: usize,
 

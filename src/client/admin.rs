@@ -6,17 +6,27 @@ use crate::coordinator::FIND_COORDINATOR_VERSION;
 use crate::error::check;
 use crate::{Config, Error, Metadata, NEWEST, Result};
 use millstream_formats::wire::{
-    Body, CreateTopic, CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteGroupsRequest, DeleteGroupsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataResponse,
-    MetadataTopic,
+    Body, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreateTopic,
+    CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
+    FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataResponse, MetadataTopic,
 };
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 /// The last version of DeleteTopics with a plain list of names.
 const DELETE_TOPICS_VERSION: i16 = 5;
+
+/// Kafka's controller refuses an operation of more than 10,000 records.
+const PARTITIONS_PER_REQUEST: i32 = 2000;
+
+/// The partition count to create a topic with, and the counts to grow it to in turn.
+pub fn creation_steps(partitions: i32) -> (i32, impl Iterator<Item = i32>) {
+    let reached = (PARTITIONS_PER_REQUEST..partitions).step_by(PARTITIONS_PER_REQUEST as usize);
+    let steps = reached.map(move |count| count + PARTITIONS_PER_REQUEST.min(partitions - count));
+    (partitions.min(PARTITIONS_PER_REQUEST), steps)
+}
 
 /// An end of a partition's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +59,7 @@ pub struct Admin {
     connections: BTreeMap<String, Connection>,
     /// Rotates the address that is tried first, so that an unresponsive broker is not always waited for.
     failures: usize,
+    is_pinned: bool,
 }
 
 impl Admin {
@@ -60,6 +71,15 @@ impl Admin {
             brokers: BTreeMap::new(),
             connections: BTreeMap::new(),
             failures: 0,
+            is_pinned: false,
+        }
+    }
+
+    /// A client that sends every request to one address, whatever the cluster advertises.
+    pub fn pinned(config: Config, address: String) -> Admin {
+        Admin {
+            is_pinned: true,
+            ..Admin::new(config, vec![address])
         }
     }
 
@@ -71,6 +91,7 @@ impl Admin {
         cap: i16,
     ) -> Result<Reply> {
         let address = match node {
+            _ if self.is_pinned => self.bootstrap[0].clone(),
             Some(node) => self
                 .brokers
                 .get(&node)
@@ -136,6 +157,29 @@ impl Admin {
             .try_for_each(|result| {
                 check(result.error_code, result.error_message.as_deref(), || {
                     format!("create topic {}", topic.name)
+                })
+            })
+    }
+
+    /// Raises the partition count of a topic.
+    pub fn grow_topic(&mut self, name: &str, count: i32) -> Result<()> {
+        let request = CreatePartitionsRequest {
+            topics: vec![CreatePartitionsTopic {
+                name: name.into(),
+                count,
+                assignments: None,
+            }],
+            timeout_ms: self.timeout_ms(),
+            validate_only: false,
+        };
+        let reply = self.call_controller(&request, NEWEST)?;
+        reply
+            .body::<CreatePartitionsResponse>()?
+            .results
+            .iter()
+            .try_for_each(|result| {
+                check(result.error_code, result.error_message.as_deref(), || {
+                    format!("grow topic {name} to {count} partitions")
                 })
             })
     }

@@ -407,7 +407,12 @@ fn stages(broker: &BrokerStages, run: Option<&String>) -> String {
                 micros(stage.max_us),
             ],
         );
-        html += &format!("\n<tr>{}<td>", cells("td", &row));
+        let definition = element("small", stage_definition(&stage.stage));
+        html += &format!(
+            "\n<tr><td>{}{definition}{}<td>",
+            escape(&name),
+            cells("td", &row[1..])
+        );
         if is_work(&stage.stage) {
             let [p50, p99] = [stage.p50_us, stage.p99_us].map(|us| us / longest * 100.0);
             html += &format!(
@@ -416,6 +421,19 @@ fn stages(broker: &BrokerStages, run: Option<&String>) -> String {
         }
     }
     html + "</table></div>\n"
+}
+
+fn stage_definition(stage: &str) -> &'static str {
+    match stage {
+        "queue" => "from arrival to the handler",
+        "crc" => "validating a record set (sampled)",
+        "append" => "one write to a partition",
+        "acknowledge" => "from the append to the commit",
+        "fetch_wait" => "waiting for records",
+        "send" => "writing the response",
+        "throttle" => "delayed by a quota",
+        _ => "",
+    }
 }
 
 /// The entries that are equal in all runs.
