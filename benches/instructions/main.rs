@@ -40,6 +40,9 @@ const BENCHES: &[Bench] = &[
     ("produce-1k-16-shards", || produce(16, 1, 1, 1000)),
     ("produce-1k-10000-acls", acls::produce),
     ("produce-1k-10000-partitions", produce_to_many),
+    ("produce-64-partitions", || produce_keyed(1)),
+    ("produce-64-partitions-16-shards", || produce_keyed(16)),
+    ("produce-64-partitions-64-shards", || produce_keyed(64)),
     ("produce-and-fetch-2-partitions", || several(&[0, 1])),
     ("produce-100-records", || produce(1, 1, 100, 100)),
     ("produce-64k", || produce(1, 1, 64, 1000)),
@@ -87,7 +90,10 @@ fn counted(work: &mut dyn FnMut()) {
 
 fn bench(mut work: impl FnMut()) {
     (0..WARM_UP).for_each(|_| work());
+    machine::take_traffic();
     counted(&mut work);
+    let traffic = machine::take_traffic();
+    println!("messages {} wake-ups {}", traffic.messages, traffic.wakeups);
 }
 
 fn machine(shards: u16, connections: usize, config: &[(&str, &str)]) -> (Machine, Vec<i32>, i32) {
@@ -115,6 +121,29 @@ fn produce(shards: u16, connections: usize, records: usize, value_bytes: usize) 
             .for_each(|socket| machine.send(*socket, &request));
         machine.run();
     });
+}
+
+/// An idempotent producer with keys: each request has one record of 1 KB for each of 64 partitions.
+fn produce_keyed(shards: u16) {
+    let mut machine = Machine::start(&std::env::temp_dir(), shards, &[]);
+    let socket = machine.connect();
+    let partitions: Vec<i32> = (0..64).collect();
+    requests::created(&machine.ask(socket, &requests::create_topic(TOPIC, 64, &[])));
+    let request = |sequence: usize| {
+        requests::produce_to(
+            TOPIC,
+            &partitions,
+            &requests::idempotent_batch(sequence as i32, 1000),
+        )
+    };
+    let all: Vec<_> = (0..WARM_UP + TIMES).map(request).collect();
+    let mut next = all.iter();
+    bench(|| {
+        machine.send(socket, next.next().expect("one for each turn"));
+        machine.run();
+    });
+    // It is in sequence only if all others were appended.
+    requests::assert_produced(&machine.ask(socket, &request(all.len())));
 }
 
 /// One connection's requests with a record set for each of these partitions: such go by the tables of `wire`.

@@ -39,6 +39,7 @@ pub(crate) use unsupported::FeatureGate;
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
 use crate::metadata::{Identity, Image};
+use crate::net::Budget;
 use crate::shard::{AdminAnswer, Answer, Ask, Mail, ReplicaNews, Shard};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Uuid};
@@ -140,6 +141,17 @@ impl Cluster {
     pub(crate) fn with_cluster_id(mut self, cluster_id: &str) -> Cluster {
         self.followers.set_cluster_id(cluster_id.into());
         self
+    }
+
+    /// Sets the memory budget for the responses of other nodes.
+    pub(crate) fn with_budget(mut self, budget: Budget) -> Cluster {
+        self.peers.budget = budget;
+        self
+    }
+
+    /// Whether [`Cluster::handle_timeout`] has to poll for a loan from the broker-wide budget.
+    pub(crate) fn awaits_loan(&self) -> bool {
+        self.peers.budget.awaits_loan()
     }
 
     /// Begins to talk with the controllers (shard 0).
@@ -265,6 +277,7 @@ impl Cluster {
 
     /// Does what has become due.
     pub fn handle_timeout(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+        self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
         self.go_on(shard, context);
     }

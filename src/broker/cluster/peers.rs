@@ -77,7 +77,7 @@ pub(super) struct Peers {
     callers: SortedMap<u64, (PeerId, Caller)>,
     /// Counts callers and look-ups of names.
     tokens: u64,
-    budget: Budget,
+    pub(super) budget: Budget,
     settings: CallerSettings,
     inter_broker_listener: Option<Arc<ListenerSpec>>,
     controller_listener: Option<Arc<ListenerSpec>>,

@@ -950,7 +950,7 @@ fn shards(text: &mut Text, said: &[Said]) {
         said.report.counters.worked_us as f64 / 1e6
     });
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 7] = [
+    let counters: [(&str, &str, Of); 10] = [
         ("receives", "Receives that brought something.", |it| {
             it.counters.receives
         }),
@@ -983,6 +983,21 @@ fn shards(text: &mut Text, said: &[Said]) {
             "requests_parked",
             "Requests that waited for queued.max.request.bytes.",
             |it| it.counters.frames_parked,
+        ),
+        (
+            "shard_messages",
+            "Messages sent to other shards.",
+            |report| report.counters.shard_messages,
+        ),
+        (
+            "shard_batches",
+            "Batches of messages sent to other shards.",
+            |report| report.counters.shard_batches,
+        ),
+        (
+            "connections_migrated",
+            "Connections taken over from other shards.",
+            |report| report.counters.connections_migrated,
         ),
     ];
     for (name, help, of) in counters {

@@ -135,6 +135,16 @@ pub trait Task: Send + std::fmt::Debug + 'static {
         None
     }
 
+    /// Whether it only computes. Such tasks have a pool of the size of the machine, and never queue behind a disk.
+    fn is_cpu_bound(&self) -> bool {
+        false
+    }
+
+    /// Whether metadata changes wait for it. Such tasks never queue behind those of partitions.
+    fn is_control(&self) -> bool {
+        false
+    }
+
     /// Performs the task; may block as long as it needs.
     fn run(self, disk: &dyn Disk) -> Self::Outcome;
 }

@@ -43,6 +43,12 @@ pub struct Counters {
     pub bytes_replicated_throttled: u64,
     /// Microseconds that the event loop has worked.
     pub worked_us: u64,
+    /// Messages sent to other shards.
+    pub shard_messages: u64,
+    /// The batches that carried them.
+    pub shard_batches: u64,
+    /// Connections taken over from other shards.
+    pub connections_migrated: u64,
 }
 
 /// The kinds of requests that are told apart in every stage.

@@ -370,7 +370,7 @@ impl Connection {
         let came = self.link.bytes_received - body.come;
         body.come = self.link.bytes_received;
         body.check_us = now_us + SLOW_FRAME_US;
-        if context.budget.waiting() > 0
+        if context.budget.is_contended()
             && came < SLOW_FRAME_BYTES_PER_SECOND * SLOW_FRAME_US / 1_000_000
         {
             self.close(Disconnect::TooSlow, context);

@@ -4,7 +4,7 @@
 //! no metadata say what the partitions are, the start is refused. The broker then starts like any other
 //! ([`super::member`]).
 
-use super::member::Node;
+use super::member::{Node, Prepared};
 use super::metadata_log::{MetadataLog, has_segments};
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig};
@@ -55,6 +55,17 @@ pub fn boot(
     now: Now,
     _progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
+    prepare(config, disk, listeners, seed, now).map(Prepared::build)
+}
+
+/// Like [`boot`], but leaves building the workers to their threads.
+pub(super) fn prepare(
+    config: &Arc<BrokerConfig>,
+    disk: &dyn Disk,
+    listeners: Vec<Listening>,
+    seed: u64,
+    now: Now,
+) -> Result<Prepared, StartError> {
     let mut traces = Traces::default();
     let is_unreachable =
         !config.controller_listeners.is_empty() && listeners.len() == config.listeners.len();

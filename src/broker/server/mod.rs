@@ -7,6 +7,7 @@
 mod boot;
 mod complaints;
 mod discover;
+mod event_loop;
 mod inventory;
 mod load_estimate;
 mod member;
@@ -19,7 +20,9 @@ mod progress;
 mod recent_metadata;
 mod security;
 mod serve;
+mod shared;
 mod signals;
+mod threads;
 mod watch;
 mod worker;
 

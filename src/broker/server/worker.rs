@@ -8,6 +8,7 @@
 use super::complaints::Complaints;
 use super::load_estimate::LoadEstimate;
 use super::post::Post;
+use super::shared::{Shared, pool_pieces};
 use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
@@ -20,10 +21,13 @@ use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotI
 use crate::shard::{Mail, Outbox, Shard, TimePart};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::TaskOutcome;
-use crate::types::{Now, Places, Prefetch, ShardId, Timestamp};
+use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
 use std::sync::Arc;
+
+/// How often a shard checks whether a broker-wide budget has granted its loan.
+const LOAN_POLL_US: u64 = 5_000;
 
 /// Stands for the drain's end once that has passed: connections that are still open are being closed.
 const DRAIN_IS_OVER: u64 = u64::MAX;
@@ -98,6 +102,8 @@ pub struct Worker {
     connections: Places<Live>,
     pool: Pool,
     budget: Budget,
+    /// When loans are checked next, if any is awaited.
+    loan_poll_us: u64,
     metrics: Requests,
     complaints: Complaints,
     load_estimate: LoadEstimate,
@@ -155,6 +161,25 @@ struct Lent {
 impl Worker {
     /// A worker around a shard. `listeners` are given to shard 0 only; `seed` is its randomness.
     pub fn new(
+        shard: Shard,
+        config: Arc<BrokerConfig>,
+        identity: Arc<Identity>,
+        listeners: Vec<Socket>,
+        seed: u64,
+    ) -> Worker {
+        Worker::with_shared(
+            Shared::new(&config),
+            shard,
+            config,
+            identity,
+            listeners,
+            seed,
+        )
+    }
+
+    /// A worker that shares its budgets and quotas with the other workers of its broker.
+    pub(super) fn with_shared(
+        shared: Shared,
         mut shard: Shard,
         config: Arc<BrokerConfig>,
         identity: Arc<Identity>,
@@ -163,17 +188,20 @@ impl Worker {
     ) -> Worker {
         shard.acceptor_mut().listen(listeners);
         let shards = config.shards;
-        let budget_bytes = request_budget_bytes(&config);
+
         Worker {
             shard,
             shards,
             random: seed,
-            cluster: Cluster::new(&config).with_cluster_id(&identity.cluster_id),
+            cluster: Cluster::new(&config)
+                .with_cluster_id(&identity.cluster_id)
+                .with_budget(shared.responses.for_shard(0)),
             joining: None,
             leave_until_us: None,
             connections: Places::default(),
-            pool: Pool::new(limits::POOL_PIECES_KEPT),
-            budget: Budget::with_headroom(budget_bytes, limits::REQUEST_HEADROOM_BYTES),
+            pool: Pool::new(pool_pieces(shards)),
+            budget: shared.requests.for_shard(limits::REQUEST_HEADROOM_BYTES),
+            loan_poll_us: 0,
             metrics: Requests::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
@@ -208,6 +236,11 @@ impl Worker {
         self.shard.committed_image()
     }
 
+    /// The shard that owns a partition.
+    pub fn owner(&self, partition: PartitionId) -> ShardId {
+        self.shard.owner(partition)
+    }
+
     /// This worker's shard.
     pub fn shard(&self) -> ShardId {
         self.shard.id()
@@ -220,6 +253,7 @@ impl Worker {
             first(&self.deadlines),
             first(&self.timers),
             self.cluster.poll_timeout(),
+            (self.budget.awaits_loan() || self.cluster.awaits_loan()).then_some(self.loan_poll_us),
             self.leave_until_us,
             self.draining.filter(|at| *at != DRAIN_IS_OVER),
             self.shard.poll_timeout(),
@@ -237,14 +271,6 @@ impl Worker {
     /// Like [`Worker::join`], starting from the broker's copy of the metadata log.
     pub(super) fn join_from(&mut self, joining: Joining, stored: Option<StoredMetadata>) {
         self.joining = Some(Box::new((joining, stored)));
-    }
-
-    /// The newest metadata on this node's disk, before the worker starts.
-    pub(super) fn stored_image(&self) -> &Image {
-        match self.joining.as_deref() {
-            Some((_, Some(stored))) => stored.image(),
-            _ => self.image(),
-        }
     }
 
     /// The event loop has worked for so long, microseconds, since it last said so.
@@ -350,8 +376,10 @@ impl Worker {
                 connection.handle_timeout(context)
             });
         }
+        self.loan_poll_us = now.monotonic_us + LOAN_POLL_US;
+        self.budget.release_unused_loan();
         let due_us = self.cluster.poll_timeout();
-        if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
+        if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) || self.cluster.awaits_loan() {
             self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.handle_timeout(shard, context);
             });
@@ -431,16 +459,6 @@ impl Worker {
         }
         self.post.hand_over(out);
     }
-}
-
-/// The bytes of requests that a shard holds at once: `queued.max.request.bytes` divided among the
-/// shards, and room for at least the largest request.
-fn request_budget_bytes(config: &BrokerConfig) -> usize {
-    let all = config
-        .queued_request_bytes_max
-        .unwrap_or(limits::REQUEST_BUDGET_BYTES as u64);
-    let share = (all / u64::from(config.shards)) as usize;
-    share.max(config.socket_request_bytes_max as usize)
 }
 
 /// The numbers of what is there, in an order that is the same each time.

@@ -284,6 +284,14 @@ const _: () = assert!(size_of::<io::Completion<TaskOutcome>>() <= 96);
 impl io::Task for Task {
     type Outcome = TaskOutcome;
 
+    fn is_cpu_bound(&self) -> bool {
+        matches!(self, Task::Convert(_))
+    }
+
+    fn is_control(&self) -> bool {
+        matches!(self, Task::Sync { .. } | Task::WriteMetadataCopy(_))
+    }
+
     fn is_awaited(&self) -> bool {
         match self {
             Task::Load(load) => load.is_likely_new(),

@@ -42,6 +42,7 @@ mod socket;
 mod socket_poll;
 mod tasks;
 mod tls;
+pub(crate) mod topology;
 mod waker;
 
 pub use append::AppendMode;
@@ -53,6 +54,7 @@ pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;
 pub use socket::{connect_with_default_buffers as connect, listen, local_address};
+pub(crate) use tasks::PoolSizes;
 pub use tasks::TaskThreads;
 pub(crate) use tls::schedule_key_update;
 pub use waker::Waker;

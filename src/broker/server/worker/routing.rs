@@ -9,6 +9,34 @@ use crate::store::TaskOutcome;
 use crate::types::{Desk, Now, ShardId};
 
 impl Worker {
+    /// Keeps messages for other shards out of the outbox, until [`Worker::flush_mail`] takes them.
+    pub fn batch_mail(&mut self) {
+        self.post.is_batching = true;
+    }
+
+    /// Passes the messages that have gathered to `send`, one batch per target.
+    #[inline]
+    pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
+        self.keep_routed(out);
+        self.post.flush(&mut self.metrics.counters, send);
+    }
+
+    /// Handles a batch that another shard has flushed.
+    pub fn handle_batch(
+        &mut self,
+        now: Now,
+        from: ShardId,
+        mut batch: Vec<Mail>,
+        out: &mut Outbox,
+    ) {
+        for mail in batch.drain(..) {
+            self.keep_routed(out);
+            self.handle_mail(now, from, mail, out);
+            self.settle(now, out);
+        }
+        self.post.recycle(batch);
+    }
+
     pub(super) fn handle_completion(
         &mut self,
         now: Now,

@@ -15,7 +15,7 @@ use crate::wire::ErrorCode;
 #[derive(Default)]
 pub(in crate::shard) struct Recopies {
     /// The newest outdated log of each partition.
-    outdated: SortedMap<PartitionId, OutdatedLog>,
+    pub(in crate::shard) outdated: SortedMap<PartitionId, OutdatedLog>,
     /// Swaps that take the place of a truncation in progress.
     pub(super) swaps: SortedMap<PartitionId, Swap>,
 }
