@@ -141,6 +141,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("load", DEFAULT, HEAVY, "go",
                 f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")
     yield Step("load/checker", go_test("./cmd/load"), needs=("setup/go",), share=LIGHT)
+    yield suite("bench/loads", DEFAULT, LIGHT, "", "tests/cluster/bench Inputs Loads")
+    yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults")
+    yield suite("bench/kafka", FULL, HEAVY, "java", "tests/cluster/bench ApacheKafka")
     yield suite("monitoring", DEFAULT, HEAVY, "prometheus", "tests/monitoring.sh")
     yield suite("proofs/zero-copy", DEFAULT, HEAVY, "", "tests/proofs/zero_copy")
     yield suite("proofs/append-uring", DEFAULT, HEAVY, "", f"tests/proofs/append_uring {size(32, 512)}")
@@ -171,6 +174,8 @@ def measurements(level: Level) -> Iterator[Step]:
     yield Step("perf/unit", test, CI, ("build/perf-tests",), WHOLE, reads="debug")
     figures = "tests/cluster/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
     yield suite("perf/cluster", CI, WHOLE, "python", figures, "build/perf")
+    workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
+    yield suite("perf/workloads", FULL, WHOLE, "java", workloads)
     yield suite("perf/smoke", CI, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {[20, 20, 300][level]}", exclusive=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
