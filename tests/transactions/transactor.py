@@ -15,6 +15,8 @@ async def run_librdkafka(words: list[str]) -> list[str]:
     match words:
         case ["init", name, transactional_id, timeout]:
             config |= {"transactional.id": transactional_id, "transaction.timeout.ms": timeout}
+            # After a rebootstrap, librdkafka 2.16 hangs when it sends offsets, with Apache Kafka too.
+            config |= {"metadata.recovery.strategy": "none"}
             producers[name] = Producer(config)
             producers[name].init_transactions(60)
             # Without this, the first record of a topic waits for the periodic metadata refresh.
