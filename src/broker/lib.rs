@@ -50,6 +50,7 @@ pub mod metadata;
 pub mod quota;
 pub mod replica;
 pub mod security;
+pub mod txn;
 pub use millstream_formats::{batch, wire};
 // -- the machine
 pub mod api;

@@ -70,7 +70,9 @@ class Worker:
                         time.sleep(0.01)
                 except ClientError as error:
                     self.events["client errors"] += 1
-                    say(f"    {error}")
+                    if "connection refused" not in str(error):
+                        say(f"    {error}")
+                    time.sleep(0.3)
                     if any(node.process is None for node in self.cluster.brokers) and self.stop.is_set():
                         raise
 

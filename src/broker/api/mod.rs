@@ -4,6 +4,8 @@
 //! request is about and leaves a [`Pending`] that their answers complete. Handlers decide policy
 //! (defaults, limits, which error); bytes are `wire`'s, state is the shards'.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -31,8 +33,10 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
@@ -48,6 +52,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod metadata;
 mod metadata_cache;
 mod offset_commit;
@@ -64,8 +69,11 @@ mod spares;
 mod sync_group;
 mod table;
 mod throttle;
+mod txn_calls;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 pub use fetch::Fetch;
 pub use metadata_cache::MetadataCache;

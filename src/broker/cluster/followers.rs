@@ -206,7 +206,10 @@ impl Followers {
                     fetcher.moved(id, position);
                 }
             }
-            ReplicaNews::Change { .. } | ReplicaNews::Lies { .. } | ReplicaNews::Brokers => {
+            ReplicaNews::Change { .. }
+            | ReplicaNews::Lies { .. }
+            | ReplicaNews::Brokers
+            | ReplicaNews::LeaderRequests => {
                 unreachable!("that is the controller's")
             }
         }

@@ -85,11 +85,7 @@ fn is_single_node(config: &BrokerConfig, image: &Image) -> bool {
 }
 
 fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
-    let all = [
-        tiered_storage(config, image),
-        acls(config, image),
-        transactions(config, image),
-    ];
+    let all = [tiered_storage(config, image), acls(config, image)];
     all.into_iter().flatten().collect()
 }
 
@@ -130,18 +126,6 @@ fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
         feature: "acls",
         cause: cause.into(),
         harm: "this release does not enforce ACLs: every client can read, write and delete everything through this node",
-    })
-}
-
-fn transactions(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    let topic = image
-        .topic("__transaction_state")
-        .filter(|_| config.is_broker())?;
-    Some(Finding {
-        feature: "transactions",
-        cause: format!("the cluster uses transactions ({} exists)", topic.name),
-        harm: "this release cannot complete a transaction: one that is open on this broker hides all later records \
-               from read_committed consumers",
     })
 }
 
@@ -207,12 +191,6 @@ mod tests {
                 "acls,transactions",
             ),
             (with_acl, "has ACLs", "acls", "tiered-storage,transactions"),
-            (
-                with_topic("__transaction_state", 2, "false"),
-                "__transaction_state",
-                "transactions",
-                "acls",
-            ),
         ] {
             let check = |config| FeatureGate::new(&config).check(&image);
             let refusal = check(member((IGNORE_UNSUPPORTED, others))).unwrap_err();

@@ -30,6 +30,7 @@ mod replication;
 mod security;
 mod throttled;
 mod topic;
+mod transactions;
 
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ use super::property::{Check, Property, boolean, class, double, int, list, long, 
 
 const STREAMS: &str = "streams groups are not served yet";
 const SHARE: &str = "share groups are not served yet";
-const TRANSACTIONS: &str = "transactions are not served yet";
+const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
 const RESERVED: &str =
     "blocks are reserved ahead of the appends, as fast as a partition is written";
 const REPLICATION: &str = "this part of replication is not served yet";
@@ -309,17 +309,17 @@ const MAIN: &[Property] = &[
         .doc("How long a partition remembers an idle producer's sequence."),
     int("transaction.max.timeout.ms").default("900000").at_least(1).high()
         .doc("The longest transaction a producer may ask for."),
-    int("transactional.id.expiration.ms").default("604800000").at_least(1).high().later(TRANSACTIONS)
+    int("transactional.id.expiration.ms").default("604800000").at_least(1).high()
         .doc("How long an idle transactional id is remembered."),
-    short("transaction.state.log.replication.factor").default("3").at_least(1).high().later(TRANSACTIONS)
+    short("transaction.state.log.replication.factor").default("3").at_least(1).high()
         .doc("Replicas of the transaction log."),
-    int("transaction.state.log.min.isr").default("2").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.min.isr").default("2").at_least(1).high()
         .doc("min.insync.replicas of the transaction log."),
-    int("transaction.state.log.num.partitions").default("50").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.num.partitions").default("50").at_least(1).high()
         .doc("Partitions of the transaction log."),
-    int("transaction.state.log.segment.bytes").default("104857600").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.segment.bytes").default("104857600").at_least(1).high()
         .doc("The largest segment file of the transaction log."),
-    boolean("transaction.partition.verification.enable").default("true").low().cluster_wide().later(TRANSACTIONS)
+    boolean("transaction.partition.verification.enable").default("true").low().cluster_wide()
         .doc("Whether a partition checks that a transaction includes it."),
     // -- groups
     short("offsets.topic.replication.factor").default("3").at_least(1).high()
@@ -474,8 +474,7 @@ pub static FAMILIES: &[(&str, &str)] = &[
     ("group.share.", SHARE),
     ("share.", SHARE),
     ("group.streams.", STREAMS),
-    ("transaction.", TRANSACTIONS),
-    ("add.partitions.to.txn.", TRANSACTIONS),
+    ("transaction.two.phase.", TWO_PHASE),
     ("replica.", REPLICATION),
     ("num.replica.", REPLICATION),
     ("controller.socket.timeout.ms", REPLICATION),

@@ -11,7 +11,7 @@
 //! ```
 
 use super::partitions::Partitions;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -41,6 +41,8 @@ pub enum Call {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe, for one of its groups.
     ConsumerDescribe(ConsumerDescribe),
+    /// TxnOffsetCommit. Answered like [`Call::Commit`].
+    TxnCommit(TxnCommit),
 }
 
 /// JoinGroup.
@@ -153,6 +155,23 @@ pub struct Commit {
     pub knows_member_epochs: bool,
     /// What to commit.
     pub topics: Vec<CommitTopic>,
+}
+
+/// TxnOffsetCommit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TxnCommit {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer_id: ProducerId,
+    pub(crate) producer_epoch: ProducerEpoch,
+    /// Whether the broker adds the group's partition to the transaction (KIP-890).
+    pub(crate) adds_partition: bool,
+    pub(crate) commit: Commit,
+}
+
+impl TxnCommit {
+    pub(crate) fn refuse(&self, error: ErrorCode) -> Reply {
+        Reply::Committed(Committed::refused(error, &self.commit.topics))
+    }
 }
 
 /// A topic of an OffsetCommit.
@@ -565,6 +584,7 @@ impl Call {
             Call::Heartbeat(call) => &call.group,
             Call::Leave(call) => &call.group,
             Call::Commit(call) => &call.group,
+            Call::TxnCommit(call) => &call.commit.group,
             Call::Fetch(call) => &call.group,
             Call::DeleteOffsets(call) => &call.group,
             Call::Describe(call) => &call.group,
@@ -590,6 +610,7 @@ impl Call {
                 members: Vec::new(),
             }),
             Call::Commit(call) => Reply::Committed(Committed::refused(error, &call.topics)),
+            Call::TxnCommit(call) => call.refuse(error),
             Call::Fetch(_) => Reply::OffsetsFetched(OffsetsFetched {
                 error,
                 topics: Vec::new(),

@@ -15,7 +15,7 @@ use super::unreplicated::{Undo, Unreplicated};
 use crate::limits::{GROUP_TIMERS_PER_TURN, GROUP_TURN_PAUSE_US};
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
-use crate::types::{Now, Offset, ReturnTo, Timestamp};
+use crate::types::{Now, Offset, PartitionIndex, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::fmt;
 use std::sync::Arc;
@@ -348,6 +348,10 @@ impl Coordinator {
                 let committed = self.commit(context, commit, draft);
                 draft.reply(caller, Reply::Committed(committed));
             }
+            Call::TxnCommit(commit) => {
+                let committed = self.commit_transactional(context, commit, draft);
+                draft.reply(caller, Reply::Committed(committed));
+            }
             Call::Fetch(fetch) => {
                 let fetched = self.fetch(fetch);
                 draft.reply(caller, Reply::OffsetsFetched(fetched));
@@ -613,20 +617,30 @@ impl Coordinator {
                 ..
             } = &entry
             {
-                let previous = self
-                    .get(group)
-                    .and_then(|group| group.offsets.get(topic, *partition))
-                    .cloned();
-                self.unreplicated.push(Undo {
-                    group: group.clone(),
-                    topic: topic.clone(),
-                    partition: *partition,
-                    previous,
-                });
+                self.record_undo(group, topic, *partition);
             }
             self.pending.supersede(&entry);
             self.take_in(entry);
         }
+    }
+
+    /// Remembers a partition's offset until the change that follows is replicated.
+    pub(in crate::group) fn record_undo(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: PartitionIndex,
+    ) {
+        let previous = self
+            .get(group)
+            .and_then(|group| group.offsets.get(topic, partition))
+            .cloned();
+        self.unreplicated.push(Undo {
+            group: group.into(),
+            topic: topic.into(),
+            partition,
+            previous,
+        });
     }
 
     fn finish(&mut self, mut draft: Draft) -> Step {

@@ -17,6 +17,7 @@ use crate::log::{Aborted, Isolation};
 use crate::metadata::LogPosition;
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::store::Remembered;
+use crate::txn;
 use crate::types::{
     Desk, Few, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Timestamp, Uuid,
 };
@@ -220,6 +221,10 @@ pub struct ClosedLog {
 pub enum Ask {
     /// Append record sets.
     Produce(ProduceAsk),
+    /// Append the record sets of the producer with this transactional id. The answer is [`Answer::Produce`].
+    TransactionalProduce(Arc<str>, Box<ProduceAsk>),
+    /// Append transaction markers.
+    WriteMarkers(Vec<super::MarkerPart>),
     /// Find what a fetch may read.
     Read {
         /// One per partition.
@@ -256,6 +261,15 @@ pub enum Ask {
         /// What.
         call: Box<Call>,
     },
+    /// Ask the coordinator of a transactional id.
+    Transaction {
+        /// The partition of `__transaction_state` that the id hashes to.
+        partition: PartitionId,
+        /// The request.
+        call: Box<txn::Call>,
+    },
+    /// List the shard's transactional ids. Answered by [`Answer::Transaction`].
+    ListTransactions(Arc<txn::ListFilter>),
     /// Count what a request has used of its client's quotas (shard 0).
     Charge(Vec<Debit>),
     /// Count bytes of throttled partitions that went to followers, or came from leaders (shard 0).
@@ -309,6 +323,8 @@ pub enum Ask {
 pub enum Answer {
     /// By the parts' index.
     Produce(Few<(u32, Produced)>),
+    /// By the parts' index: `NONE` once the marker is committed.
+    MarkersWritten(Vec<(u32, ErrorCode)>),
     /// By the parts' index.
     Read(Few<(u32, ReadResult)>),
     /// By the parts' index.
@@ -319,6 +335,8 @@ pub enum Answer {
     ReplicasMove(Vec<(u32, ErrorCode)>),
     /// The coordinator's reply.
     Group(Box<Reply>),
+    /// The transaction coordinator's reply.
+    Transaction(Box<txn::Reply>),
     /// It is counted.
     Charged {
         /// For how long the client is to be held back, or replicas are, in ms.

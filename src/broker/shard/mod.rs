@@ -22,11 +22,12 @@ mod failure;
 mod feed;
 mod fetch;
 mod flush;
-mod group_load;
 mod groups;
 mod inspect;
 mod install;
+mod leader_channel;
 mod mail;
+mod markers;
 mod missing;
 mod moves;
 mod offsets;
@@ -43,6 +44,7 @@ mod report;
 mod reserve;
 mod retention;
 mod roster;
+mod runtime;
 mod settings;
 mod slot_set;
 mod snapshots;
@@ -51,6 +53,9 @@ mod stop;
 mod strays;
 mod subscriptions;
 mod timers;
+mod transactions;
+mod txn_offsets;
+mod verification;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
 pub use checkpoints::{
@@ -64,10 +69,12 @@ pub(crate) use feed::{FetchParams, PartitionChange, SessionFeed};
 pub(crate) use fetch::replication_progress;
 pub use inspect::{EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, QuorumState, TimePart};
 pub use install::{FoundPartition, Placement, emptiest, log_config, topic_config};
+pub(crate) use leader_channel::{LeaderRequest, Payload, RequestKind};
 pub use mail::{
     Answer, Ask, ClosedLog, Elsewhere, Mail, OffsetPart, OffsetResult, ProduceAsk, ProducePart,
     Produced, ReadPart, ReadResult, ReplicaPart, Replicas, StopStep, WhyRefused,
 };
+pub use markers::MarkerPart;
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
 pub(crate) use published::HISTORY_REJECTED;
@@ -83,6 +90,7 @@ pub use settings::{effective, judge};
 pub use stop::LOCK;
 pub use strays::FoundDirectory;
 pub(crate) use subscriptions::SessionRead;
+pub(crate) use verification::transactional_header;
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 
@@ -97,8 +105,8 @@ use crate::sorted::SortedMap;
 use crate::store::{self, Store, Submissions, TaskOutcome};
 use crate::types::{Few, LeaderEpoch, Now, Offset, PartitionId, Prefetch, ShardId, Timestamp};
 use control::{ControlMessage, ControlPlane, ControlTask};
-use groups::Coordinators;
 use partitions::Partitions;
+use runtime::Coordinators;
 use settings::Common;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -145,8 +153,8 @@ pub(crate) struct Partition {
     is_to_drive: bool,
     /// What it has taken and given since the start.
     traffic: Traffic,
-    /// If it is one of `__consumer_offsets`.
-    groups: Option<Box<groups::Groups>>,
+    /// While this broker leads a partition of `__consumer_offsets` or `__transaction_state`.
+    groups: Option<Box<runtime::Runtime>>,
     life: Life,
     /// A task has its files to itself: its log is being opened anew.
     is_being_opened: bool,
@@ -225,6 +233,7 @@ struct Gather {
 
 enum Parts {
     Produce(Few<(u32, Produced)>),
+    Markers(Vec<(u32, crate::wire::ErrorCode)>),
     Read(Few<(u32, ReadResult)>),
     Offsets(Few<(u32, OffsetResult)>),
     Times(Vec<(u32, Option<Timestamp>)>),
@@ -293,6 +302,10 @@ impl Shard {
     pub(crate) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
         match ask {
             Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
+            Ask::TransactionalProduce(id, ask) => self
+                .partitions
+                .produce_transactional(now, from, &id, *ask, out),
+            Ask::WriteMarkers(parts) => self.partitions.write_markers(now, from, &parts, out),
             Ask::Read {
                 parts,
                 isolation,
@@ -317,6 +330,19 @@ impl Shard {
                 );
             }
             Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
+            Ask::Transaction { partition, call } => {
+                self.coordinators.transaction_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::ListTransactions(filter) => {
+                out.answer(from, self.partitions.list_transactions(&filter))
+            }
             Ask::Group { partition, call } => {
                 self.coordinators.group_call(
                     &mut self.partitions,
@@ -369,6 +395,11 @@ impl Shard {
                     .handle_message(&self.partitions, now, message, out)
             }
             Mail::Unwatch { from } => self.partitions.unwatch(from),
+            Mail::Answer {
+                desk: crate::types::Desk::Leaders,
+                ticket,
+                answer,
+            } => self.on_local_leader_response(now, ticket, answer, out),
             Mail::LogDirFailed { log_dir, why } => self.log_dir_failed(log_dir, &why, out),
             Mail::Stop(step) => self.stop_step(now, step, out),
             Mail::Checkpoint(mail) => self.handle_checkpoint_mail(now, *mail, out),
@@ -556,6 +587,7 @@ impl From<Parts> for Answer {
     fn from(parts: Parts) -> Answer {
         match parts {
             Parts::Produce(parts) => Answer::Produce(parts),
+            Parts::Markers(parts) => Answer::MarkersWritten(parts),
             Parts::Read(parts) => Answer::Read(parts),
             Parts::Offsets(parts) => Answer::Offsets(parts),
             Parts::Times(parts) => Answer::Inspected(Inspected::Times(parts)),

@@ -1,9 +1,11 @@
 //! A shard's data plane: its partitions, the metadata that they are served under, and the requests and tasks that
 //! wait for them. Appends, reads and commits are in the files of those names.
 
+use super::leader_channel::LeaderChannel;
 use super::roster::Roster;
 use super::slot_set::SlotSet;
 use super::subscriptions::Subscription;
+use super::verification::Verifications;
 use super::{
     Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, Waiting, fetch,
     owner_of, stop,
@@ -43,6 +45,8 @@ pub(super) struct Partitions {
     pub(super) isr_checks: SlotSet,
     pub(super) waiting: SortedMap<u64, Waiting>,
     pub(super) tickets: u64,
+    pub(super) leader_channel: LeaderChannel,
+    pub(super) verifications: Verifications,
     pub(super) gathers: Places<Gather>,
     pub(super) watches: SortedMap<ReturnTo, fetch::Watch>,
     /// The fetch sessions of each slot.
@@ -99,6 +103,8 @@ impl Partitions {
             followers_due_us: u64::MAX,
             waiting: SortedMap::new(),
             tickets: 0,
+            leader_channel: LeaderChannel::default(),
+            verifications: Verifications::default(),
             gathers: Places::default(),
             watches: SortedMap::new(),
             subscriptions: Vec::new(),
@@ -148,6 +154,8 @@ impl Partitions {
     /// Forgets producers that have been silent for too long.
     pub(super) fn expire_producers(&mut self, now: Now) {
         self.expire_us = now.monotonic_us + self.config.producer_id_expiration_check_ms * 1000;
+        self.verifications
+            .expire(now, self.config.producer_id_expiration_ms.unsigned_abs());
         for partition in self.slots.iter_mut().flatten() {
             partition.store.expire_producers(now);
         }

@@ -74,6 +74,8 @@ pub enum ReplicaNews {
     },
     /// On the shard of the controller: a change is committed, which may have changed the brokers.
     Brokers,
+    /// Transaction markers or verifications are queued for other brokers.
+    LeaderRequests,
 }
 
 /// A role that a partition takes up when nothing is on its way into its log. It has all that the image said which
@@ -253,7 +255,7 @@ impl Partitions {
     pub(super) fn look_after_followers(&mut self, now: Now, out: &mut Outbox) {
         self.followers_due_us = u64::MAX;
         for slot in self.isr_checks.take() {
-            let Some(partition) = &mut self.slots[slot as usize] else {
+            let Some(Some(partition)) = self.slots.get_mut(slot as usize) else {
                 continue;
             };
             let Leadership::Leading(leadership) = &mut partition.leadership else {

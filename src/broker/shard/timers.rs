@@ -33,6 +33,7 @@ timers!(
     HighWatermarks,
     Groups,
     GroupLoad,
+    LeaderRequests,
     Retention,
     OfflineReplicas,
     Moves,
@@ -80,6 +81,7 @@ impl Shard {
                 .coordinators
                 .has_ready_loads(&self.partitions)
                 .then_some(0),
+            Timer::LeaderRequests => self.partitions.leader_channel.poll_timeout(),
             Timer::Retention => self.retention.poll_timeout(),
             Timer::OfflineReplicas => self.missing.poll_timeout(),
             Timer::Moves => self.moves.poll_timeout(),
@@ -115,6 +117,7 @@ impl Shard {
                 self.coordinators
                     .go_on_loading_groups(&mut self.partitions, now, out)
             }
+            Timer::LeaderRequests => self.route_leader_requests(now, out),
             Timer::Retention => self.retention.retain(&mut self.partitions, now, out),
             Timer::OfflineReplicas => self.try_missing(now, out),
             Timer::Moves => {

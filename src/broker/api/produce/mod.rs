@@ -10,7 +10,7 @@ use crate::io::Pieces;
 use crate::metadata::Topic;
 use crate::net::Pool;
 use crate::security::Operation;
-use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused};
+use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
@@ -109,8 +109,7 @@ pub(super) fn begin(
     let mut topics = Few::with_capacity(request.topic_data.len());
     let mut sets = Few::new();
     let mut partitions = Few::new();
-    let has_id = request.transactional_id.is_some();
-    let mut lacks_id = false;
+    let mut has_transactional = false;
     for asked in &request.topic_data {
         let topic = match head.version {
             13.. => context.topic_by_id(Operation::Write, asked.topic_id),
@@ -142,7 +141,7 @@ pub(super) fn begin(
                 // No record set at all: Kafka calls it an invalid record.
                 (Ok(_), _) => Some(Produced::refused(ErrorCode::INVALID_RECORD)),
             };
-            lacks_id |= !has_id && is_transactional(&frame, &data.records);
+            has_transactional |= is_transactional(&frame, &data.records);
             partitions.push(Partition {
                 index: data.index,
                 produced: refused,
@@ -157,21 +156,25 @@ pub(super) fn begin(
             partitions: asked.partition_data.len(),
         });
     }
-    drop(request);
-    if lacks_id {
-        // Kafka looks at this before all else, and refuses the request as a whole.
-        let error = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-        for partition in &mut partitions {
-            partition.produced = Some(Produced {
-                why: Some(Box::new(WhyRefused {
-                    message: error.message().to_owned(),
-                    ..Default::default()
-                })),
-                ..Produced::refused(error)
-            });
+    let mut transactional_id = None;
+    if has_transactional {
+        match check_transaction(context, &request, &frame, &sets) {
+            Ok(id) => transactional_id = Some(id),
+            Err(error) => {
+                for partition in &mut partitions {
+                    partition.produced = Some(Produced {
+                        why: Some(Box::new(WhyRefused {
+                            message: error.message().to_owned(),
+                            ..Default::default()
+                        })),
+                        ..Produced::refused(error)
+                    });
+                }
+                sets.clear();
+            }
         }
-        sets.clear();
     }
+    drop(request);
     let produce = context.spare_produces.place(Produce {
         head: *head,
         acks,
@@ -189,9 +192,37 @@ pub(super) fn begin(
             acks,
             timeout_ms,
         };
-        context.asks.asks.push((owner, Ask::Produce(ask)));
+        let ask = match &transactional_id {
+            None => Ask::Produce(ask),
+            Some(id) => Ask::TransactionalProduce(Arc::clone(id), Box::new(ask)),
+        };
+        context.asks.asks.push((owner, ask));
     }
     Ok(produce.progress(context))
+}
+
+/// The transactional id of a request with transactional batches. As in Kafka, an error fails the whole request.
+#[inline(never)]
+fn check_transaction(
+    context: &Context<'_>,
+    request: &ProduceRequest<'_>,
+    frame: &Pieces,
+    sets: &[RecordSet],
+) -> Result<Arc<str>, ErrorCode> {
+    let id = request
+        .transactional_id
+        .as_deref()
+        .ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
+    context.authorize_transactional_id(Operation::Write, id)?;
+    let mut producers = sets
+        .iter()
+        .filter_map(|set| transactional_header(frame, set.start, set.length))
+        .map(|header| (header.producer_id, header.producer_epoch));
+    let first = producers.next();
+    if producers.any(|producer| Some(producer) != first) {
+        return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+    }
+    Ok(id.into())
 }
 
 impl Produce {

@@ -59,7 +59,7 @@ pub(super) struct Lookup {
 ///
 /// # Errors
 /// Why it is none, for people.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(format!("it is longer than {REGEX_BYTES_MAX} bytes"));
     }

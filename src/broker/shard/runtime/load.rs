@@ -1,76 +1,75 @@
-//! Loading the groups of a partition from its log: stretch by stretch, read and inflated off the shard,
-//! taken in between other work. Until all of it is read, calls are told COORDINATOR_LOAD_IN_PROGRESS; so
-//! nothing is appended meanwhile, and the log's end stands still.
-//! Nor are segments swapped by compaction: see `compaction`.
+//! Loads a coordinator from its log, one range at a time. Ranges are read and decompressed off the shard.
+//!
+//! Calls and markers are refused meanwhile, so the log does not grow. The cleaner swaps no segments either.
 
-use super::fetch::{LookUp, To};
-use super::mail::ReadResult;
-use super::{Coordinators, Outbox, Partitions, Waiting};
+use super::{Coordinators, StateMachine};
 use crate::batch::{self, Header};
-use crate::group::{Coordinator, Fault};
+use crate::shard::fetch::{LookUp, To};
+use crate::shard::{Outbox, Partitions, ReadResult, Waiting};
+
 use crate::limits::GROUP_LOAD_BYTES;
 use crate::log::Isolation;
 use crate::store::{Task, TaskOutcome, Want};
-use crate::types::{Now, Offset, PartitionId, Timestamp};
+use crate::types::{Now, Offset, PartitionId};
 use crate::wire::{ControlRecord, ErrorCode, control_type};
 
-/// How far a partition's groups are loaded.
+/// The progress of a load.
 #[derive(Default)]
-pub(super) struct Load {
-    /// Tells it from earlier loads of the same partition, which may have been given up with a stretch under way.
+pub(in crate::shard) struct Load {
+    /// Tells it from earlier loads of the same partition, which may have been given up with a read in flight.
     number: u64,
     next: Offset,
     records: u64,
     /// Records that were passed over.
-    strange: u64,
+    skipped: u64,
 }
 
 impl Coordinators {
     /// Whether a load can take its next step.
     #[inline]
-    pub(super) fn has_ready_loads(&self, partitions: &Partitions) -> bool {
-        !self.group_loads.is_empty() || !partitions.internal_reads.is_empty()
+    pub(in crate::shard) fn has_ready_loads(&self, partitions: &Partitions) -> bool {
+        !self.ready_loads.is_empty() || !partitions.internal_reads.is_empty()
     }
 
-    /// Begins to load a partition's groups; they go on with the round's end.
-    pub(super) fn load_groups(&mut self, partitions: &mut Partitions, slot: u32) {
+    /// Starts a load, which takes its first step at the end of the round.
+    pub(super) fn start_load(&mut self, partitions: &mut Partitions, slot: u32) {
         let partition = partitions.slot(slot);
         let next = partition.store.log().log_start();
         let id = partition.id;
         partitions.tickets += 1;
         let number = partitions.tickets;
-        partitions.groups_mut(slot).loading = Some(Load {
+        partitions.runtime(slot).loading = Some(Load {
             number,
             next,
             ..Load::default()
         });
-        self.group_loads.push((id, number));
+        self.ready_loads.push((id, number));
     }
 
-    /// Goes on with what is being loaded.
-    pub(super) fn go_on_loading_groups(
+    /// Takes the next step of each load.
+    pub(in crate::shard) fn go_on_loading_groups(
         &mut self,
         partitions: &mut Partitions,
         now: Now,
         out: &mut Outbox,
     ) {
-        // Nobody asks for groups any more, and the stop does not wait for them.
-        if partitions.is_stopping() {
-            self.group_loads.clear();
+        // A shutdown does not wait for loads.
+        if partitions.is_stopping() || partitions.is_leaving {
+            self.ready_loads.clear();
             partitions.internal_reads.clear();
         }
-        while let Some(this) = self.group_loads.pop() {
+        while let Some(this) = self.ready_loads.pop() {
             let Some(slot) = partitions.loading(this) else {
                 continue;
             };
             let log = partitions.slot(slot).store.log();
             let (log_start, log_end) = (log.log_start(), log.log_end());
-            let Some(load) = &mut partitions.groups_mut(slot).loading else {
+            let Some(load) = &mut partitions.runtime(slot).loading else {
                 continue;
             };
             load.next = load.next.max(log_start);
             if load.next >= log_end {
-                self.groups_loaded(partitions, now, slot, out);
+                self.finish_load(partitions, now, slot, out);
                 continue;
             }
             let want = Want {
@@ -82,12 +81,12 @@ impl Coordinators {
             partitions.look_up(slot, LookUp::new(To::Groups(id, number), want), out);
         }
         while let Some((load, result)) = partitions.internal_reads.pop() {
-            self.group_stretch_found(partitions, load, result, out);
+            self.on_range_found(partitions, load, result, out);
         }
     }
 
-    /// Here is where the next stretch lies.
-    fn group_stretch_found(
+    /// Reads the range that a lookup has found.
+    fn on_range_found(
         &mut self,
         partitions: &mut Partitions,
         load: (PartitionId, u64),
@@ -105,17 +104,17 @@ impl Coordinators {
             None if result.error == ErrorCode::NONE => {
                 // Nothing but batches that have lost their records: that is the end.
                 let log_end = partitions.slot(slot).store.log().log_end();
-                if let Some(load) = &mut partitions.groups_mut(slot).loading {
+                if let Some(load) = &mut partitions.runtime(slot).loading {
                     load.next = log_end;
                 }
-                self.group_loads.push(load);
+                self.ready_loads.push(load);
             }
-            None => partitions.groups_unreadable(load.0, &format!("{:?}", result.error)),
+            None => partitions.abandon_load(load.0, &format!("{:?}", result.error)),
         }
     }
 
-    /// Here is a stretch.
-    pub(super) fn group_batches_read(
+    /// Replays the batches of a range.
+    pub(in crate::shard) fn group_batches_read(
         &mut self,
         partitions: &mut Partitions,
         of: (PartitionId, u64),
@@ -133,75 +132,70 @@ impl Coordinators {
             Ok(batches) => batches,
             Err(error) => {
                 partitions.read_failed(id, &error, out);
-                return partitions.groups_unreadable(id, &error.to_string());
+                return partitions.abandon_load(id, &error.to_string());
             }
         };
         let directory = partitions.slot(slot).store.directory().to_owned();
-        let groups = partitions.groups_mut(slot);
-        let Some(load) = &mut groups.loading else {
+        let runtime = partitions.runtime(slot);
+        let Some(load) = &mut runtime.loading else {
             return;
         };
         let before = load.next;
         for (header, records) in &batches {
             load.next = header.next_offset();
-            let taken = load.take(header, records, &mut groups.coordinator);
+            let taken = load.take(header, records, &mut *runtime.machine);
             if let Err(why) = taken {
                 let offset = header.base_offset.0;
-                tracing::error!(directory = %directory.display(), offset, "groups: a batch is passed over: {why}");
+                tracing::error!(directory = %directory.display(), offset, "the coordinator skipped a batch: {why}");
             }
         }
         if load.next == before {
-            return partitions.groups_unreadable(id, "there is no batch where one should be");
+            return partitions.abandon_load(id, "there is no batch where one should be");
         }
-        self.group_loads.push(of);
+        self.ready_loads.push(of);
     }
 
-    fn groups_loaded(
-        &mut self,
-        partitions: &mut Partitions,
-        now: Now,
-        slot: u32,
-        out: &mut Outbox,
-    ) {
+    fn finish_load(&mut self, partitions: &mut Partitions, now: Now, slot: u32, out: &mut Outbox) {
         let load = partitions
-            .groups_mut(slot)
+            .runtime(slot)
             .loading
             .take()
             .expect("it was loading");
-        for group in partitions.groups_mut(slot).coordinator.unstable_groups() {
-            tracing::warn!(
-                "group {group} has offsets in an open transaction, which this broker cannot complete: its consumers \
-                 wait until Apache Kafka coordinates the group, or until `millstream groups reset` sets the offsets"
-            );
+        let log = partitions.slot(slot).store.log();
+        let (log_end, high_watermark) = (log.log_end(), log.high_watermark());
+        let runtime = partitions.runtime(slot);
+        // The previous leader may have left decisions that another failover would take back.
+        if high_watermark < log_end && runtime.machine.waits_for_loaded_records() {
+            runtime.uncommitted = Some(Offset(log_end.0 - 1));
         }
         let directory = partitions.slot(slot).store.directory().display();
-        if load.strange > 0 {
+        if load.skipped > 0 {
             tracing::warn!(
                 %directory,
-                records = load.strange,
-                "records of groups that are not served here, or damaged, were passed over"
+                records = load.skipped,
+                "the coordinator skipped damaged or unsupported records"
             );
         }
-        tracing::debug!(%directory, records = load.records, "groups are loaded");
-        self.with_coordinator(partitions, now, slot, out, |coordinator, context| {
+        tracing::debug!(%directory, records = load.records, "loaded the coordinator");
+        self.run_any(partitions, now, slot, out, |coordinator, context| {
             coordinator.loaded(context)
         });
     }
 }
 
 impl Partitions {
-    /// The partition's slot, if that load of its groups is still under way.
+    /// The partition's slot, if that load is still under way.
     fn loading(&mut self, (id, number): (PartitionId, u64)) -> Option<u32> {
         let (slot, partition) = self.serving(id).ok()?;
         let loading = partition.groups.as_ref()?.loading.as_ref()?;
         (loading.number == number).then_some(slot)
     }
 
-    /// Its groups are not to be had: calls go on being told that they are loaded, and the log says why.
-    fn groups_unreadable(&mut self, id: PartitionId, why: &str) {
+    /// The log is unreadable: calls get NOT_COORDINATOR.
+    fn abandon_load(&mut self, id: PartitionId, why: &str) {
         if let Ok((_, partition)) = self.serving(id) {
             let directory = partition.store.directory().display();
-            tracing::error!(%directory, "the groups cannot be loaded: {why}");
+            tracing::error!(%directory, "failed to load the coordinator: {why}");
             partition.groups = None;
         }
     }
@@ -213,7 +207,7 @@ impl Load {
         &mut self,
         header: &Header,
         bytes: &[u8],
-        coordinator: &mut Coordinator,
+        coordinator: &mut dyn StateMachine,
     ) -> Result<(), batch::Fault> {
         if header.is_control() {
             let marker = batch::records(bytes).next().transpose()?;
@@ -224,25 +218,20 @@ impl Load {
         for record in batch::records(bytes) {
             let record = record?;
             let Some(key) = record.key else {
-                self.strange += 1;
+                self.skipped += 1;
                 continue;
             };
-            if header.is_transactional() {
-                self.count(coordinator.replay_transactional(header.producer_id, key, record.value));
-                continue;
-            }
-            let delta = record.timestamp_delta;
-            let timestamp = Timestamp(header.base_timestamp.0.wrapping_add(delta));
-            self.count(coordinator.replay(key, record.value, timestamp));
+            let transaction = header.is_transactional().then_some(header.producer_id);
+            self.count(coordinator.replay(transaction, key, record.value));
         }
         Ok(())
     }
 
-    fn count(&mut self, taken: Result<(), Fault>) {
+    fn count(&mut self, taken: Result<(), String>) {
         self.records += 1;
         if let Err(fault) = taken {
-            self.strange += 1;
-            tracing::debug!("groups: {fault}");
+            self.skipped += 1;
+            tracing::debug!("the coordinator skipped a record: {fault}");
         }
     }
 }
