@@ -9,12 +9,15 @@ mod acls;
 mod machine;
 #[path = "../machine/requests.rs"]
 mod requests;
+#[path = "../machine/sessions.rs"]
+mod sessions;
 
 use bytes::BytesMut;
 use machine::Machine;
 use millstream::batch::{self, Look, Rules, TimestampType};
 use millstream::types::Timestamp;
 use millstream::wire::{Message, MetadataRequest, ProduceRequest, Reader, RequestHeader};
+use sessions::{SessionReader, TailSession};
 use std::hint::black_box;
 
 /// How often each is done while it is counted.
@@ -58,6 +61,30 @@ const BENCHES: &[Bench] = &[
     }),
     ("fetch-4k-last-of-10000-segments", || {
         fetch_of_many(ROLLS, BATCHES, |batches| batches - 1)
+    }),
+    ("session-fetch", || {
+        session_fetch(SessionReader::Consumer, 1, 64)
+    }),
+    ("session-fetch-16-shards", || {
+        session_fetch(SessionReader::Consumer, 16, 64)
+    }),
+    ("session-fetch-64-shards", || {
+        session_fetch(SessionReader::Consumer, 64, 64)
+    }),
+    ("session-fetch-4000-partitions", || {
+        session_fetch(SessionReader::Consumer, 1, 4000)
+    }),
+    ("follower-fetch", || {
+        session_fetch(SessionReader::Follower, 1, 64)
+    }),
+    ("follower-fetch-16-shards", || {
+        session_fetch(SessionReader::Follower, 16, 64)
+    }),
+    ("follower-fetch-64-shards", || {
+        session_fetch(SessionReader::Follower, 64, 64)
+    }),
+    ("follower-fetch-4000-partitions", || {
+        session_fetch(SessionReader::Follower, 1, 4000)
     }),
     ("batch-check-1k", || check(1, 1000)),
     ("batch-check-100-records", || check(100, 100)),
@@ -230,6 +257,20 @@ fn fetch_again(mut machine: Machine, socket: i32, partition: i32, offset: i64, b
         machine.send(socket, &request);
         machine.run();
     });
+}
+
+/// A fetch that waits in a session of so many partitions, and the produce to one of them that wakes it.
+fn session_fetch(reader: SessionReader, shards: u16, partitions: i32) {
+    let mut session = TailSession::open(reader, shards, partitions);
+    let cycles: Vec<_> = (0..WARM_UP + TIMES).map(|_| session.next_cycle()).collect();
+    let mut cycles = cycles.iter();
+    bench(|| {
+        for (socket, request) in cycles.next().expect("one for each turn") {
+            session.machine.send(*socket, request);
+            session.machine.run();
+        }
+    });
+    session.assert_at_tail();
 }
 
 fn check(records: usize, value_bytes: usize) {

@@ -4,6 +4,8 @@
 //! else, so its instructions and its allocations can be counted to the last one. Sends go to a
 //! counter, receives come from bytes that the bench has laid ready; files lie in a temporary directory.
 
+mod peer;
+
 use bytes::BytesMut;
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
