@@ -19,7 +19,7 @@ BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
-    python-older python-oldest valgrind""".split()
+    python-older python-oldest valgrind spring flink""".split()
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -126,6 +126,26 @@ def groups() -> Iterator[Step]:
             yield suite(f"groups/{name}", level, share, toolchains, f"tests/clients/groups.sh {name}")
 
 
+def transactions(level: Level) -> Iterator[Step]:
+    kills = [3, 5, 50][level]
+    for name, first_level, share, toolchains, arguments in [
+        ("libraries", DEFAULT, HEAVY, "java", "libraries java librdkafka"),
+        ("other-libraries", CI, LIGHT, "go node", "libraries franz-go sarama kafka-go aiokafka kafkajs"),
+        ("spring", FULL, HEAVY, "spring", "libraries spring"),
+        *((f"version-{n}", FULL, HEAVY, "java", f"libraries java --transaction-version {n}") for n in (0, 1)),
+        ("bank", DEFAULT, HEAVY, "go", f"bank one --kills {kills}"),
+        ("bank-mixed", CI, WHOLE, "go java", f"bank mixed --kills {50 if level == FULL else 1}"),
+        ("bank-three", FULL, WHOLE, "go", "bank three"),
+        ("bank-migration", FULL, WHOLE, "go java", "bank migration --kills 10"),
+        ("directory", FULL, WHOLE, "java", "directory"),
+        *((name, FULL, WHOLE, "java", f"application {name}") for name in ("relay", "streams")),
+        ("connect", FULL, WHOLE, "connect", "application connect"),
+        *((name, FULL, WHOLE, "flink", f"application {name}") for name in ("flink", "flink-pooling")),
+    ]:
+        command = f"tests/transactions/run {arguments}"
+        yield suite(f"transactions/{name}", first_level, share, f"python {toolchains}", command)
+
+
 def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     def size(short: object, full: object) -> object:
         return full if level == FULL else short
@@ -152,7 +172,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
     yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
-    yield suite("walk", CI, WHOLE, "java kcat prometheus", "tests/walk")
+    yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"
     yield suite("cluster/mixed", DEFAULT, WHOLE, f"kcat python java {size('', all_clients)}",
                 f"tests/cluster/mixed {size('--controllers 1 kcat confluent-kafka', '')}")
@@ -185,7 +205,7 @@ def measurements(level: Level) -> Iterator[Step]:
 
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
-    suites = [*groups(), *clients(), *systems(level, against_kafka)]
+    suites = [*groups(), *clients(), *transactions(level), *systems(level, against_kafka)]
     return [*prerequisites(), *source_checks(level), *suites, *measurements(level)]
 
 

@@ -3,13 +3,11 @@
 import re
 from pathlib import Path
 
-from driver import ClientError, Driver
+from driver import Driver
 from harness import KIND, committed_offset, crash, expect, read, start_cluster, txns
 from nodes import Cluster, Failed, say, tool, wait
 
 LONG_MS, SHORT_MS = 300_000, 3000
-# These do not retry a request whose connection the broker has closed.
-WITHOUT_RECONNECT = ["kafka-go", "sarama"]
 
 
 def run(work: Path, libraries: list[str], transaction_version: int) -> None:
@@ -60,12 +58,7 @@ def check(cluster: Cluster, library: str) -> None:
         client(f"init third {library} {LONG_MS}", *write("third", "survivor", 6))
         crash(cluster.brokers[0])
         expect_offset("of an open transaction after a restart", 4, "read_uncommitted")
-        try:
-            client("commit third")
-        except ClientError:
-            if library not in WITHOUT_RECONNECT:
-                raise
-            client("commit third")
+        client("commit third")
         expect_offset("after the crashes", 6)
         client(*write("third", "end", 7), "commit third")
         for partition in range(2):

@@ -21,7 +21,8 @@ type kafkaGoProducer struct {
 
 func kafkaGoRetriable(err error) bool {
 	var code kafka.Error
-	return errors.As(err, &code) && (code.Temporary() || code == kafka.ConcurrentTransactions)
+	// Other errors come from pooled connections to a broker that was killed.
+	return !errors.As(err, &code) || code.Temporary() || code == kafka.ConcurrentTransactions
 }
 
 func openKafkaGo(id string, timeout time.Duration) (producer, error) {
