@@ -99,7 +99,7 @@ impl Post {
     #[inline]
     pub(super) fn route(&mut self, to: ShardId, mail: Mail) {
         if let Mail::Ask {
-            ask: Ask::Produce(_),
+            ask: Ask::Produce(_) | Ask::TransactionalProduce(..),
             ..
         } = &mail
         {
