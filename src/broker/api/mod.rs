@@ -6,6 +6,7 @@
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod affinity;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -91,12 +92,13 @@ use crate::log::Isolation;
 use crate::metadata::{Image, Topic};
 use crate::metrics::Requests;
 use crate::net::{Pool, Reply};
-use crate::shard::{Ask, owner_of};
+use crate::shard::{Ask, TopicOwners};
 use crate::types::{Few, Now, Offset, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Reader, RequestHeader,
     SingleHead, SingleTopic, decode_body, encode_response, encode_response_into,
 };
+use affinity::by_owner;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -400,7 +402,7 @@ impl Head {
 impl Context<'_> {
     /// The shard that owns a partition.
     fn owner(&self, partition: PartitionId) -> ShardId {
-        owner_of(partition, self.shards)
+        TopicOwners::new(self.image, partition.topic, self.shards).get(partition.index)
     }
 
     /// Whether the connection came in by a controller's listener.
@@ -412,7 +414,7 @@ impl Context<'_> {
     /// counted for its request.
     fn is_as_before(&self, head: &SingleHead<'_>) -> bool {
         let client = self.session.client_id.as_deref().map(str::as_bytes);
-        head.client_id == client && self.image.quotas().is_empty()
+        head.client_id == client && (self.image.quotas().is_empty() || throttle::is_exempt(self))
     }
 
     /// The topic that is meant, if there is one.
@@ -425,23 +427,6 @@ impl Context<'_> {
 
     /// The shard that owns the metadata log.
     const CONTROLLER: ShardId = ShardId(0);
-}
-
-/// Groups the parts of a request by the shard that owns them, in a fixed order.
-fn by_owner<T>(
-    context: &Context<'_>,
-    parts: impl IntoIterator<Item = (PartitionId, T)>,
-) -> Few<(ShardId, Few<T>)> {
-    let mut groups: Few<(ShardId, Few<T>)> = Few::new();
-    for (partition, part) in parts {
-        let owner = context.owner(partition);
-        let at = groups.partition_point(|(shard, _)| *shard < owner);
-        match groups.get_mut(at) {
-            Some((shard, group)) if *shard == owner => group.push(part),
-            _ => groups.insert(at, (owner, Few::from_buf([part]))),
-        }
-    }
-    groups
 }
 
 /// What a client may see at that isolation level. Kafka refuses a request with any other.

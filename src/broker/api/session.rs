@@ -1,7 +1,9 @@
 //! What a broker knows of itself and of a connection.
 
+use super::affinity::Affinity;
 use super::authorize::Caller;
 use super::fetch::FetchSession;
+use super::throttle::QuotaCache;
 use crate::metrics::FETCH_OF_FOLLOWER;
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
@@ -57,6 +59,8 @@ pub struct Session {
     /// Of a follower's connection: what throttled partitions may be sent is used up.
     pub replicas_used_up: UsedUp,
     pub(super) caller: Caller,
+    pub(super) quotas: QuotaCache,
+    pub(crate) affinity: Affinity,
 }
 
 impl Session {
@@ -73,6 +77,8 @@ impl Session {
             held_until_us: None,
             is_follower: false,
             replicas_used_up: UsedUp::default(),
+            quotas: QuotaCache::default(),
+            affinity: Affinity::default(),
             caller: Caller::new(Principal::anonymous()),
         }
     }

@@ -47,6 +47,7 @@ pub struct Image {
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
     pub(super) lineage: super::lineage::Lineage,
+    pub(super) owners: super::Owners,
 }
 
 /// A topic.
@@ -419,6 +420,11 @@ impl Image {
 
     /// Client quotas by entity.
     pub fn quotas(&self) -> &SortedMap<QuotaEntity, SortedMap<String, f64>> {
+        &self.quotas
+    }
+
+    /// The same, for caches: images share it until a quota changes.
+    pub(crate) fn shared_quotas(&self) -> &Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>> {
         &self.quotas
     }
 

@@ -27,6 +27,7 @@ mod json;
 mod lifecycle;
 mod lineage;
 mod log;
+mod owners;
 mod partition_change;
 mod placement;
 mod quotas;
@@ -65,6 +66,7 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
+pub(crate) use owners::Owners;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
 pub use quotas::{

@@ -103,6 +103,8 @@ pub struct Connection {
     slots: Slots,
     /// In the budget's line.
     parked: bool,
+    /// No new requests until it has migrated to another shard.
+    is_paused: bool,
     /// No new requests until then: the peer is over its quota.
     held_until_us: Option<u64>,
     /// No new requests; closed when all is answered.
@@ -148,6 +150,7 @@ impl Connection {
             body: None,
             slots: Slots::default(),
             parked: false,
+            is_paused: false,
             held_until_us: None,
             ending: None,
             closed: None,
@@ -290,6 +293,27 @@ impl Connection {
     /// sends meanwhile stays in the socket (KIP-219). Answers leave as ever.
     pub fn hold_back(&mut self, until_us: u64) {
         self.held_until_us = self.held_until_us.max(Some(until_us));
+    }
+
+    /// Admits no more requests, so that the connection becomes quiescent when the next one arrives.
+    pub(crate) fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
+    /// Whether it is open and has no request, response, reservation or operation: it can migrate to another shard.
+    pub(crate) fn is_quiescent(&self) -> bool {
+        self.closed.is_none()
+            && self.ending.is_none()
+            && self.body.is_none()
+            && !self.parked
+            && self.slots.len() + self.link.sender.replies() == 0
+            && !self.link.in_flight()
+            && !self.link.has_tls_output()
+    }
+
+    /// Ends the pause, under the id that its new shard gives it.
+    pub(crate) fn resume_as(&mut self, id: u64) {
+        (self.id, self.is_paused) = (id, false);
     }
 
     /// Takes no more requests, answers those it has, then closes.
@@ -538,6 +562,7 @@ impl Connection {
     /// Whether another request may be begun, as far as those before it are concerned.
     fn may_admit(&self) -> bool {
         self.held_until_us.is_none()
+            && !self.is_paused
             && self.slots.len() + self.link.sender.replies() < PIPELINED_REQUESTS_MAX
             && self.link.sender.unsent_bytes() < UNSENT_BYTES_MAX
     }

@@ -23,6 +23,7 @@ mod serve;
 mod shared;
 mod signals;
 mod threads;
+mod utilization;
 mod watch;
 mod worker;
 

@@ -1,9 +1,11 @@
 //! The little that shards share: memory budgets, quota ledgers and utilization. No shard ever blocks on any of it.
 
+use super::utilization::Utilization;
 use crate::config::BrokerConfig;
 use crate::io::Semaphore;
 use crate::limits;
 use crate::net::Budget;
+use crate::shard::SharedLimits;
 
 /// The default request budget grows by this much with each shard beyond [`limits::REQUEST_BUDGET_BYTES`].
 const REQUEST_BYTES_PER_SHARD: usize = 16 << 20;
@@ -18,6 +20,8 @@ pub(super) struct Shared {
     pub(super) requests: SharedBudget,
     /// For the responses of other brokers.
     pub(super) responses: SharedBudget,
+    pub(super) limits: SharedLimits,
+    pub(super) utilization: Utilization,
 }
 
 /// Half of a budget is divided among the shards, which use their parts without synchronization. They borrow the rest.
@@ -38,6 +42,8 @@ impl Shared {
         Shared {
             requests: SharedBudget::new(requests, config.socket_request_bytes_max as usize, shards),
             responses: SharedBudget::new(responses, limits::PEER_BUDGET_BYTES, shards),
+            limits: SharedLimits::new(config),
+            utilization: Utilization::new(config.shards),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::complaints::Complaints;
 use super::load_estimate::LoadEstimate;
 use super::post::Post;
 use super::shared::{Shared, pool_pieces};
+use super::utilization::Utilization;
 use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
@@ -82,6 +83,7 @@ macro_rules! context_of {
 mod connections;
 mod console;
 mod lifecycle;
+mod migration;
 mod refusals;
 mod requests;
 mod routing;
@@ -104,6 +106,7 @@ pub struct Worker {
     budget: Budget,
     /// When loans are checked next, if any is awaited.
     loan_poll_us: u64,
+    utilization: Utilization,
     metrics: Requests,
     complaints: Complaints,
     load_estimate: LoadEstimate,
@@ -141,6 +144,8 @@ struct Live {
     timer: Option<u64>,
     /// It is in `answered`.
     is_answered: bool,
+    /// Where the connection goes once it is quiescent.
+    migrates_to: Option<ShardId>,
 }
 
 /// A request that waits for answers.
@@ -188,6 +193,7 @@ impl Worker {
     ) -> Worker {
         shard.acceptor_mut().listen(listeners);
         let shards = config.shards;
+        shard.share_limits(shared.limits);
 
         Worker {
             shard,
@@ -202,6 +208,7 @@ impl Worker {
             pool: Pool::new(pool_pieces(shards)),
             budget: shared.requests.for_shard(limits::REQUEST_HEADROOM_BYTES),
             loan_poll_us: 0,
+            utilization: shared.utilization,
             metrics: Requests::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
@@ -276,6 +283,7 @@ impl Worker {
     /// The event loop has worked for so long, microseconds, since it last said so.
     pub fn worked(&mut self, us: u64) {
         self.load_estimate.worked(us);
+        self.utilization.worked(self.shard.id(), self.came_us, us);
         self.metrics.counters.worked_us += us;
     }
 
@@ -420,8 +428,8 @@ impl Worker {
     fn settle_all(&mut self, now: Now, out: &mut Outbox) {
         loop {
             if let Some((to, mail)) = out.mail.pop_front() {
-                if to == self.shard.id() {
-                    self.handle_mail(now, to, mail, out);
+                if to == self.shard.id() || routing::is_served_locally(&mail) {
+                    self.handle_mail(now, self.shard.id(), mail, out);
                 } else {
                     self.post.route(to, mail);
                 }

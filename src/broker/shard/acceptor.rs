@@ -4,7 +4,7 @@
 mod rates;
 
 use self::rates::ConnectionRates;
-use super::{Mail, Outbox, Shard};
+use super::{Mail, Outbox, Shard, data_shards};
 use crate::config::BrokerConfig;
 use crate::io::{Operation, Socket, Token};
 use crate::metadata::Image;
@@ -36,7 +36,8 @@ pub(crate) struct Acceptor {
 
 /// Admits connections by `max.connections` and its relatives: counts those that are open.
 struct ConnectionLimits {
-    per_shard: Vec<u32>,
+    /// Briefly negative if the reports of two shards about one connection cross.
+    per_shard: Vec<i64>,
     per_listener: Vec<u32>,
     /// By listener and address.
     per_address: SortedMap<(usize, IpAddr), u32>,
@@ -243,6 +244,11 @@ impl Acceptor {
         Ok(())
     }
 
+    pub(super) fn migrated(&mut self, from: ShardId, to: ShardId) {
+        self.limits.per_shard[usize::from(from.0)] -= 1;
+        self.limits.per_shard[usize::from(to.0)] += 1;
+    }
+
     /// A connection of that shard has ended.
     pub(crate) fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {
         self.limits.left(shard, listener, address);
@@ -283,12 +289,17 @@ impl ConnectionLimits {
         }
         self.per_listener[listener] += 1;
         *self.per_address.entry((listener, address)).or_default() += 1;
-        let shards = self.per_shard.iter_mut().enumerate();
-        let (shard, count) = shards
-            .min_by_key(|(_, count)| **count)
+        // The controller runs on shard 0.
+        let shards = if role == Role::Controller {
+            0..1
+        } else {
+            data_shards(self.per_shard.len() as u16)
+        };
+        let shard = shards
+            .min_by_key(|shard| self.per_shard[usize::from(*shard)])
             .expect("a shard exists");
-        *count += 1;
-        Ok(ShardId(shard as u16))
+        self.per_shard[usize::from(shard)] += 1;
+        Ok(ShardId(shard))
     }
 
     fn left(&mut self, shard: ShardId, listener: usize, address: IpAddr) {

@@ -23,6 +23,7 @@ use crate::types::{
 };
 use crate::wire::ErrorCode;
 use bytes::Bytes;
+use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -75,6 +76,8 @@ pub enum Mail {
         /// The listener that it came in by.
         listener: usize,
     },
+    /// A connection with its session, from one worker to another. Its type is private to them.
+    Migrate(Box<dyn Any + Send>),
     /// A connection has ended, sent to shard 0.
     LeftListener {
         /// The index of the listener that accepted it.
@@ -270,9 +273,9 @@ pub enum Ask {
     },
     /// List the shard's transactional ids. Answered by [`Answer::Transaction`].
     ListTransactions(Arc<txn::ListFilter>),
-    /// Count what a request has used of its client's quotas (shard 0).
+    /// Count what a request has used of its client's quotas (any shard).
     Charge(Vec<Debit>),
-    /// Count bytes of throttled partitions that went to followers, or came from leaders (shard 0).
+    /// Count bytes of throttled partitions that went to followers, or came from leaders (any shard).
     ChargeReplicas {
         /// Which way they went.
         way: Way,

@@ -9,6 +9,7 @@
 
 mod acceptor;
 mod admin;
+mod assignment;
 mod checkpoints;
 mod commit;
 mod compaction;
@@ -46,6 +47,7 @@ mod retention;
 mod roster;
 mod runtime;
 mod settings;
+mod shared_limits;
 mod slot_set;
 mod snapshots;
 mod standings;
@@ -58,6 +60,7 @@ mod txn_offsets;
 mod verification;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
+pub(crate) use assignment::{ShardAssigner, TopicOwners, data_shards};
 pub use checkpoints::{
     CLEANED, Checkpoint, Checkpoints, CutLog, HIGH_WATERMARKS, HighWatermark, Known, LOG_STARTS,
     RECOVERY_POINTS,
@@ -87,6 +90,7 @@ pub use random::Random;
 pub use replication::{ReplicaNews, address_of};
 pub(crate) use reserve::Reserve;
 pub use settings::{effective, judge};
+pub(crate) use shared_limits::SharedLimits;
 pub use stop::LOCK;
 pub use strays::FoundDirectory;
 pub(crate) use subscriptions::SessionRead;
@@ -208,6 +212,7 @@ enum Waiting {
 pub struct Shard {
     partitions: Partitions,
     control: ControlPlane,
+    quotas: quotas::Quotas,
     coordinators: Coordinators,
     retention: retention::Retention,
     cleaner: compaction::Cleaner,
@@ -252,6 +257,7 @@ impl Shard {
         seed: u64,
     ) -> Shard {
         Shard {
+            quotas: quotas::Quotas::new(&config),
             control: ControlPlane::new(&config, controller, checkpoints),
             partitions: Partitions::new(id, config, (image, image_offset), placement, seed),
             coordinators: Coordinators::default(),
@@ -353,12 +359,13 @@ impl Shard {
                     out,
                 );
             }
-            Ask::Charge(debits) => self
-                .control
-                .charge(&self.partitions, now, from, &debits, out),
+            Ask::Charge(debits) => {
+                let held_ms = self.quotas.charge(now, debits);
+                out.answer(from, Answer::Charged { held_ms });
+            }
             Ask::ChargeReplicas { way, bytes, bound } => {
-                self.control
-                    .charge_replicas(now, from, way, (bytes, bound), out);
+                let held_ms = self.quotas.charge_replicas(now, way, bytes, bound);
+                out.answer(from, Answer::Charged { held_ms });
             }
             Ask::Inspect(ask) => self.inspect(from, ask, out),
             Ask::MetadataLog(ask) => self.control.read_metadata_log(now, from, ask, None, out),
@@ -609,9 +616,8 @@ impl Outbox {
     }
 }
 
-/// The shard that owns a partition: `(hash(topic id) + partition) % shards` (DESIGN.md 4). The topic
-/// id is random, so a few of its bits are hash enough; consecutive partitions lie on different
-/// shards.
+/// The shard that answers for a partition without a replica on this broker: `(hash(topic id) + partition) % shards`.
+/// [`Shard::owner`] knows the owners of the replicas.
 pub fn owner_of(partition: PartitionId, shards: u16) -> ShardId {
     let id = partition.topic.0;
     let hash = u32::from_be_bytes([id[12], id[13], id[14], id[15]]);

@@ -7,8 +7,8 @@ use super::slot_set::SlotSet;
 use super::subscriptions::Subscription;
 use super::verification::Verifications;
 use super::{
-    Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, Waiting, fetch,
-    owner_of, stop,
+    Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, TopicOwners,
+    Waiting, fetch, stop,
 };
 use crate::config::BrokerConfig;
 use crate::io::Token;
@@ -128,7 +128,7 @@ impl Partitions {
 
     /// The shard that owns a partition.
     pub(super) fn owner(&self, partition: PartitionId) -> ShardId {
-        owner_of(partition, self.shards)
+        TopicOwners::new(&self.newest_image, partition.topic, self.shards).get(partition.index)
     }
 
     /// Begins the appends that have gathered.

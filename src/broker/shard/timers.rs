@@ -22,6 +22,7 @@ macro_rules! timers {
 
 timers!(
     Accept,
+    QuotaLeases,
     Checkpoints,
     ProducerExpiry,
     Flush,
@@ -62,6 +63,7 @@ impl Shard {
     #[inline(always)]
     fn deadline_us(&self, timer: Timer) -> Option<u64> {
         match timer {
+            Timer::QuotaLeases => self.quotas.poll_timeout(),
             Timer::Accept => self.control.acceptor.poll_timeout(),
             Timer::Checkpoints => self.control.checkpoints.poll_timeout(),
             Timer::ProducerExpiry => Some(self.partitions.expire_us),
@@ -92,6 +94,7 @@ impl Shard {
 
     fn fire(&mut self, timer: Timer, now: Now, out: &mut Outbox) {
         match timer {
+            Timer::QuotaLeases => self.quotas.expire_leases(now),
             Timer::Accept => self.control.acceptor.handle_timeout(now, out),
             Timer::Checkpoints => self
                 .control

@@ -57,6 +57,7 @@ pub use socket::{connect_with_default_buffers as connect, listen, local_address}
 pub(crate) use tasks::PoolSizes;
 pub use tasks::TaskThreads;
 pub(crate) use tls::schedule_key_update;
+pub use topology::shard_cpu_order;
 pub use waker::Waker;
 
 #[cfg(test)]

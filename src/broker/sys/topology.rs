@@ -9,6 +9,8 @@ use std::path::Path;
 /// A logical CPU. The fields are in the order in which shards fill the machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Cpu {
+    /// The scheduler may put other threads on it: it is not in `isolcpus`.
+    is_shared: bool,
     /// Its rank among the allowed hyperthreads of its physical core.
     thread: usize,
     pub(crate) node: usize,
@@ -25,29 +27,42 @@ impl Topology {
         Topology::read(Path::new("/sys/devices/system/cpu"), &allowed_cores())
     }
 
-    /// A CPU that sysfs does not describe counts as a physical core on node 0.
     fn read(root: &Path, allowed: &[usize]) -> Topology {
+        let list = |path: &str| -> Vec<String> {
+            let entries = fs::read_dir(root.join(path))
+                .into_iter()
+                .flatten()
+                .flatten();
+            entries
+                .filter_map(|entry| entry.file_name().into_string().ok())
+                .collect()
+        };
+        Topology::parse(
+            allowed,
+            &|path| fs::read_to_string(root.join(path)).ok(),
+            &list,
+        )
+    }
+
+    /// A CPU that sysfs does not describe counts as a physical core on node 0.
+    fn parse(
+        allowed: &[usize],
+        read: &dyn Fn(&str) -> Option<String>,
+        list: &dyn Fn(&str) -> Vec<String>,
+    ) -> Topology {
+        let isolated = read("isolated").unwrap_or_default();
         let mut cores = Vec::new();
         let mut cpus = Vec::new();
         for &id in allowed {
-            let directory = root.join(format!("cpu{id}"));
-            let core = fs::read_to_string(directory.join("topology/thread_siblings_list"))
-                .unwrap_or_else(|_| id.to_string());
+            let core = read(&format!("cpu{id}/topology/thread_siblings_list"))
+                .unwrap_or_else(|| id.to_string());
             let thread = cores.iter().filter(|other| **other == core).count();
             cores.push(core);
-            let node = fs::read_dir(&directory)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .find_map(|entry| {
-                    entry
-                        .file_name()
-                        .to_str()?
-                        .strip_prefix("node")?
-                        .parse()
-                        .ok()
-                });
+            let node = list(&format!("cpu{id}"))
+                .iter()
+                .find_map(|name| name.strip_prefix("node")?.parse().ok());
             cpus.push(Cpu {
+                is_shared: !list_contains(&isolated, id),
                 thread,
                 node: node.unwrap_or(0),
                 id,
@@ -61,7 +76,7 @@ impl Topology {
         self.cpus.len()
     }
 
-    /// Shards take the physical cores node by node, and share a core only when all are taken.
+    /// Shards take isolated CPUs first. They fill the physical cores node by node, then their hyperthreads.
     pub(crate) fn cpu_of_shard(&self, shard: usize) -> Cpu {
         self.cpus[shard % self.cpus.len()]
     }
@@ -73,10 +88,32 @@ impl Topology {
         }
         self.cpus
             .iter()
-            .filter(|cpu| cpu.node == node)
+            .filter(|cpu| cpu.node == node && cpu.is_shared)
             .map(|cpu| cpu.id)
             .collect()
     }
+}
+
+/// The `allowed` CPUs in the order in which shards are pinned to them. `read` and `list` return a file and a directory
+/// below `/sys/devices/system/cpu`.
+pub fn shard_cpu_order(
+    allowed: &[usize],
+    read: &dyn Fn(&str) -> Option<String>,
+    list: &dyn Fn(&str) -> Vec<String>,
+) -> Vec<usize> {
+    Topology::parse(allowed, read, list)
+        .cpus
+        .iter()
+        .map(|cpu| cpu.id)
+        .collect()
+}
+
+/// Whether a list such as `0-3,8` has that CPU.
+fn list_contains(list: &str, cpu: usize) -> bool {
+    list.trim().split(',').any(|range| {
+let (first, last) = range.split_once('-').unwrap_or((range, range));
+matches!((first.parse::<usize>(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&cpu))
+})
 }
 
 /// Restricts the calling thread to `cpus`, unless that is empty. If the kernel refuses, the thread is merely slower.
@@ -125,6 +162,8 @@ mod tests {
                 .affinity_of_node(1)
                 .is_empty()
         );
+        fs::write(root.join("isolated"), "0-1,3\n").unwrap();
+        assert_eq!(order(&[0, 1, 3, 4]), [0, 3, 1, 4, 0]);
         fs::remove_dir_all(&root).unwrap();
         assert_eq!(order(&[1, 2, 3]), [1, 2, 3, 1]);
     }

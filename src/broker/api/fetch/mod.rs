@@ -748,6 +748,7 @@ impl Fetch {
             if let Ok(target) = &part.target
                 && has_records
             {
+                context.record_transfer(target.partition, length);
                 let topic = target.partition.topic;
                 match &mut self.sent {
                     _ if self.follower.is_some() => {

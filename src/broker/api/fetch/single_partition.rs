@@ -93,6 +93,7 @@ impl Fetch {
         let length = range.as_ref().map_or(0, |range| range.length);
         if length > 0 {
             context.metrics.bytes_out(target.partition.topic, length);
+            context.record_transfer(target.partition, length);
         }
         let fetched = SingleFetched {
             version: self.head.version,

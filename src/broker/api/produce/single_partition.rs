@@ -59,7 +59,8 @@ pub(in crate::api) fn begin(
         acks,
         timeout_ms,
     });
-    context.asks.asks.push((context.owner(partition), ask));
+    let owner = context.record_transfer(partition, length as u64);
+    context.asks.asks.push((owner, ask));
     Ok((version, Progress::Wait(Pending::SingleProduce(waiting))))
 }
 

@@ -43,6 +43,7 @@ impl Worker {
             tickets: SmallVec::new(),
             timer: None,
             is_answered: false,
+            migrates_to: None,
         };
         let secured = live.secure(&self.config, now);
         self.metrics.counters.connections_opened += 1;
@@ -82,6 +83,11 @@ impl Worker {
         if live.connection.is_finished() {
             self.finish(now, id, out);
             return;
+        }
+        if let Some(target) = live.migrates_to
+            && live.connection.is_quiescent()
+        {
+            return self.emigrate(id, target, out);
         }
         // A timer that comes too early finds nothing due and is set again: only a later-than-wanted
         // one has to be moved.

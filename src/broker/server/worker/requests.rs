@@ -4,8 +4,8 @@ use super::{Lent, Request, Worker};
 use crate::api::{self, Asks, Pending, Progress, WatchAsk};
 use crate::metrics::Meter;
 use crate::net::{Disconnect, Frame, Reply, SlotId};
-use crate::shard::{Answer, Mail, Outbox, ReturnTo};
-use crate::types::{Desk, Now, ShardId};
+use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
+use crate::types::{Desk, Few, Now, ShardId};
 
 impl Worker {
     pub(super) fn begin(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
@@ -61,6 +61,28 @@ impl Worker {
             }
             None => self.wait((ticket, id, slot), pending, lent),
         }
+    }
+
+    /// Stores one shard's results in a waiting produce. Only the last shard's resume it.
+    #[inline(always)]
+    pub(super) fn handle_produced(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        parts: Few<(u32, Produced)>,
+        out: &mut Outbox,
+    ) {
+        if let Some(Request {
+            pending: Pending::Produce(produce),
+            lent: Some(lent),
+            ..
+        }) = self.pending.get_mut(ticket)
+            && produce.awaits_more_than(parts.len())
+        {
+            lent.answers -= 1;
+            return produce.record(parts);
+        }
+        self.resume(now, ticket, api::Event::Answer(Answer::Produce(parts)), out);
     }
 
     /// Resumes a waiting request. If its connection has ended, only the memory of its frame is accounted
@@ -218,6 +240,9 @@ impl Worker {
             .reply(slot, reply, now, &mut self.metrics, &mut self.budget);
         if !std::mem::replace(&mut live.is_answered, true) {
             self.answered.push(id);
+        }
+        if live.session.affinity.is_due(now) {
+            self.review_affinity(now, id);
         }
     }
 

@@ -92,6 +92,7 @@ impl Worker {
             } => {
                 self.welcome(now, socket, peer, listener, out);
             }
+            Mail::Migrate(connection) => self.immigrate(now, from, connection, out),
             Mail::Left { address } => self.shard.acceptor_mut().left(from, 0, address),
             Mail::LeftListener { listener, address } => {
                 self.shard.acceptor_mut().left(from, listener, address)
@@ -100,6 +101,11 @@ impl Worker {
                 self.shard.begin_leaving(out);
                 self.drain(now, out);
             }
+            Mail::Answer {
+                desk: Desk::Requests,
+                ticket,
+                answer: Answer::Produce(parts),
+            } if self.shards > 1 => self.handle_produced(now, ticket, parts, out),
             Mail::Answer {
                 desk: Desk::Requests,
                 ticket,
@@ -161,4 +167,16 @@ impl Worker {
             ask => cluster.decide(from, ask, shard, context),
         });
     }
+}
+
+/// Whether the sender's shard serves a message, whichever shard it names: each has its own quota leases.
+#[inline]
+pub(super) fn is_served_locally(mail: &Mail) -> bool {
+    matches!(
+        mail,
+        Mail::Ask {
+            ask: Ask::Charge(_) | Ask::ChargeReplicas { .. },
+            ..
+        }
+    )
 }
