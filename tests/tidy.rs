@@ -28,7 +28,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("log", &["batch"]),
     ("metadata", &["wire", "batch"]),
     ("controller", &["wire", "batch", "metadata"]),
-    ("group", &["wire", "batch", "metadata"]),
+    ("group", &["wire", "batch", "metadata", "security"]),
     ("txn", &["wire", "batch", "metadata"]),
     ("replica", &["metadata"]),
     ("security", &["wire", "metadata"]),

@@ -7,10 +7,11 @@ use super::Context;
 use crate::metadata::{AclIndex, Resource, Topic};
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
+    TopicFilter,
 };
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
-use crate::wire::{ApiKey, ErrorCode};
+use crate::wire::{ApiKey, Body, ErrorCode, RecoveryStateRequest};
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -254,6 +255,17 @@ impl<'a> Context<'a> {
             .is_none_or(|authorizer| authorizer.is_super_user())
     }
 
+    /// `None` if the caller may describe every topic.
+    pub(super) fn topic_filter(&self) -> Option<TopicFilter> {
+        let authorizer = self
+            .authorizer()
+            .filter(|authorizer| !authorizer.is_super_user())?;
+        Some(TopicFilter {
+            client: self.requester(),
+            allow_if_no_acl: authorizer.allow_if_no_acl,
+        })
+    }
+
     /// Changes are audited unless the node has no security that could tell clients apart.
     pub(super) fn is_audited(&self) -> bool {
         self.config.authorizer.is_some() || *self.session.principal() != Principal::anonymous()
@@ -292,7 +304,11 @@ impl<'a> Context<'a> {
         };
         caller.denials.set((end_us, count));
         if count <= DENIALS_LOGGED_MAX {
-            let api = caller.api.name();
+            let api = if caller.api == RecoveryStateRequest::KEY {
+                "RecoveryState"
+            } else {
+                caller.api.name()
+            };
             tracing::info!(target: AUDIT, "audit: {client} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}");
         } else if count == DENIALS_LOGGED_MAX + 1 {
             let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);

@@ -50,7 +50,10 @@ pub(super) fn begin(
         client_host: context.session.client_host(),
         makes_its_id: head.version >= 1,
     };
-    let call = Call::ConsumerHeartbeat(beat);
+    let call = match context.topic_filter() {
+        Some(filter) => Call::RestrictedConsumerHeartbeat(beat, Box::new(filter)),
+        None => Call::ConsumerHeartbeat(beat),
+    };
     Ok(group_calls::make_one(context, head, call, respond))
 }
 

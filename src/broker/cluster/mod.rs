@@ -34,7 +34,6 @@ pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use peers::PeerContext;
 pub use stored_metadata::StoredMetadata;
-pub(crate) use unsupported::FeatureGate;
 
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};

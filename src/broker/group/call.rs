@@ -11,6 +11,7 @@
 //! ```
 
 use super::partitions::Partitions;
+use crate::security::TopicFilter;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
@@ -41,6 +42,9 @@ pub enum Call {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe, for one of its groups.
     ConsumerDescribe(ConsumerDescribe),
+    /// ConsumerGroupHeartbeat of a client under ACLs. If it starts a look-up of the group's regular expressions, they
+    /// match only the topics that this client may describe.
+    RestrictedConsumerHeartbeat(ConsumerHeartbeat, Box<TopicFilter>),
     /// TxnOffsetCommit. Answered like [`Call::Commit`].
     TxnCommit(TxnCommit),
 }
@@ -589,7 +593,9 @@ impl Call {
             Call::DeleteOffsets(call) => &call.group,
             Call::Describe(call) => &call.group,
             Call::Delete(call) => &call.group,
-            Call::ConsumerHeartbeat(call) => &call.group,
+            Call::ConsumerHeartbeat(call) | Call::RestrictedConsumerHeartbeat(call, _) => {
+                &call.group
+            }
             Call::ConsumerDescribe(call) => &call.group,
         }
     }
@@ -621,7 +627,9 @@ impl Call {
             }),
             Call::Describe(_) => Reply::Described(Described::refused(error)),
             Call::Delete(_) => Reply::Deleted(error),
-            Call::ConsumerHeartbeat(_) => Reply::ConsumerBeat(ConsumerBeat::refused(error, None)),
+            Call::ConsumerHeartbeat(_) | Call::RestrictedConsumerHeartbeat(..) => {
+                Reply::ConsumerBeat(ConsumerBeat::refused(error, None))
+            }
             Call::ConsumerDescribe(_) => {
                 Reply::ConsumerDescribed(ConsumerDescribed::refused(error, None))
             }

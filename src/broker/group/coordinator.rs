@@ -287,6 +287,7 @@ impl Coordinator {
                 | Call::Describe(_)
                 | Call::Delete(_)
                 | Call::ConsumerHeartbeat(_)
+                | Call::RestrictedConsumerHeartbeat(..)
         );
         if call.group().is_empty() && !may_be_without_id {
             return draft.reply(caller, call.refuse(ErrorCode::INVALID_GROUP_ID));
@@ -362,7 +363,12 @@ impl Coordinator {
                 draft.reply(caller, Reply::Described(described));
             }
             Call::Delete(delete) => self.delete(now, caller, delete, draft),
-            Call::ConsumerHeartbeat(beat) => self.consumer_heartbeat(context, caller, beat, draft),
+            Call::ConsumerHeartbeat(beat) => {
+                self.consumer_heartbeat(context, caller, beat, None, draft)
+            }
+            Call::RestrictedConsumerHeartbeat(beat, filter) => {
+                self.consumer_heartbeat(context, caller, beat, Some(filter), draft)
+            }
             Call::ConsumerDescribe(describe) => {
                 let described = self.describe_consumer(context.image, &describe);
                 draft.reply(caller, Reply::ConsumerDescribed(described));

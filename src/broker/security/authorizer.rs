@@ -1,6 +1,6 @@
 //! Decides whether a principal may perform an operation on a resource.
 
-use super::{Operation, Principal, ResourceType};
+use super::{Operation, Principal, Requester, ResourceType};
 use crate::metadata::{Acl, AclIndex};
 use ipnet::IpNet;
 use std::fmt;
@@ -114,6 +114,28 @@ impl<'a> Authorizer<'a> {
     fn applies(&self, acl: &Acl) -> bool {
         (acl.principal == self.principal.as_str() || acl.principal == "User:*")
             && host_matches(&acl.host, self.address.to_canonical())
+    }
+}
+
+/// The topics that a client other than a super user may describe, for work that outlives its request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TopicFilter {
+    pub(crate) client: Requester,
+    pub(crate) allow_if_no_acl: bool,
+}
+
+impl TopicFilter {
+    pub(crate) fn allows(&self, acls: &AclIndex, topic: &str) -> bool {
+        let authorizer = Authorizer {
+            acls,
+            super_users: &[],
+            allow_if_no_acl: self.allow_if_no_acl,
+            principal: &self.client.principal,
+            address: self.client.address,
+        };
+        authorizer
+            .decide(Operation::Describe, ResourceType::Topic, topic)
+            .allows()
     }
 }
 

@@ -6,7 +6,7 @@ mod principal;
 mod requester;
 mod resource;
 
-pub use authorizer::{Authorizer, Rule, host_address};
+pub use authorizer::{Authorizer, Rule, TopicFilter, host_address};
 pub use bindings::AclFilter;
 pub(crate) use bindings::{create_acls, delete_acls};
 pub use principal::Principal;
