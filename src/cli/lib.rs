@@ -5,6 +5,7 @@
 //! topics | configs | cluster             what a cluster has, through `client`
 //! groups                                 who consumes what, and how far they have come
 //! txns                                   transactions, and the consumers that they block
+//! users                                  SCRAM credentials
 //! acls                                   who may do what
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
@@ -41,6 +42,7 @@ mod time;
 mod topics;
 mod tune;
 mod txns;
+mod users;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
@@ -76,6 +78,7 @@ enum Command {
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
     Configs(configs::Configs),
+    Users(users::Users),
     Acls(acls::Acls),
     Stats(stats::Stats),
     Bench(Box<bench::Bench>),
@@ -96,6 +99,7 @@ impl Command {
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),
             Command::Configs(configs) => configs.run(),
+            Command::Users(users) => users.run(),
             Command::Acls(acls) => acls.run(),
             Command::Stats(stats) => stats.run(),
             Command::Bench(bench) => bench.run(),

@@ -63,6 +63,13 @@ pub(super) fn load_trusted(source: &StoreSource) -> Result<Vec<X509>, String> {
     Ok(entries.certificates)
 }
 
+impl super::TlsSettings {
+    /// Loads the trust store, if one is configured, for an HTTPS client.
+    pub(crate) fn trusted_certificates(&self) -> Result<Option<Vec<X509>>, String> {
+        self.truststore.as_ref().map(load_trusted).transpose()
+    }
+}
+
 /// The subjects in the bytes of a store: of the key's chain if `key_password` is given, else of the trusted entries.
 /// For fuzzing.
 #[doc(hidden)]

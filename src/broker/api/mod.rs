@@ -11,6 +11,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_versions;
 mod attribution;
 mod authorize;
@@ -18,8 +19,10 @@ mod brokers;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod credentials;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -29,6 +32,7 @@ mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -38,6 +42,7 @@ mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
 mod end_txn;
+mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
@@ -54,6 +59,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod login;
 mod metadata;
 mod metadata_cache;
 mod offset_commit;
@@ -64,6 +70,9 @@ mod pending;
 mod produce;
 mod quorum;
 mod recovery;
+mod renew_delegation_token;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod scatter_gather;
 mod session;
 mod spares;
@@ -189,11 +198,16 @@ pub enum Progress {
     Wait(Pending),
     /// The client cannot be answered; it is disconnected for that reason.
     Disconnect(String),
+    /// The connection is closed for that reason once the reply has been sent.
+    ReplyAndDisconnect(Box<Reply>, &'static str),
 }
 
 /// Takes a request. The frame is without its length. Also tells the API and the version as which it is counted, if it
 /// is of an API that is served.
 pub fn begin(context: &mut Context<'_>, frame: Pieces) -> (Option<(ApiKey, i16)>, Progress) {
+    if !context.session.login.is_valid(context.now) {
+        return (None, login::intercept(context, frame));
+    }
     if context.is_for_controllers() {
         return begin_for_controllers(context, frame);
     }

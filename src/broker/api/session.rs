@@ -3,6 +3,7 @@
 use super::affinity::Affinity;
 use super::authorize::Caller;
 use super::fetch::FetchSession;
+use super::login::Login;
 use super::throttle::QuotaCache;
 use crate::metrics::FETCH_OF_FOLLOWER;
 use crate::quota::UsedUp;
@@ -59,6 +60,7 @@ pub struct Session {
     /// Of a follower's connection: what throttled partitions may be sent is used up.
     pub replicas_used_up: UsedUp,
     pub(super) caller: Caller,
+    pub(super) login: Login,
     pub(super) quotas: QuotaCache,
     pub(crate) affinity: Affinity,
 }
@@ -79,6 +81,7 @@ impl Session {
             replicas_used_up: UsedUp::default(),
             quotas: QuotaCache::default(),
             affinity: Affinity::default(),
+            login: Login::NOT_REQUIRED,
             caller: Caller::new(Principal::anonymous()),
         }
     }

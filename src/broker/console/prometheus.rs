@@ -315,7 +315,7 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }
     }
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 6] = [
+    let counters: [(&str, &str, Of); 10] = [
         ("connection_creation", "Connections accepted.", |it| {
             it.counters.connections_opened
         }),
@@ -330,6 +330,24 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }),
         ("request", "Requests received.", |it| it.counters.frames),
         ("response", "Responses sent.", |it| it.counters.replies),
+        (
+            "successful_authentication",
+            "Successful logins.",
+            |report| report.counters.authentications.successful,
+        ),
+        ("failed_authentication", "Failed logins.", |report| {
+            report.counters.authentications.failed
+        }),
+        (
+            "successful_reauthentication",
+            "Renewed SASL sessions.",
+            |report| report.counters.authentications.successful_reauthentications,
+        ),
+        (
+            "failed_reauthentication",
+            "Failed renewals of SASL sessions.",
+            |report| report.counters.authentications.failed_reauthentications,
+        ),
     ];
     for (name, help, of) in counters {
         let name = format!("{PREFIX}{name}_total");
@@ -339,6 +357,14 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
             text.sample(&name, &[("networkProcessor", &shard)], of(report));
         }
     }
+    let expired = reports
+        .iter()
+        .map(|report| report.counters.authentications.expired);
+    text.gauge(
+        "kafka_network_socketserver_expiredconnectionskilledcount",
+        "Connections closed because their SASL session had expired.",
+        expired.sum::<u64>(),
+    );
     if let Some(busy) = recent.busy {
         let help = "The share of their time that shards sleep or look for work.";
         for name in [

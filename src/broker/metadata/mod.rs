@@ -19,6 +19,7 @@ mod acls;
 mod brokers;
 mod configs;
 mod coordination;
+mod credentials;
 mod difference;
 mod features;
 mod files;
@@ -47,6 +48,8 @@ pub use configs::{
     alter_configs,
 };
 pub use coordination::coordinating_partition;
+pub use credentials::CredentialChange;
+pub(crate) use credentials::{alter_credentials, remove_expired_tokens};
 pub(crate) use features::update_features_for;
 pub use features::{FeatureUpdate, UpgradeType, update_features};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};

@@ -37,4 +37,4 @@ pub use report::{
     ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
     Row, Unsynced,
 };
-pub use requests::{Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};

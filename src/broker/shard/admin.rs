@@ -10,8 +10,8 @@ use super::mail::{Ask, Mail};
 use super::quorum::{BrokerAnswer, BrokerAsk};
 use crate::controller::{Elected, ElectionKind, Reassignment};
 use crate::metadata::{
-    Acl, ConfigChange, CreatedTopic, FeatureUpdate, Image, MorePartitions, NewTopic, QuotaChange,
-    Refusal, Resource,
+    Acl, ConfigChange, CreatedTopic, CredentialChange, FeatureUpdate, Image, MorePartitions,
+    NewTopic, QuotaChange, Refusal, Resource,
 };
 use crate::security::{AclFilter, Requester};
 use crate::types::{NodeId, Offset, PartitionIndex, ProducerId, ReturnTo, ShardId, TopicId, Uuid};
@@ -85,6 +85,8 @@ pub enum Alteration {
         /// Say only what would happen.
         validate_only: bool,
     },
+    /// Change SCRAM credentials or delegation tokens: one result for each change.
+    Credentials(Vec<CredentialChange>),
     /// Forget a broker.
     Unregister(NodeId),
     /// Move partitions to other brokers, or call that off.
@@ -110,6 +112,7 @@ impl Alteration {
     pub fn items(&self) -> usize {
         match self {
             Alteration::Features { .. } | Alteration::Unregister(_) => 1,
+            Alteration::Credentials(changes) => changes.len(),
             Alteration::Quotas { changes, .. } => changes.len(),
             Alteration::Reassign { moves, .. } => moves.len(),
             Alteration::CreateAcls(acls) => acls.len(),

@@ -80,6 +80,8 @@ pub struct Controller {
     /// When first replicas are made leaders again, microseconds.
     pub(super) balance_due_us: u64,
     pub(super) balance_interval_us: u64,
+    /// When expired delegation tokens are next removed, in microseconds.
+    token_sweep_us: u64,
     /// Partitions without a leader may have become free to take any replica for one.
     pub(super) may_elect_uncleanly: bool,
     pub(super) store: Store,
@@ -148,6 +150,7 @@ impl Controller {
             rules: seed.rules,
             balance_due_us: seed.now.monotonic_us.saturating_add(interval_us),
             balance_interval_us: interval_us,
+            token_sweep_us: 0,
             may_elect_uncleanly: false,
             store: seed.store,
             state: seed.state,
@@ -292,6 +295,23 @@ impl Controller {
         }
     }
 
+    fn token_sweep_due_us(&self) -> Option<u64> {
+        (!self.failed && !self.state.image.tokens().is_empty()).then_some(self.token_sweep_us)
+    }
+
+    /// Removes expired delegation tokens, at most once per check interval.
+    fn sweep_tokens(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
+        if self
+            .token_sweep_due_us()
+            .is_none_or(|due_us| now.monotonic_us < due_us)
+        {
+            return Vec::new();
+        }
+        let interval_us = config.token_expiry_check_interval_ms().saturating_mul(1000);
+        self.token_sweep_us = now.monotonic_us.saturating_add(interval_us);
+        metadata::remove_expired_tokens(&self.state.image, now.wall)
+    }
+
     /// Refuses replicas that their brokers could not open.
     fn limit(&self, records: Vec<Record>, then: Then) -> (Vec<Record>, Then) {
         match (self.cluster().check_capacity(&records), then) {
@@ -333,6 +353,10 @@ impl Controller {
             Alteration::CreateAcls(acls) => {
                 let decision =
                     security::create_acls(&self.state.image, &acls, &mut || self.random.bytes());
+                return (decision.records, decision.outcome);
+            }
+            Alteration::Credentials(changes) => {
+                let decision = metadata::alter_credentials(&self.state.image, changes);
                 return (decision.records, decision.outcome);
             }
             Alteration::Unregister(broker) => {
@@ -432,6 +456,9 @@ impl ControlPlane {
             false => {
                 let timed = controller
                     .poll_timeout()
+                    .into_iter()
+                    .chain(controller.token_sweep_due_us())
+                    .min()
                     .map(|due_us| due_us.max(controller.paused_until_us));
                 timed
                     .into_iter()
@@ -475,7 +502,11 @@ impl ControlPlane {
             let is_paused = now.monotonic_us < controller.paused_until_us;
             let due = match controller.failed || is_leaving || is_paused {
                 true => Vec::new(),
-                false => controller.decide_by_time(now),
+                false => {
+                    let mut records = controller.decide_by_time(now);
+                    records.extend(controller.sweep_tokens(now, &config));
+                    records
+                }
             };
             if !due.is_empty() {
                 return self.change(partitions, now, due, Then::Nothing, out);

@@ -2,6 +2,7 @@
 
 use crate::sasl::ConfigError;
 use crate::sasl::settings::Settings;
+use crate::tls::TlsSettings;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -51,7 +52,7 @@ impl From<ureq::Error> for FetchError {
 }
 
 impl Endpoint {
-    /// Reads the URL in `property`. As in Kafka, the `ssl.*` options of the login module configure HTTPS.
+    /// Reads the URL in `property`. As in Kafka, the `ssl.truststore.*` options of the login module configure HTTPS.
     pub(super) fn load(
         property: &str,
         settings: &Settings<'_>,
@@ -124,13 +125,20 @@ pub(super) fn read_file(path: &Path) -> Result<String, FetchError> {
 }
 
 fn tls_config(options: &BTreeMap<String, String>) -> Result<TlsConfig, String> {
-    let roots = match options.get("ssl.truststore.location") {
+    let settings = TlsSettings::from_properties(&|name| options.get(name).cloned())?;
+    if settings.has_keystore() {
+        return Err("ssl.keystore.* is not supported for an identity provider".to_owned());
+    }
+    let roots = match settings.trusted_certificates()? {
         None => RootCerts::PlatformVerifier,
-        Some(path) => {
-            let pem = read_file(Path::new(path)).map_err(|error| error.cause)?;
-            RootCerts::new_with_certs(&[
-                Certificate::from_pem(pem.as_bytes()).map_err(|error| error.to_string())?
-            ])
+        Some(trusted) => {
+            let encoded = trusted
+                .iter()
+                .filter_map(|certificate| certificate.to_der().ok());
+            let certificates: Vec<_> = encoded
+                .map(|der| Certificate::from_der(&der).to_owned())
+                .collect();
+            RootCerts::new_with_certs(&certificates)
         }
     };
     Ok(TlsConfig::builder()

@@ -94,13 +94,13 @@ pub(super) const TABLE: &[Property] = &[
         .doc("How long connecting to an identity provider may take."),
     int("sasl.login.read.timeout.ms").low()
         .doc("How long an identity provider's answer may take."),
-    short("sasl.login.refresh.buffer.seconds").default("300").per_broker()
+    short("sasl.login.refresh.buffer.seconds").default("300").per_broker().later(SECURITY)
         .doc("The time that a token must still have when it is refreshed."),
-    short("sasl.login.refresh.min.period.seconds").default("60").per_broker()
+    short("sasl.login.refresh.min.period.seconds").default("60").per_broker().later(SECURITY)
         .doc("The least time between refreshes of a token."),
     double("sasl.login.refresh.window.factor").default("0.8").per_broker()
         .doc("The share of a token's life after which it is refreshed."),
-    double("sasl.login.refresh.window.jitter").default("0.05").per_broker()
+    double("sasl.login.refresh.window.jitter").default("0.05").per_broker().later(SECURITY)
         .doc("The share of chance in the time of a token's refresh."),
     long("sasl.login.retry.backoff.max.ms").default("10000").low()
         .doc("The longest pause between logins."),

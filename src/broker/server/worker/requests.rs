@@ -201,6 +201,12 @@ impl Worker {
                 self.answer(now, id, slot, reply);
             }
             Progress::NoReply => self.answer(now, id, slot, Reply::default()),
+            Progress::ReplyAndDisconnect(reply, why) => {
+                self.answer(now, id, slot, *reply);
+                self.with_connection(now, id, out, |connection, context| {
+                    connection.drain(Disconnect::Refused(why.into()), context);
+                });
+            }
             Progress::Disconnect(why) => {
                 self.with_connection(now, id, out, |it, context| {
                     it.refuse(slot, Disconnect::Refused(why), context);
@@ -236,6 +242,9 @@ impl Worker {
         let Some(live) = self.connections.get_mut(id) else {
             return;
         };
+        if live.connection.is_logging_in() && live.session.is_authenticated() {
+            live.connection.complete_login();
+        }
         live.connection
             .reply(slot, reply, now, &mut self.metrics, &mut self.budget);
         if !std::mem::replace(&mut live.is_answered, true) {

@@ -27,13 +27,11 @@ impl Live {
             .map(ReloadableTls::accept)
             .transpose();
         let tls = tls.map_err(|error| error.to_string())?;
-        if credentials.sasl_server.is_some() {
-            return Err("SASL listeners are not served".into());
+        let mut sasl_frame_bytes_max = None;
+        if let Some(sasl) = &credentials.sasl_server {
+            self.session.require_sasl(sasl.clone());
+            sasl_frame_bytes_max = Some(config.sasl_frame_bytes_max(listener));
         }
-        let sasl_frame_bytes_max = listener
-            .protocol
-            .uses_sasl()
-            .then(|| config.sasl_frame_bytes_max(listener));
         self.connection.secure(
             tls,
             sasl_frame_bytes_max,
@@ -56,14 +54,16 @@ impl Worker {
         if let (Some(live), Outcome::Done(TaskOutcome::TlsHandshake(step))) =
             (self.connections.get_mut(id), &outcome)
         {
+            let counters = &mut self.metrics.counters.authentications;
             let is_login = !self
                 .config
                 .listener(live.session.listener)
                 .protocol
                 .uses_sasl();
             match &step.result {
-                Err(_) => {}
+                Err(_) => counters.failed += 1,
                 Ok(name) if is_login && step.session.is_established() => {
+                    counters.successful += 1;
                     live.session.set_principal(
                         name.as_deref()
                             .map_or_else(Principal::anonymous, Principal::user),
