@@ -165,6 +165,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults")
     yield suite("bench/kafka", FULL, HEAVY, "java", "tests/cluster/bench ApacheKafka")
     yield suite("monitoring", DEFAULT, HEAVY, "prometheus", "tests/monitoring.sh")
+    yield suite("proofs/tls", DEFAULT, HEAVY, "", "tests/proofs/tls Records Refusals Metrics")
+    yield suite("proofs/tls-operations", CI, HEAVY, "", "tests/proofs/tls Reloads ConnectionRates Replication")
     yield suite("proofs/zero-copy", DEFAULT, HEAVY, "", "tests/proofs/zero_copy")
     yield suite("proofs/append-uring", DEFAULT, HEAVY, "", f"tests/proofs/append_uring {size(32, 512)}")
     yield suite("proofs/full-disk", DEFAULT, HEAVY, "", "tests/proofs/full_disk")
@@ -178,6 +180,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/cluster/mixed {size('--controllers 1 kcat confluent-kafka', '')}")
     yield suite("cluster/migration", CI, WHOLE, "java python",
                 f"tests/cluster/migration {size('--controllers 1 --seconds 1', '--controllers 3')}")
+    yield suite("cluster/migration-secured", FULL, WHOLE, "java python",
+                "tests/cluster/migration --secured --controllers 1 --seconds 2")
     yield suite("compare-tools", CI, WHOLE, "go kcat java", "tests/clients/compare-tools.sh")
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
