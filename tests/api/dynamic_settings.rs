@@ -170,6 +170,19 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         Scope::Topic(_) => true,
         // What the file refers to is filled in when it is read.
         Scope::Broker if it.name == "config.providers" => false,
+        // tests/proofs/tls alters these on secured listeners: TLS settings and the rate apply, login settings are refused.
+        Scope::Broker
+            if [
+                "ssl.",
+                "sasl.",
+                "principal.builder.class",
+                "max.connection.creation.rate",
+            ]
+            .iter()
+            .any(|prefix| it.name.starts_with(prefix)) =>
+        {
+            false
+        }
         Scope::Broker => it.update != Update::ReadOnly,
         Scope::Group(_) | Scope::ClientMetrics => false,
     });
