@@ -204,7 +204,7 @@ impl Runner<'_> {
             produced_per_second: sample.per_second(sample.produced.records),
             seconds: time.as_secs_f64(),
             p99_us: p99_us.unwrap_or(0),
-            generator_cpu: sample.busiest_thread(),
+            generator_busy: sample.busiest_thread(),
             kept_up: measurement.kept_up,
             holds,
         };
@@ -279,23 +279,26 @@ impl Runner<'_> {
             self.current.target_rate.unwrap_or(0.0) * self.settings.fan_out() as f64 / 100.0;
         let goal = (target as f64 * (1.0 - self.settings.drain_ratio))
             .max(in_transit.min(target as f64 / 10.0)) as u64;
-        let (mut lowest, mut lowest_ns) = (u64::MAX, start_ns);
+        let (mut lowest, mut lowest_ns, mut is_drained) = (before, start_ns, false);
         let mut is_over = |runner: &Self| {
-            let backlog = runner.backlog(runner.generator.status());
-            if backlog < lowest {
-                (lowest, lowest_ns) = (backlog, now_ns());
+            let status = runner.generator.status();
+            if runner.backlog(status) < runner.backlog(lowest) {
+                (lowest, lowest_ns) = (status, now_ns());
             }
-            backlog <= goal || now_ns() > lowest_ns + runner.timeout_ns()
+            let stalled_ns = now_ns() - lowest_ns;
+            // Records that the cluster has lost never leave the backlog.
+            is_drained =
+                runner.backlog(status) <= goal || stalled_ns > SECOND_NS && !status.is_lagging;
+            is_drained || stalled_ns > runner.timeout_ns()
         };
         self.observe(Phase::Drain, NEVER, Some(&mut is_over))?;
-        if lowest > goal {
+        if !is_drained {
             return Err(
                 self.stalled("the consumers are slower than --rate: the backlog did not shrink")
             );
         }
-        let seconds = (now_ns() - start_ns) as f64 / 1e9;
-        let records_per_second =
-            (self.generator.status().consumed - before.consumed) as f64 / seconds;
+        let seconds = (lowest_ns - start_ns).max(1) as f64 / 1e9;
+        let records_per_second = (lowest.consumed - before.consumed) as f64 / seconds;
         let bytes_per_second = records_per_second * self.plan.payloads.mean_bytes;
         self.current.drain = Some(Drain {
             backlog_records: self.backlog(before),

@@ -107,8 +107,10 @@ pub(crate) struct Sample {
     pub(crate) transactions: u64,
     pub(crate) retries: u64,
     pub(crate) latencies: Latencies,
-    /// By generator thread.
-    pub(crate) cpu_seconds: Vec<f64>,
+    /// Of all generator threads.
+    pub(crate) cpu_seconds: f64,
+    /// By generator thread, the time in which it had work. That includes waiting for a core.
+    pub(crate) busy_seconds: Vec<f64>,
 }
 
 impl Sample {
@@ -117,11 +119,12 @@ impl Sample {
         self.produced.add(other.produced);
         self.consumed.add(other.consumed);
         self.transactions += other.transactions;
+        self.cpu_seconds += other.cpu_seconds;
         self.retries += other.retries;
         self.latencies.add(&other.latencies);
-        self.cpu_seconds
-            .resize(self.cpu_seconds.len().max(other.cpu_seconds.len()), 0.0);
-        for (sum, seconds) in self.cpu_seconds.iter_mut().zip(&other.cpu_seconds) {
+        self.busy_seconds
+            .resize(self.busy_seconds.len().max(other.busy_seconds.len()), 0.0);
+        for (sum, seconds) in self.busy_seconds.iter_mut().zip(&other.busy_seconds) {
             *sum += seconds;
         }
     }
@@ -130,8 +133,8 @@ impl Sample {
         count as f64 / self.seconds
     }
 
-    /// The share of a core that the busiest generator thread used.
+    /// The share of the time in which the busiest generator thread had work.
     pub(crate) fn busiest_thread(&self) -> f64 {
-        (self.cpu_seconds.iter().copied().fold(0.0, f64::max) / self.seconds).min(1.0)
+        (self.busy_seconds.iter().copied().fold(0.0, f64::max) / self.seconds).min(1.0)
     }
 }

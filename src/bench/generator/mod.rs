@@ -43,6 +43,8 @@ pub(crate) struct Status {
     pub(crate) is_starting: bool,
     pub(crate) has_due_records: bool,
     pub(crate) is_sending: bool,
+    /// Whether the last fetch of any consumer ended before the end of a log.
+    pub(crate) is_lagging: bool,
     has_members: bool,
 }
 
@@ -249,9 +251,11 @@ impl Generator {
         let samples = self.workers.each(Worker::take_sample);
         let start_ns = std::mem::replace(&mut self.sampled_ns, now_ns());
         merged.seconds = (self.sampled_ns - start_ns).max(1) as f64 / 1e9;
-        for (sample, cpu) in samples {
+        for (sample, idle_ns) in samples {
             merged.add(&sample);
-            merged.cpu_seconds.push(cpu.as_secs_f64());
+            merged
+                .busy_seconds
+                .push((merged.seconds - idle_ns as f64 / 1e9).max(sample.cpu_seconds));
         }
         merged
     }
@@ -268,6 +272,7 @@ impl Generator {
                 is_starting: all.is_starting || one.is_starting,
                 has_due_records: all.has_due_records || one.has_due_records,
                 is_sending: all.is_sending || one.is_sending,
+                is_lagging: all.is_lagging || one.is_lagging,
                 has_members: all.has_members || one.has_members,
             })
     }

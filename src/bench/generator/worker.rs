@@ -26,6 +26,7 @@ pub(super) struct Worker {
     /// By client.
     deadlines: Vec<u64>,
     sampled_cpu: Duration,
+    idle_ns: u64,
     shared: Arc<Shared>,
 }
 
@@ -42,6 +43,7 @@ impl Worker {
             recorder,
             reactor,
             sampled_cpu: Duration::ZERO,
+            idle_ns: 0,
             shared,
         }
     }
@@ -52,9 +54,11 @@ impl Worker {
                 task(&mut self);
             }
             let deadline_ns = self.poll_clients();
+            let sleep_ns = now_ns();
             if let Err(error) = self.reactor.wait(deadline_ns) {
                 return self.shared.fail(&error);
             }
+            self.idle_ns += now_ns().min(deadline_ns).saturating_sub(sleep_ns);
             self.reactor.dispatch(|index, peer, event| {
                 let client = &mut self.clients[index];
                 let now_ns = now_ns();
@@ -137,12 +141,13 @@ impl Worker {
             })
     }
 
-    /// The results and the CPU time since the last call.
-    pub(super) fn take_sample(&mut self) -> (Sample, Duration) {
+    /// The results and the nanoseconds without work since the last call.
+    pub(super) fn take_sample(&mut self) -> (Sample, u64) {
         let before = std::mem::replace(&mut self.sampled_cpu, thread_time());
+        self.recorder.sample.cpu_seconds = (self.sampled_cpu - before).as_secs_f64();
         (
             std::mem::take(&mut self.recorder.sample),
-            self.sampled_cpu - before,
+            std::mem::take(&mut self.idle_ns),
         )
     }
 
@@ -171,6 +176,7 @@ impl Worker {
                 }
                 Role::Consumer(consumer) => {
                     status.is_starting |= !consumer.is_ready();
+                    status.is_lagging |= !consumer.is_caught_up();
                     status.has_members |= consumer.is_member();
                 }
                 Role::Failed => {}

@@ -298,9 +298,14 @@ fn timeline(run: &Report) -> String {
     ];
     let mut cards = time_chart("Records per second", RECORDS, &bands, rates);
     let cpu = series("busiest thread", GREY, "", &|interval| {
-        Some(interval.generator_cpu)
+        Some(interval.generator_busy)
     });
-    cards += &time_chart("Generator CPU", (Scale::Linear, percent), &bands, vec![cpu]);
+    cards += &time_chart(
+        "Generator busy",
+        (Scale::Linear, percent),
+        &bands,
+        vec![cpu],
+    );
     for metric in tables::cluster_metrics(std::slice::from_ref(run)) {
         let lines = [(P50, "dashed"), (P99, ""), (MAX, "faint")].map(|((name, value), stroke)| {
             series(name, metric as usize, stroke, &|interval| {

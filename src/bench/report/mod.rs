@@ -121,7 +121,7 @@ pub(crate) struct Trial {
     pub(crate) produced_per_second: f64,
     pub(crate) seconds: f64,
     pub(crate) p99_us: u64,
-    pub(crate) generator_cpu: f64,
+    pub(crate) generator_busy: f64,
     pub(crate) kept_up: bool,
     pub(crate) holds: bool,
 }
@@ -204,7 +204,7 @@ pub(crate) struct Interval {
     consumed_per_second: f64,
     backlog_records: u64,
     retries: u64,
-    generator_cpu: f64,
+    generator_busy: f64,
     latency_us: BTreeMap<Metric, Latency>,
 }
 
@@ -225,7 +225,7 @@ impl Interval {
             consumed_per_second: sample.per_second(sample.consumed.records),
             backlog_records,
             retries: sample.retries,
-            generator_cpu: sample.busiest_thread(),
+            generator_busy: sample.busiest_thread(),
             latency_us: by_metric(sample, summarize),
         }
     }
@@ -287,8 +287,8 @@ impl Report {
                     us_per_record: cpu.as_secs_f64() * 1e6 / records as f64,
                 }),
             generator: GeneratorLoad {
-                threads: sample.cpu_seconds.len(),
-                cores: sample.cpu_seconds.iter().sum::<f64>() / sample.seconds,
+                threads: sample.busy_seconds.len(),
+                cores: sample.cpu_seconds / sample.seconds,
                 busiest_thread: sample.busiest_thread(),
                 is_bottleneck: warnings::is_generator_bound(
                     sample.busiest_thread(),

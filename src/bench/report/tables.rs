@@ -113,14 +113,15 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
             format!("{:.2} cores", cpu.cores),
         );
     }
-    let threads = match run.generator.threads {
-        1 => "1 thread".to_owned(),
-        threads => format!("the busiest of {threads} threads"),
-    };
+    let generator = &run.generator;
     add(
-        "Generator CPU",
-        format!("{} of a core", percent(run.generator.busiest_thread)),
-        threads,
+        "Generator busy",
+        format!("{} of the time", percent(generator.busiest_thread)),
+        format!(
+            "{:.2} cores, {}",
+            generator.cores,
+            plural(generator.threads, "thread")
+        ),
     );
     lines
 }
@@ -153,14 +154,14 @@ pub(super) fn latencies(run: &Report) -> Table {
 pub(super) fn trials(run: &Report) -> Table {
     let mut table = vec![row(
         "Target records/s",
-        ["produced", "for", "p99", "generator CPU", "result"],
+        ["produced", "for", "p99", "generator busy", "result"],
     )];
     for trial in &run.trials {
         let cells = [
             count(trial.produced_per_second),
             seconds(trial.seconds),
             micros(trial.p99_us as f64),
-            percent(trial.generator_cpu),
+            percent(trial.generator_busy),
             trial.outcome().to_owned(),
         ];
         table.push(row(&count(trial.rate), cells));

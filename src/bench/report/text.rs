@@ -34,7 +34,7 @@ impl Interval {
         if mode == Mode::Backlog {
             line += &format!(" | lag {:>9}", count(self.backlog_records as f64));
         }
-        line + &format!(" | generator {:>4}", percent(self.generator_cpu))
+        line + &format!(" | generator {:>4}", percent(self.generator_busy))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::sample::Metric;
 use crate::settings::Settings;
 use crate::units::{count, micros};
 
-/// A thread that uses this share of a core queues work behind itself.
+/// A thread that has work for this share of the time queues work behind itself.
 const SATURATED: f64 = 0.9;
 /// Timer delays below this are ordinary wake-up latency.
 const NOTABLE_DELAY_US: u64 = 500;
@@ -17,7 +17,7 @@ pub(super) fn is_generator_bound(busiest_thread: f64, trials: &[Trial]) -> bool 
         .iter()
         .filter(|trial| !trial.holds && trial.rate > result);
     let limiting = failed.min_by(|a, b| a.rate.total_cmp(&b.rate));
-    busiest_thread.max(limiting.map_or(0.0, |trial| trial.generator_cpu)) >= SATURATED
+    busiest_thread.max(limiting.map_or(0.0, |trial| trial.generator_busy)) >= SATURATED
 }
 
 pub(super) fn of(report: &Report, settings: &Settings) -> Vec<String> {
@@ -55,7 +55,7 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<String> {
     };
     let delay = p99(Metric::GeneratorDelay);
     if report.generator.is_bottleneck {
-        warnings.push("The generator is the bottleneck: one of its threads was saturated. Raise --threads, with at least as many producers or consumers.".into());
+        warnings.push("The generator is the bottleneck: one of its threads was saturated. Give it idle cores, and raise --threads along with --producers or --consumers.".into());
     } else if report.target_rate.is_some() && delay > NOTABLE_DELAY_US.max(p99(Metric::Produce) / 3)
     {
         warnings.push(format!("The generator itself ran {} late at p99, which is part of the latencies. Give it idle cores.", micros(delay as f64)));
@@ -84,12 +84,12 @@ mod tests {
 
     #[test]
     fn generator_is_blamed_only_for_the_trial_that_limits_the_result() {
-        let trial = |rate, generator_cpu, holds| Trial {
+        let trial = |rate, generator_busy, holds| Trial {
             rate,
             produced_per_second: rate,
             seconds: 1.0,
             p99_us: 1,
-            generator_cpu,
+            generator_busy,
             kept_up: holds,
             holds,
         };

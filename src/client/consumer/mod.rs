@@ -75,6 +75,7 @@ struct Session {
     /// The request in flight is for other partitions, so its response is discarded.
     is_stale: bool,
     has_fetched: bool,
+    is_caught_up: bool,
     retry_ns: u64,
 }
 
@@ -141,9 +142,21 @@ impl Consumer {
         })
     }
 
+    /// Whether the last response of every leader reached the end of the partitions that it listed.
+    pub fn is_caught_up(&self) -> bool {
+        self.assigned.is_some()
+            && self
+                .sessions
+                .values()
+                .all(|session| session.is_caught_up || session.partitions.is_empty())
+    }
+
     /// Stops or resumes fetching. A fetch in flight still delivers its records.
     pub fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
+        self.sessions
+            .values_mut()
+            .for_each(|session| session.is_caught_up = false);
     }
 
     /// Stops fetching and leaves the group.
@@ -375,6 +388,7 @@ impl Session {
         check(body.error_code, None, || format!("fetch from {topic}"))?;
         self.id = body.session_id;
         let mut result = Ok(());
+        self.is_caught_up = true;
         for partition in body
             .responses
             .into_iter()
@@ -414,6 +428,12 @@ impl Session {
                     error => return Err(error),
                 },
             }
+            let end = if config.read_committed {
+                partition.last_stable_offset
+            } else {
+                partition.high_watermark
+            };
+            self.is_caught_up &= partition.error_code.is_none() && positions[index] >= end;
         }
         self.has_fetched |= result.is_ok();
         result
