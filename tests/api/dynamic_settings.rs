@@ -939,7 +939,7 @@ fn what_compaction_may_take() {
         "num.shards=2",
         "log.cleaner.backoff.ms=3600000",
         // Smaller than may be set while the broker runs.
-        "log.cleaner.dedupe.buffer.size=4800",
+        "log.cleaner.dedupe.buffer.size=2400",
     ];
     let broker = Broker::start(&directory, &hourly);
     let compact = [
@@ -979,7 +979,7 @@ fn what_compaction_may_take() {
         |bytes| *bytes < 700_000,
     );
     // How many keys the first pass over 300 of them takes; slow enough to be seen.
-    stage.set(("", RATE), "400000");
+    stage.set(("", RATE), "200000");
     let first_pass = |stage: &mut Stage<'_>, name: &str| {
         // What is not durable when a pass begins is left to the next one.
         let durable = [SMALL_SEGMENTS, ("flush.messages", "1")];

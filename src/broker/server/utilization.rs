@@ -15,6 +15,10 @@ const STALE_US: u64 = 500_000;
 const ACCEPT_MAX: u64 = 700;
 /// ...and sheds them above this one.
 const SHED_MIN: u64 = 900;
+/// A shorter burst or stall sheds nothing.
+const SHED_AFTER_US: u64 = 1_000_000;
+/// After shedding, a shard takes no connection for this long. Otherwise they would return at once.
+const COOL_DOWN_US: u64 = 10_000_000;
 
 /// The figures of all shards, with one shard's measurement in progress.
 #[derive(Clone)]
@@ -22,6 +26,8 @@ pub(super) struct Utilization {
     gauges: Arc<[Gauge]>,
     worked_us: u64,
     since_us: u64,
+    /// For how long all measurements have been above [`SHED_MIN`].
+    overloaded_us: u64,
 }
 
 #[derive(Default)]
@@ -29,6 +35,7 @@ pub(super) struct Utilization {
 struct Gauge {
     permille: AtomicU64,
     at_us: AtomicU64,
+    accepts_from_us: AtomicU64,
 }
 
 impl Utilization {
@@ -37,6 +44,7 @@ impl Utilization {
             gauges: (0..shards).map(|_| Gauge::default()).collect(),
             worked_us: 0,
             since_us: 0,
+            overloaded_us: 0,
         }
     }
 
@@ -52,7 +60,13 @@ impl Utilization {
     #[cold]
     fn publish(&mut self, shard: ShardId, now_us: u64) {
         let elapsed_us = now_us.saturating_sub(self.since_us).max(self.worked_us);
-        self.set(shard, self.worked_us * 1000 / elapsed_us, now_us);
+        let permille = self.worked_us * 1000 / elapsed_us;
+        self.overloaded_us = if permille > SHED_MIN {
+            self.overloaded_us + elapsed_us
+        } else {
+            0
+        };
+        self.set(shard, permille, now_us);
         (self.worked_us, self.since_us) = (0, now_us);
     }
 
@@ -84,9 +98,15 @@ impl Utilization {
         let load = |shard: &ShardId| self.get(*shard, now_us);
         let own = load(&current);
         let cost = cost.min(own.max(PUBLISH_AFTER_WORK_US * 1000 / STALE_US));
-        let has_room = |shard: &ShardId| *shard != current && load(shard) + cost <= ACCEPT_MAX;
+        let accepts_from_us = |shard: ShardId| &self.gauges[usize::from(shard.0)].accepts_from_us;
+        let has_room = |shard: &ShardId| {
+            *shard != current
+                && load(shard) + cost <= ACCEPT_MAX
+                && accepts_from_us(*shard).load(Relaxed) <= now_us
+        };
         let mut target = owner.filter(has_room);
-        if target.is_none() && own > SHED_MIN {
+        if target.is_none() && own > SHED_MIN && self.overloaded_us >= SHED_AFTER_US {
+            accepts_from_us(current).store(now_us + COOL_DOWN_US, Relaxed);
             target = data_shards(self.gauges.len() as u16)
                 .map(ShardId)
                 .filter(has_room)
@@ -105,13 +125,24 @@ mod tests {
 
     const NOW_US: u64 = 1_000_000;
 
+    /// The view of shard 0 after one second.
     fn with_loads(loads: [u64; 3]) -> Utilization {
-        let all = Utilization::new(3);
-        for (shard, permille) in (0..).zip(loads) {
-            all.clone()
-                .worked(ShardId(shard), NOW_US - permille * 1000, permille * 1000);
+        let mut all = vec![Utilization::new(3); 3];
+        for (shard, permille) in (0u16..).zip(loads) {
+            all[usize::from(shard)].worked(
+                ShardId(shard),
+                NOW_US - permille * 1000,
+                permille * 1000,
+            );
         }
-        all
+        all.swap_remove(0)
+    }
+
+    #[test]
+    fn short_burst_sheds_nothing() {
+        let mut all = with_loads([100, 0, 0]);
+        all.worked(ShardId(0), NOW_US, 200_000);
+        assert_eq!(all.choose(ShardId(0), None, 100, NOW_US + 200_000), None);
     }
 
     #[test]
@@ -130,5 +161,10 @@ mod tests {
         let all = with_loads([990, 500, 100]);
         let choose = |cost| all.choose(ShardId(0), Some(ShardId(0)), cost, NOW_US);
         assert_eq!([950, 100, 100].map(choose), [None, Some(ShardId(2)), None]);
+        let back = |now_us| all.choose(ShardId(2), Some(ShardId(0)), 100, now_us);
+        assert_eq!(
+            [2 * NOW_US, NOW_US + COOL_DOWN_US].map(back),
+            [None, Some(ShardId(0))]
+        );
     }
 }
