@@ -6,12 +6,9 @@
 //! What comes of throttled partitions is counted on shard 0, for the whole broker (KIP-73). When the throttle has no
 //! room, those that are behind their leader are left out of fetches.
 
-#[path = "leader_requests.rs"]
-mod leader_requests;
-
 use super::Question;
 use super::fetch_errors::FetchErrors;
-use super::peers::{self, PeerContext, PeerId, Peers};
+use super::peers::{PeerContext, PeerId, Peers};
 use crate::config::Replication;
 use crate::io::Pieces;
 use crate::log::Cut;
@@ -55,8 +52,6 @@ pub(super) struct Followers {
     /// Counts that shard 0 has not answered yet. Until it has, the throttle may be used up, so no fetch is sent.
     counts_in_flight: usize,
     used_up: UsedUp,
-    leader_requests: leader_requests::LeaderRequests,
-    disconnected: Vec<PeerId>,
 }
 
 /// What is followed at one leader.
@@ -116,8 +111,6 @@ impl Followers {
             counted: 0,
             counts_in_flight: 0,
             used_up: UsedUp::default(),
-            leader_requests: Default::default(),
-            disconnected: Vec::new(),
         }
     }
 
@@ -213,8 +206,10 @@ impl Followers {
                     fetcher.moved(id, position);
                 }
             }
-            ReplicaNews::LeaderRequests => {}
-            ReplicaNews::Change { .. } | ReplicaNews::Lies { .. } | ReplicaNews::Brokers => {
+            ReplicaNews::Change { .. }
+            | ReplicaNews::Lies { .. }
+            | ReplicaNews::Brokers
+            | ReplicaNews::LeaderRequests => {
                 unreachable!("that is the controller's")
             }
         }
@@ -229,15 +224,10 @@ impl Followers {
     pub(super) fn drive(
         &mut self,
         broker_epoch: i64,
-        shard: &mut Shard,
+        shard: &Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        for peer in self.disconnected.drain(..) {
-            self.leader_requests
-                .on_disconnect(peer, shard, peers, context);
-        }
-        self.leader_requests.drive(shard, peers, context);
         let now = context.now;
         let bound = shard.config().replication.fetched_rate_max;
         self.count_throttled(bound, shard, context);
@@ -305,7 +295,6 @@ impl Followers {
 
     /// A connection is gone, and with it the answers to its questions.
     pub(super) fn lost(&mut self, peer: PeerId, questions: &[Question], now: Now) {
-        self.disconnected.push(peer);
         if let Some(led) = self.led_by(peer) {
             led.lost(questions, now);
         }
@@ -322,8 +311,6 @@ impl Followers {
     ) -> Result<(), DecodeError> {
         let now = context.now;
         let Some(led) = self.led_by(peer) else {
-            self.leader_requests
-                .on_response(peer, frame, shard, context);
             return Ok(());
         };
         let (error, session, answers, sets) = {

@@ -167,7 +167,7 @@ impl Connection {
             RequestKind::Marker => {
                 self.version = if level >= WRITE_MARKERS_V2_FROM { 2 } else { 1 };
                 let body = self.write_txn_markers(queue);
-                peers.ask(self.peer, self.version, &body, Question::Records, context);
+                peers.ask(self.peer, self.version, &body, Question::Leader, context);
             }
             RequestKind::Verification => {
                 self.version = if level >= ADD_PARTITIONS_V5_FROM {
@@ -176,7 +176,7 @@ impl Connection {
                     4
                 };
                 let body = self.add_partitions_to_txn(queue);
-                peers.ask(self.peer, self.version, &body, Question::Records, context);
+                peers.ask(self.peer, self.version, &body, Question::Leader, context);
             }
         }
     }

@@ -19,6 +19,7 @@ mod fetch_errors;
 mod followers;
 mod in_sync;
 mod installer;
+mod leader_requests;
 mod lineage;
 mod link;
 mod membership;
@@ -44,6 +45,7 @@ use crate::store::TaskOutcome;
 use crate::types::{Desk, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
 use installer::Installer;
+use leader_requests::LeaderRequests;
 use link::Link;
 use membership::Membership;
 use peers::{News, PeerId, Peers};
@@ -100,6 +102,8 @@ enum Question {
     LogStart(PartitionId, LeaderEpoch),
     /// Where it ends, as it begins there.
     LogEnd(PartitionId, Offset),
+    /// WriteTxnMarkers or AddPartitionsToTxn.
+    Leader,
 }
 
 /// A run of a broker that is about to join a cluster.
@@ -120,6 +124,7 @@ pub struct Cluster {
     /// On shard 0.
     controllers: Option<Box<Controllers>>,
     followers: Followers,
+    leader_requests: LeaderRequests,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
 }
@@ -132,6 +137,7 @@ impl Cluster {
             peers: Peers::new(config),
             controllers: None,
             followers: Followers::new(config.node_id, replication),
+            leader_requests: LeaderRequests::default(),
             watch: Watch::default(),
         }
     }
@@ -385,6 +391,8 @@ impl Cluster {
                         let ask = Ask::NoteDirectory { id, directory };
                         ask_controller(shard, ask, context);
                     }
+                    // `go_on` sends them.
+                    ReplicaNews::LeaderRequests => {}
                     ReplicaNews::Brokers => self.watch.turn(shard, &mut self.peers, context),
                     news => self
                         .followers
@@ -411,6 +419,8 @@ impl Cluster {
                 }
                 News::Lost(peer, questions) => {
                     self.watch.lost(peer, &self.peers, shard);
+                    self.leader_requests
+                        .on_disconnect(peer, shard, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
@@ -427,6 +437,7 @@ impl Cluster {
         let own = shard.image().broker(shard.config().node_id);
         let epoch = own.map_or(-1, |broker| broker.epoch);
         self.followers.drive(epoch, shard, peers, context);
+        self.leader_requests.drive(shard, peers, context);
     }
 
     fn take_answer(
@@ -439,6 +450,11 @@ impl Cluster {
     ) {
         let (peers, followers) = (&mut self.peers, &mut self.followers);
         let taken = match question {
+            Question::Leader => {
+                return self
+                    .leader_requests
+                    .on_response(peer, &frame, shard, context);
+            }
             Question::Records => followers.fetched(peer, &mut frame, shard, peers, context),
             Question::LogStart(id, epoch) => {
                 followers.start_told(peer, (id, epoch), &frame, shard, peers, context)

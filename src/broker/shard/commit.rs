@@ -260,7 +260,6 @@ impl Partitions {
     /// Followers do not come any more: producers that wait for them send their records to the next leader, which may
     /// have them.
     pub(super) fn give_shared_acks_up(&mut self, out: &mut Outbox) {
-        self.reject_held_batches(out);
         for slot in 0..self.slots.len() as u32 {
             let Some(partition) = &mut self.slots[slot as usize] else {
                 continue;
