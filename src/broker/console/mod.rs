@@ -197,9 +197,18 @@ impl Console {
                 let view = self.cluster_view();
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
+                let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
+                if said.iter().all(|shard| shard.answers)
+                    && let Some(report) = self
+                        .cluster
+                        .as_ref()
+                        .and_then(|cluster| cluster.transactions())
+                {
+                    body += &prometheus::transactions::text(&report, (self.watched.wall)());
+                }
                 Some(http::Answer {
                     kind: "text/plain; version=0.0.4; charset=utf-8",
-                    body: prometheus::text(&self.watched, &said, &recent, &lags, image),
+                    body,
                 })
             }
             "/stats" => {

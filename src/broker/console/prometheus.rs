@@ -21,6 +21,8 @@
 //! Names in `millstream_` are ours: the stages of each shard as real Prometheus histograms, and what its
 //! connections have moved. `process_` is what Prometheus' client libraries tell of a process.
 
+pub(super) mod transactions;
+
 use super::groups::{Lags, PartitionLag};
 use super::window::Recent;
 use super::{Said, Watched, retention};

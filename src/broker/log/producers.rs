@@ -434,6 +434,12 @@ impl Producers {
         self.open.keys().next().copied()
     }
 
+    /// That transaction's producer, and the timestamp of its last batch.
+    pub(super) fn first_open_producer(&self) -> Option<(ProducerId, Timestamp)> {
+        let id = self.open.values().next()?;
+        Some((*id, self.known.get(id)?.timestamp))
+    }
+
     /// Takes in a batch that is in the log. A marker ends its producer's transaction, which is returned.
     pub(crate) fn replay(
         &mut self,

@@ -64,6 +64,11 @@ impl TxnMarker {
 }
 
 impl Log {
+    /// The producer of the first open transaction, and the timestamp of its last batch.
+    pub(crate) fn blocking_producer(&self) -> Option<(ProducerId, Timestamp)> {
+        self.producers.first_open_producer()
+    }
+
     /// The producer's epoch, if the log has state for it.
     pub(crate) fn producer_epoch(&self, id: ProducerId) -> Option<ProducerEpoch> {
         self.staged_producer(id).map(|producer| producer.epoch)

@@ -30,6 +30,7 @@ mod histogram;
 mod logs;
 mod report;
 mod requests;
+mod transactions;
 
 pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
@@ -38,3 +39,5 @@ pub use report::{
     Row, Unsynced,
 };
 pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub use transactions::TransactionReport;
+pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

@@ -51,6 +51,8 @@ pub enum Event {
     Report(Sender<Report>),
     /// The console wants the current metadata.
     Image(Sender<Arc<Image>>),
+    /// The console wants the shard's transactions.
+    Transactions(Sender<crate::metrics::TransactionReport>),
     /// The console wants to know how far groups have come, from that place on.
     Standings(Option<Bookmark>, Sender<StandingPage>),
     /// The console wants to know when records were written.
@@ -316,6 +318,9 @@ impl Worker {
             }
             Event::Image(to) => {
                 let _ = to.send(self.shard.image().clone());
+            }
+            Event::Transactions(to) => {
+                let _ = to.send(self.shard.transaction_report(now));
             }
             Event::Standings(from, to) => {
                 let _ = to.send(self.shard.group_standings(now, from));

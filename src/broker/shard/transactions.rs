@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// A transaction that completes when its markers are written.
 pub(super) struct Prepared {
     slot: u32,
-    transactional_id: Arc<str>,
+    pub(super) transactional_id: Arc<str>,
     producer: Producer,
 }
 

@@ -223,6 +223,19 @@ impl Coordinator {
         step
     }
 
+    pub(crate) fn id_count(&self) -> usize {
+        self.transactions.len()
+    }
+
+    /// Its ongoing transactions, and its share of the `prepared` ids. Idle ids may number millions, and are not visited.
+    pub(crate) fn open_transactions<'a>(
+        &'a self,
+        prepared: &'a [Arc<str>],
+    ) -> impl Iterator<Item = (&'a Arc<str>, super::Described)> {
+        let ids = self.deadlines.iter().map(|(_, id)| id).chain(prepared);
+        ids.filter_map(|id| Some((id, self.transactions.get(id)?.describe())))
+    }
+
     /// The transactional ids that pass every filter.
     pub(crate) fn list(&self, filter: &ListFilter) -> impl Iterator<Item = Listed> {
         let matching = self.transactions.iter().filter(move |(id, transaction)| {

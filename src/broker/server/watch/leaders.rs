@@ -7,6 +7,7 @@ use crate::config::{Address, ListenerSpec};
 use crate::console::Cluster;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
+use crate::metrics::TransactionReport;
 use crate::server::outbound::{Outbound, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
@@ -39,11 +40,16 @@ pub(super) struct Leaders {
     /// The inter-broker listener, which a node that is only a controller lacks.
     pub(super) listener: Option<Arc<ListenerSpec>>,
     pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
+    pub(super) transactions: Box<dyn Fn() -> Option<TransactionReport> + Send + Sync>,
 }
 
 impl Cluster for Leaders {
     fn image(&self) -> Option<Arc<Image>> {
         (self.image)()
+    }
+
+    fn transactions(&self) -> Option<TransactionReport> {
+        (self.transactions)()
     }
 
     fn offsets(

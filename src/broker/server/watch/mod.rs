@@ -7,7 +7,7 @@ use crate::config::{BrokerConfig, ListenerRole};
 use crate::console::{self, LogDirRoom, Watched};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::Disk;
-use crate::metrics::{FETCH_OF_FOLLOWER, Report};
+use crate::metrics::{FETCH_OF_FOLLOWER, Report, TransactionReport};
 use crate::shard::TimePart;
 use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
@@ -36,6 +36,16 @@ pub(super) fn start_console(
         listener: config
             .listener_with_role(ListenerRole::InterBroker)
             .cloned(),
+        transactions: {
+            let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
+            Box::new(move || {
+                let mut report = TransactionReport::default();
+                for shard in (0..shards).map(ShardId) {
+                    report.merge(ask_one(&senders, &wakers, shard, Event::Transactions)?);
+                }
+                Some(report)
+            })
+        },
         image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::Image)),
     };
     console::start_with(
