@@ -2,11 +2,13 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::members::until;
+use crate::records::{builder, now_ms};
 use crate::transactor::{Transactor, fenced};
+use millstream::types::Timestamp;
 use millstream::wire::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 
 const OK: ErrorCode = ErrorCode::NONE;
-const SMALL: [&str; 3] = [
+pub const SMALL: [&str; 3] = [
     "num.shards=2",
     "offsets.topic.num.partitions=1",
     "transaction.state.log.num.partitions=2",
@@ -40,23 +42,24 @@ fn version_5_bumps_the_epoch_and_rotates_an_exhausted_producer_id() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &SMALL);
     let topic = broker.topic("t", 1);
-    let mut client = Transactor::new(&broker, "a").client;
-    let bump = InitProducerIdRequest {
-        transactional_id: Some("a".into()),
-        transaction_timeout_ms: 1,
+    // The coordinator loads a state with few epochs left.
+    let log = broker.topic("__transaction_state", 1);
+    let state = TransactionLogValue {
+        producer_id: 1_000_000,
+        producer_epoch: 32_760,
+        transaction_last_update_timestamp_ms: now_ms(),
         ..Default::default()
     };
-    for _ in 0..32_760 / 40 {
-        (0..40).for_each(|_| client.send(5, &bump));
-        for back in (0..40).rev() {
-            assert_eq!(
-                client
-                    .receive_earlier::<InitProducerIdResponse>(5, back)
-                    .error_code,
-                OK
-            );
-        }
-    }
+    let mut writer = Writer::new();
+    state.encode(&mut writer, 0).unwrap();
+    let value = [&[0, 0][..], &writer.finish().0[..]].concat();
+    let mut batch = builder();
+    batch.push(Timestamp(now_ms()), Some(b"\0\0\0\x01a"), Some(&value), &[]);
+    broker
+        .client_named("__admin_client")
+        .append(&log, 0, batch.finish());
+    broker.stop();
+    let broker = Broker::start(&directory, &SMALL);
     let mut producer = Transactor::new(&broker, "a");
     let first_id = producer.id;
     for (offset, epoch) in (0..).zip((32_761..=32_766).chain(0..2)) {

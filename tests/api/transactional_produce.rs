@@ -1,6 +1,6 @@
 //! A leader verifies a transaction's first batch with the coordinator (KIP-890), and markers find the current leader.
 
-use crate::broker::{self, Topic};
+use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, produce_request};
 use crate::members::until;
 use crate::records::batch;
@@ -11,9 +11,10 @@ use millstream::wire::*;
 
 #[test]
 fn batch_outside_its_transaction_is_rejected() {
-    let broker = broker::shared();
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &crate::end_txn::SMALL);
     let topic = broker.topic("verified", 1);
-    let mut producer = Transactor::new(broker, "verified");
+    let mut producer = Transactor::new(&broker, "verified");
     assert_eq!(
         producer.produce(10, &topic, 0),
         ErrorCode::INVALID_TXN_STATE

@@ -66,7 +66,8 @@ def hand_over(cluster: Cluster, clients: list[Driver], successor: str) -> None:
     expect_match("markers and the transaction index", dumped, r"offset: 1 .*endTxnMarker: COMMIT coordinatorEpoch: \d",
                  r"offset: 3 .*endTxnMarker: ABORT", "firstOffset: 2 lastOffset: 3 lastStableOffset: 4")
     dumped = dump_log(data / STATE_PARTITION / f"{first}.log", "--transaction-log-decoder")
-    expect_match("the transaction log", dumped, *(f'"{prepared}".*"transactionStatus":{n}' for n in (0, 1, 2, 4)))
+    for state in "Empty", "Ongoing", "PrepareCommit", "CompleteCommit":
+        expect_match("the transaction log", dumped, f'"{prepared}".*"transactionStatus":"{state}"')
     for partition in STATE_PARTITION, f"{prepared}-1", f"{hanging}-0", f"{hanging}-1":
         drop_last_batch(node, partition)
 

@@ -33,7 +33,9 @@ async def run_librdkafka(words: list[str]) -> list[str]:
             if group not in groups:
                 groups[group] = Consumer({"group.id": group, "log_level": 0})
             metadata = groups[group].consumer_group_metadata()
-            producer.send_offsets_to_transaction([TopicPartition(topic, 0, int(offset))], metadata, 60)
+            offsets = [TopicPartition(topic, 0, int(offset))]
+            # It can also hang beyond its timeout when a broker of a cluster is killed.
+            await asyncio.wait_for(asyncio.to_thread(producer.send_offsets_to_transaction, offsets, metadata, 15), 20)
         case ["commit", _]:
             producer.commit_transaction(60)
         case ["abort", _]:
