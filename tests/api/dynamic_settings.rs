@@ -28,6 +28,10 @@ const EFFECTS: &[(&str, &str)] = &[
         "unclean.leader.election.enable",
         "unclean_leader_election_enable",
     ),
+    (
+        "transaction.partition.verification.enable",
+        "transaction_verification",
+    ),
     // of a topic, and of brokers as its default
     ("cleanup.policy", "cleanup_policy_compacts"),
     ("compression.gzip.level", "compression_type_and_levels"),
@@ -1063,4 +1067,24 @@ fn retention_counts_from_the_last_append() {
     set(&mut client, BROKER, "", CLOCK, "appends");
     until(all, |sizes| *sizes == [0]);
     broker.stop();
+}
+
+#[test]
+fn transaction_verification() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &crate::end_txn::SMALL);
+    let topic = broker.topic("t", 1);
+    let mut producer = crate::transactor::Transactor::new(&broker, "p");
+    assert_eq!(
+        producer.produce(11, &topic, 0),
+        ErrorCode::TRANSACTION_ABORTABLE
+    );
+    set(
+        &mut producer.client,
+        BROKER,
+        "",
+        "transaction.partition.verification.enable",
+        "false",
+    );
+    assert_eq!(producer.produce(11, &topic, 0), ErrorCode::NONE);
 }

@@ -5,7 +5,7 @@ use crate::members::until;
 use crate::records::{builder, now_ms};
 use crate::transactor::{Transactor, fenced};
 use millstream::types::Timestamp;
-use millstream::wire::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
+use millstream::wire::*;
 
 const OK: ErrorCode = ErrorCode::NONE;
 pub const SMALL: [&str; 3] = [
