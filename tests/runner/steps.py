@@ -60,8 +60,8 @@ def source_checks(level: Level) -> Iterator[Step]:
     for name in sorted(targets - {"api", "sim"}):
         yield rust(name, f"--test {name}", share=HEAVY)
     seeds, fresh, clusters = [(200, 50, 60), (1000, 100, 300), (1000, 1000, 3000)][level]
-    yield rust("sim", "--test sim -- --nocapture", f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters}",
-               nice=IDLE)
+    counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 100, 5000)[level]}"
+    yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --exclude perf --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
@@ -185,6 +185,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("compare-tools", CI, WHOLE, "go kcat java", "tests/clients/compare-tools.sh")
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
+    yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
     yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")
     yield suite("kafka-go-suite", FULL, WHOLE, "go java", "tests/clients/kafka-go-suite.sh")

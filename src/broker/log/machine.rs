@@ -284,7 +284,9 @@ impl Log {
     /// marker is committed, not before: another leader may not have that.
     pub fn last_stable(&self) -> Offset {
         let mut undecided = self.producers.first_open();
-        if let Some(ended) = self.ended.keys().next() {
+        if let Some(ended) = self.ended.keys().next()
+            && !planted(Mutation::StableBeforeMarkerCommitted)
+        {
             undecided = Some(undecided.map_or(*ended, |open| open.min(*ended)));
         }
         match undecided {

@@ -137,8 +137,23 @@ impl Controller {
             BrokerAsk::Beat(beat) => {
                 let mut decision = cluster.heartbeat(sessions, now, end, beat);
                 if config.is_broker() {
-                    let factor = config.offsets_topic_replication_factor as usize;
-                    decision = cluster.grow_offsets_topic(decision, NodeId(beat.broker_id), factor);
+                    for (name, factor) in [
+                        (
+                            crate::metadata::OFFSETS_TOPIC_NAME,
+                            config.offsets_topic_replication_factor,
+                        ),
+                        (
+                            crate::txn::TOPIC_NAME,
+                            config.transactions().log_replication_factor,
+                        ),
+                    ] {
+                        decision = cluster.grow_internal_topic(
+                            decision,
+                            NodeId(beat.broker_id),
+                            name,
+                            factor as usize,
+                        );
+                    }
                 }
                 settle(ask, decision, BrokerAnswer::Beaten)
             }

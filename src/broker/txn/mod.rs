@@ -48,3 +48,6 @@ pub fn coordinator_partition(image: &Image, transactional_id: &str) -> Option<Pa
         index: coordinating_partition(transactional_id, topic.partitions.len() as i32),
     })
 }
+
+#[cfg(test)]
+mod tests;
