@@ -1,5 +1,6 @@
 //! SaslAuthenticate: failed logins, sessions that expire, and re-authentication (KIP-368).
 
+use crate::broker::BINARY;
 use crate::client::versions;
 use crate::sasl::{PASSWORD, Secured, TOKEN_KEY, drive, password, wait_until};
 use millstream::wire::{
@@ -7,6 +8,7 @@ use millstream::wire::{
 };
 use millstream_auth::sasl::ScramMechanism;
 use millstream_client::handshake::Handshake;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -44,7 +46,7 @@ fn wrong_password_is_delayed_logged_and_disconnected() {
         );
         client.expect_end();
         secured.expect_log(&format!(
-            "failed authentication from 127.0.0.1: PLAIN: {logged}"
+            "audit: failed authentication from 127.0.0.1: PLAIN: {logged}"
         ));
     }
     assert!(!secured.broker.said().contains("my-guess"));
@@ -149,4 +151,26 @@ fn secrets_reach_neither_the_log_nor_describe_configs() {
     for text in [described, secured.broker.said()] {
         assert!(!text.contains(PASSWORD) && !text.contains(key));
     }
+}
+
+#[test]
+fn accounts_cannot_be_changed_dynamically() {
+    let secured = Secured::start(&["node.id=1"]);
+    let output = Command::new(BINARY)
+        .args([
+            "configs",
+            "alter",
+            "broker",
+            "1",
+            "--set",
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config=x",
+        ])
+        .args([
+            "--bootstrap-server",
+            &format!("127.0.0.1:{}", secured.broker.port()),
+        ])
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("cannot be changed dynamically"), "{error}");
 }

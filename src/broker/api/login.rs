@@ -283,7 +283,7 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
             .min(NEVER_US - 1)
     });
     let address = context.session.peer.to_canonical();
-    tracing::debug!(target: AUDIT, "{:?} from {address} authenticated with {mechanism}", principal.as_str());
+    tracing::debug!(target: AUDIT, "audit: {:?} from {address} authenticated with {mechanism}", principal.as_str());
     context.session.set_principal(principal);
     Ok(Round {
         token,
@@ -368,7 +368,7 @@ fn report_failure(context: &mut Context<'_>, cause: &str) {
     };
     *counter += 1;
     let address = context.session.peer.to_canonical();
-    tracing::info!(target: AUDIT, "failed {stage} from {address}: {cause}");
+    tracing::info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
 }
 
 struct Credentials<'a>(&'a Image);

@@ -11,6 +11,7 @@ mod connection;
 pub mod disk;
 mod groups;
 mod input;
+mod jaas;
 mod key_stores;
 mod logs;
 pub mod machine;
@@ -18,6 +19,7 @@ mod make;
 mod mapping_rules;
 mod messages;
 mod metadata_log;
+mod sasl;
 mod settings;
 mod start;
 mod state_files;
@@ -64,6 +66,8 @@ targets! {
     groups,
     start,
     settings,
+    sasl,
+    jaas,
     key_stores,
     mapping_rules,
     command_line,
