@@ -377,3 +377,29 @@ fn deleting_an_idle_partition_ends_a_wait() {
     crate::delete_topics::delete(&session.topic.name);
     assert_ne!(session.end_wait()[0].response.error_code, ErrorCode::NONE);
 }
+
+#[test]
+fn a_new_epoch_of_the_same_leader_fences_a_waiting_fetch() {
+    let three = crate::three::Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    let clients = [-1, 0].map(|session_epoch| {
+        let mut request = FetchRequest {
+            session_epoch,
+            min_bytes: 1,
+            max_wait_ms: i32::MAX,
+            ..fetch_request(&topic, &[(0, 0)])
+        };
+        request.topics[0].partitions[0].current_leader_epoch = 0;
+        let mut client = three.client(1);
+        client.send(FETCH, &request);
+        client
+    });
+    three.move_to(&topic, &[1]);
+    for mut client in clients {
+        let (response, _) = client.receive::<FetchResponse>(FETCH);
+        assert_eq!(
+            response.responses[0].partitions[0].error_code,
+            ErrorCode::FENCED_LEADER_EPOCH
+        );
+    }
+}
