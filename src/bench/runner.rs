@@ -187,13 +187,7 @@ impl Runner<'_> {
             runner.finish_after(phase, time)
         })?;
         let sample = &measurement.sample;
-        let p99_us = sample
-            .latencies
-            .p99_us(if self.settings.mode == Mode::Produce {
-                Metric::Produce
-            } else {
-                Metric::EndToEnd
-            });
+        let p99_us = sample.latencies.quantile_us(self.main_metric(), 0.99);
         let is_fast = self
             .settings
             .p99
@@ -344,7 +338,7 @@ impl Runner<'_> {
         let is_on_time = sample.produced.records as f64 >= due
             && sample.consumed.records as f64 >= due * self.settings.fan_out() as f64;
         let has_short_tail =
-            tail.seconds <= 0.02 * sample.seconds + self.settings.linger.as_secs_f64() + 0.02;
+            tail.seconds <= 0.02 * sample.seconds + self.expected_tail(sample).as_secs_f64() + 0.02;
         let kept_up = unsent == 0 && (is_on_time || has_short_tail);
         Ok(Measurement {
             unsent,
@@ -353,6 +347,34 @@ impl Runner<'_> {
             stages: self.probe.read(),
             ..measurement
         })
+    }
+
+    /// How long the last records may take without being a backlog. A measurement that starts with nothing in flight
+    /// completes fewer records than were due even at a constant latency, which its fastest records reveal.
+    fn expected_tail(&self, sample: &Sample) -> Duration {
+        let Settings {
+            linger,
+            max_rate,
+            warmup,
+            p99,
+            ..
+        } = *self.settings;
+        if !max_rate && warmup != Some(Duration::ZERO) {
+            return linger;
+        }
+        let unqueued_us = sample
+            .latencies
+            .quantile_us(self.main_metric(), 0.05)
+            .unwrap_or(0);
+        (linger + Duration::from_micros(3 * unqueued_us)).max(p99.unwrap_or_default())
+    }
+
+    fn main_metric(&self) -> Metric {
+        if self.settings.mode == Mode::Produce {
+            Metric::Produce
+        } else {
+            Metric::EndToEnd
+        }
     }
 
     fn finish_after(&mut self, phase: Phase, time: Duration) -> Result<()> {

@@ -74,8 +74,12 @@ impl Latencies {
             .filter_map(|(metric, histogram)| Some((metric, histogram.as_ref()?)))
     }
 
-    pub(crate) fn p99_us(&self, metric: Metric) -> Option<u64> {
-        Some(self.0[metric as usize].as_ref()?.value_at_quantile(0.99))
+    pub(crate) fn quantile_us(&self, metric: Metric, quantile: f64) -> Option<u64> {
+        Some(
+            self.0[metric as usize]
+                .as_ref()?
+                .value_at_quantile(quantile),
+        )
     }
 
     fn histogram(&mut self, metric: Metric) -> &mut Histogram<u64> {
