@@ -321,6 +321,16 @@ impl BrokerConfig {
     }
 
     fn load_credentials(&self, spec: &ListenerSpec) -> Result<Credentials, String> {
+        // Apache Kafka may have left one among the dynamic settings.
+        let default_builder =
+            super::broker_property(PRINCIPAL_BUILDER).and_then(|property| property.default);
+        if let Some(class) = self.listener_value(&spec.name, PRINCIPAL_BUILDER)
+            && Some(class.trim()) != default_builder
+        {
+            return Err(format!(
+                "{PRINCIPAL_BUILDER}: the Java class {class} is not supported"
+            ));
+        }
         let mut credentials = Credentials::default();
         if spec.protocol.uses_tls() {
             credentials
@@ -375,6 +385,29 @@ impl BrokerConfig {
 
     pub(crate) fn tls_records_per_key(&self) -> u64 {
         self.number("millstream.ssl.key.update.records")
+    }
+
+    /// Login settings are read at start only. A dynamic one would seem to apply, and could prevent the next start.
+    pub(super) fn refuse_login_change(&self, next: &BrokerConfig) -> Result<(), String> {
+        if self
+            .listener_specs
+            .iter()
+            .all(|spec| spec.protocol == SecurityProtocol::Plaintext)
+        {
+            return Ok(());
+        }
+        for (name, value) in &next.own {
+            let base = listener_property(name).map_or(name.as_str(), |property| property.name);
+            if self.own.get(name) != Some(value)
+                && is_security_property(base)
+                && !base.starts_with("ssl.")
+            {
+                return Err(format!(
+                    "{name} cannot be changed while the broker runs: set it in server.properties and restart"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the running TLS listeners can change to the settings of `next`.
