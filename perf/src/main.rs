@@ -62,6 +62,7 @@ mod admin;
 mod batch;
 mod cli;
 mod client;
+mod clock;
 mod contest;
 mod corpus;
 mod leftovers;
@@ -74,8 +75,6 @@ mod sys;
 mod system;
 mod warm;
 mod wire;
-
-use millstream_client::clock;
 
 fn main() -> std::process::ExitCode {
     match cli::main() {

@@ -210,8 +210,6 @@ pub enum Desk {
     Metadata,
     /// The conversation with controllers and brokers elsewhere.
     Cluster,
-    /// Transaction markers and verifications for partition leaders on this broker.
-    Leaders,
 }
 
 impl Desk {

@@ -129,8 +129,7 @@ impl Broker {
         Broker::run(directory, limited)
     }
 
-    /// The same with a command from [`command`].
-    pub fn run(directory: &Directory, mut command: Command) -> Broker {
+    fn run(directory: &Directory, mut command: Command) -> Broker {
         let said = directory.0.join("stderr");
         let log = File::create(&said).expect("the directory is writable");
         let child = command.stderr(log).spawn().expect("the binary runs");

@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials: the users whose credentials the metadata log holds.
+//! DescribeUserScramCredentials: the users whose credentials the metadata log holds. Millstream makes
+//! none before it has SASL, but a data directory of Kafka's may bring some.
 
 use super::{Context, Head, Progress};
 use crate::io::Pieces;

@@ -1,7 +1,6 @@
 //! RecoveryState: this broker's committed metadata and log ends, for `millstream cluster recover`.
 //!
-//! The request needs ClusterAction. Without an authorizer any client has that, so the response leaves out credentials
-//! and the settings that DescribeConfigs hides.
+//! Any client can send the request, so the response leaves out credentials and the settings that DescribeConfigs hides.
 
 use super::{Context, Head, Pending, Progress};
 use crate::config::{self, Controllers};
@@ -10,7 +9,7 @@ use crate::metadata::{Image, Resource, State};
 use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
-    ConfigRecord, DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
+    Body, ConfigRecord, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
     RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
 };
 
@@ -21,13 +20,16 @@ struct RecoveryState {
     missing: usize,
 }
 
+/// Takes a request whose key is not in the table of APIs.
 #[cold]
-pub(super) fn begin(
-    context: &mut Context<'_>,
-    head: &Head,
-    frame: Pieces,
-) -> Result<Progress, DecodeError> {
-    let request: RecoveryStateRequest = head.decode(&frame)?;
+pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Progress {
+    if head.key != RecoveryStateRequest::KEY || head.version != 0 {
+        return head.not_served();
+    }
+    let request: RecoveryStateRequest = match head.decode(frame) {
+        Ok(request) => request,
+        Err(error) => return Progress::Disconnect(error.to_string()),
+    };
     let (peer, controller) = (context.session.peer, request.controller_id);
     tracing::debug!("sending the metadata to {peer} for the recovery of controller {controller}");
     let response = RecoveryStateResponse {
@@ -37,7 +39,7 @@ pub(super) fn begin(
         ..Default::default()
     };
     if response.is_controller {
-        return Ok(head.reply(&response));
+        return head.reply(&response);
     }
     let asks = &mut context.asks.asks;
     asks.push((
@@ -52,7 +54,7 @@ pub(super) fn begin(
         response,
         missing: usize::from(context.shards) + 1,
     };
-    Ok(request.wait())
+    request.wait()
 }
 
 impl RecoveryState {

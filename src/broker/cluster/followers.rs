@@ -206,10 +206,7 @@ impl Followers {
                     fetcher.moved(id, position);
                 }
             }
-            ReplicaNews::Change { .. }
-            | ReplicaNews::Lies { .. }
-            | ReplicaNews::Brokers
-            | ReplicaNews::LeaderRequests => {
+            ReplicaNews::Change { .. } | ReplicaNews::Lies { .. } | ReplicaNews::Brokers => {
                 unreachable!("that is the controller's")
             }
         }
@@ -417,19 +414,16 @@ impl Followers {
         context: &mut PeerContext<'_>,
     ) {
         if shard.may_miss_tombstones(context.now, id, &records)
-            && let Some(leader) = self
+            && let Some(start) = self
                 .fetcher(id)
                 .and_then(|fetcher| fetcher.restart_copy(id))
         {
-            let (partition, start) = (partition_name(shard, id), leader.log_start);
             tracing::warn!(
-                "copying {partition} again from offset {start}: the replica lags by more than delete.retention.ms, \
-                 and the leader has compacted records that it lacks"
+                "copying {} again from offset {start}: the replica lags by more than delete.retention.ms, and the \
+                 leader has compacted records that it lacks",
+                partition_name(shard, id)
             );
-            if let Err(error) = shard.recopy(context.now, id, leader, context.out) {
-                tracing::warn!("failed to copy {partition} again: {}", error.name());
-            }
-            return;
+            return cut(shard, id, Cut::All(start), context);
         }
         shard.append_fetched(context.now, id, records);
     }

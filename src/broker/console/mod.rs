@@ -33,7 +33,6 @@ pub mod stats;
 mod window;
 
 pub(crate) use cluster::Cluster;
-pub(crate) use http::Protection;
 pub use retention::LogDirRoom;
 
 use crate::config::Address;
@@ -118,16 +117,11 @@ struct Memory {
 
 /// Begins to answer there. A port in use is tried again until it is free.
 pub fn start(address: &Address, watched: Watched) {
-    start_with(address, watched, None, Protection::default());
+    start_with(address, watched, None);
 }
 
 /// Like [`start`]. With `cluster`, metrics also cover partitions that other brokers lead.
-pub(crate) fn start_with(
-    address: &Address,
-    watched: Watched,
-    cluster: Option<Box<dyn Cluster>>,
-    protection: Protection,
-) {
+pub(crate) fn start_with(address: &Address, watched: Watched, cluster: Option<Box<dyn Cluster>>) {
     let console = Arc::new(Console {
         begun_us: (watched.clock)(),
         watched,
@@ -136,7 +130,7 @@ pub(crate) fn start_with(
         times: Mutex::default(),
     });
     match listen(address) {
-        Ok(listener) => answer_there(listener, console, protection),
+        Ok(listener) => answer_there(listener, console),
         Err(error) => {
             tracing::warn!(
                 "no metrics at {address}: {error}; the broker serves without them and tries again \
@@ -150,7 +144,7 @@ pub(crate) fn start_with(
                         break listener;
                     }
                 };
-                answer_there(listener, console, protection);
+                answer_there(listener, console);
             });
         }
     }
@@ -171,14 +165,14 @@ fn listen(address: &Address) -> io::Result<TcpListener> {
     TcpListener::bind(found.next().ok_or_else(none)?)
 }
 
-fn answer_there(listener: TcpListener, console: Arc<Console>, protection: Protection) {
+fn answer_there(listener: TcpListener, console: Arc<Console>) {
     if let Ok(bound) = listener.local_addr() {
-        tracing::info!("metrics at {}://{bound}/metrics", protection.scheme());
+        tracing::info!("metrics at http://{bound}/metrics");
     }
     let clock = console.watched.clock;
     let answer = move |path: &str| console.answer(path);
     run("metrics", move || {
-        http::serve(&listener, clock, Arc::new(answer), &protection);
+        http::serve(&listener, clock, Arc::new(answer));
     });
 }
 
@@ -197,18 +191,9 @@ impl Console {
                 let view = self.cluster_view();
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
-                let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
-                if said.iter().all(|shard| shard.answers)
-                    && let Some(report) = self
-                        .cluster
-                        .as_ref()
-                        .and_then(|cluster| cluster.transactions())
-                {
-                    body += &prometheus::transactions::text(&report, (self.watched.wall)());
-                }
                 Some(http::Answer {
                     kind: "text/plain; version=0.0.4; charset=utf-8",
-                    body,
+                    body: prometheus::text(&self.watched, &said, &recent, &lags, image),
                 })
             }
             "/stats" => {

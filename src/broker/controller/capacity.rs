@@ -62,7 +62,10 @@ impl Cluster<'_> {
                 continue;
             };
             let max = files.saturating_sub(limits::files_beside_new_partitions(files));
-            let present = self.image.broker_load(node).replicas as usize;
+            let partitions = self.image.partitions();
+            let present = partitions
+                .filter(|(.., partition)| partition.replicas.contains(&node))
+                .count();
             if present + more > max {
                 return Err(Refusal::new(
                     ErrorCode::POLICY_VIOLATION,

@@ -10,6 +10,7 @@ use super::image::{
 };
 use super::partition_change::LEADER_UNCHANGED;
 use super::topics::check_topic_name;
+use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
@@ -294,7 +295,14 @@ impl Image {
         if self.topics.by_id.contains_key(&id) {
             return Err(error(format!("two topics have the id {id}")));
         }
-        Arc::make_mut(&mut self.topics).add(name.into(), id);
+        let topic = Topic {
+            id,
+            name: name.into(),
+            partitions: SortedMap::new(),
+        };
+        let topics = Arc::make_mut(&mut self.topics);
+        topics.by_name.insert(name.to_string(), id);
+        topics.by_id.insert(id, Arc::new(topic));
         Ok(())
     }
 
@@ -303,7 +311,9 @@ impl Image {
         let Some(topic) = self.topics.by_id.get(&id).cloned() else {
             return Err(error(format!("there is no topic with id {id}")));
         };
-        Arc::make_mut(&mut self.topics).remove(&topic);
+        let topics = Arc::make_mut(&mut self.topics);
+        topics.by_id.remove(&id);
+        topics.by_name.remove(&*topic.name);
         let resource = Resource::topic(&topic.name);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
@@ -359,36 +369,28 @@ impl Image {
             ),
             last_known_elr: nodes(record.last_known_elr.as_deref().unwrap_or_default()),
         };
-        let replaced = self.change_topic(record.topic_id, |topic| {
-            Ok(topic.partitions.insert(index, partition))
-        })?;
-        let before = replaced.map_or_else(Vec::new, |partition| partition.replicas);
-        Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(&record.replicas));
-        Ok(())
+        self.change_topic(record.topic_id, |topic| {
+            topic.partitions.insert(index, partition);
+            Ok(())
+        })
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
         let index = PartitionIndex(record.partition_id);
-        let before = self.change_topic(record.topic_id, |topic| {
+        self.change_topic(record.topic_id, |topic| {
             let name = &topic.name;
             let partition = topic
                 .partitions
                 .get_mut(&index)
                 .ok_or_else(|| error(format!("there is no partition {name}-{index}")))?;
-            let before = partition.replicas.clone();
             change(partition, record)
-                .map_err(|why| error(format!("partition {name}-{index}: {why}")))?;
-            Ok(before)
-        })?;
-        if let Some(after) = &record.replicas {
-            Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(after));
-        }
-        Ok(())
+                .map_err(|why| error(format!("partition {name}-{index}: {why}")))
+        })
     }
 
     fn clear_elr(&mut self, name: &str) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = match name {
-            "" => self.topics.by_id.iter().map(|(id, _)| *id).collect(),
+            "" => self.topics.by_id.keys().copied().collect(),
             name => vec![
                 *self
                     .topics
@@ -401,9 +403,7 @@ impl Image {
             let has_any = |partition: &Partition| {
                 !partition.elr.is_empty() || !partition.last_known_elr.is_empty()
             };
-            let affected = self
-                .topic_by_id(id)
-                .is_some_and(|topic| topic.partitions.values().any(has_any));
+            let affected = self.topics.by_id[&id].partitions.values().any(has_any);
             if !affected {
                 continue;
             }
@@ -421,13 +421,17 @@ impl Image {
 
     fn set_config(&mut self, resource: Resource, key: &str, value: Option<&str>) {
         let configs = Arc::make_mut(&mut self.configs);
-        let mut settings = configs.remove(&resource).unwrap_or_default();
+        let of_resource = configs.entry(resource.clone()).or_default();
         match value {
-            Some(value) => Arc::make_mut(&mut settings).insert(key.to_string(), value.to_string()),
-            None => Arc::make_mut(&mut settings).remove(key),
-        };
-        if !settings.is_empty() {
-            configs.insert(resource, settings);
+            Some(value) => {
+                Arc::make_mut(of_resource).insert(key.to_string(), value.to_string());
+            }
+            None => {
+                Arc::make_mut(of_resource).remove(key);
+                if of_resource.is_empty() {
+                    configs.remove(&resource);
+                }
+            }
         }
     }
 }

@@ -30,7 +30,6 @@ mod histogram;
 mod logs;
 mod report;
 mod requests;
-mod transactions;
 
 pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
@@ -38,6 +37,4 @@ pub use report::{
     ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
     Row, Unsynced,
 };
-pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
-pub use transactions::TransactionReport;
-pub(crate) use transactions::{OpenTransaction, PartitionTransactions};
+pub use requests::{Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};

@@ -1,7 +1,6 @@
 //! Why a connection that asks ends, in words for the log.
 
 use super::disconnect::Disconnect;
-use millstream_auth::tls::TlsError;
 use std::fmt;
 use std::io;
 
@@ -43,12 +42,6 @@ impl From<Disconnect> for Hangup {
             Disconnect::Broken(error) | Disconnect::File(error) => Hangup::Broken(error),
             other => Hangup::Broken(io::Error::other(other.to_string())),
         }
-    }
-}
-
-impl From<TlsError> for Hangup {
-    fn from(error: TlsError) -> Hangup {
-        Hangup::Broken(io::Error::other(format!("TLS error: {error}")))
     }
 }
 

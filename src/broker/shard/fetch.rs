@@ -436,11 +436,8 @@ impl Partitions {
         }
     }
 
-    /// Wakes the long polls that have waited for what can be read now, and publishes the change to fetch sessions.
+    /// Wakes the long polls that have waited for what can be read now.
     pub(super) fn wake_readers(&mut self, slot: u32, out: &mut Outbox) {
-        if self.has_subscriptions(slot) {
-            self.publish_changes(slot, out);
-        }
         let partition = self.slots[slot as usize].as_mut();
         let partition = partition.expect("a slot in use");
         if partition.watchers.is_empty() {
@@ -469,9 +466,8 @@ impl Partitions {
         }
     }
 
-    /// Wakes every long poll and fetch session on a partition that goes away or changes its leader epoch.
+    /// Wakes every long poll on a partition that goes away.
     pub(super) fn wake_watchers(&mut self, slot: u32, out: &mut Outbox) {
-        self.invalidate_subscriptions(slot, out);
         for watcher in std::mem::take(&mut self.slot(slot).watchers) {
             // One that names the partition twice is woken once.
             if self.watches.contains_key(&watcher.from) {
@@ -489,7 +485,7 @@ pub(crate) fn replication_progress(log_end: Offset, high_watermark: Offset) -> O
 }
 
 /// There is more to read.
-pub(super) fn wake(from: ReturnTo, out: &mut Outbox) {
+fn wake(from: ReturnTo, out: &mut Outbox) {
     let ticket = from.ticket;
     out.mail.push_back((from.shard, Mail::Moved { ticket }));
 }
@@ -499,7 +495,7 @@ fn is_deleted(partition: &Partition, lookup: &LookUp) -> bool {
     lookup.want.offset < partition.store.log().log_start()
 }
 
-pub(super) fn read(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
+fn read(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
     let log = partition.store.log();
     let end = slice.range.position + slice.range.length;
     ReadResult {

@@ -12,7 +12,7 @@ use crate::replica::{ChangeAnswer, IsrChange};
 use crate::types::{LeaderEpoch, NodeId, Now, PartitionId, Uuid};
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionChange,
-    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionResult, AlterPartitionTopic,
+    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode, InSyncReplica,
 };
@@ -137,23 +137,8 @@ impl Controller {
             BrokerAsk::Beat(beat) => {
                 let mut decision = cluster.heartbeat(sessions, now, end, beat);
                 if config.is_broker() {
-                    for (name, factor) in [
-                        (
-                            crate::metadata::OFFSETS_TOPIC_NAME,
-                            config.offsets_topic_replication_factor,
-                        ),
-                        (
-                            crate::txn::TOPIC_NAME,
-                            config.transactions().log_replication_factor,
-                        ),
-                    ] {
-                        decision = cluster.grow_internal_topic(
-                            decision,
-                            NodeId(beat.broker_id),
-                            name,
-                            factor as usize,
-                        );
-                    }
+                    let factor = config.offsets_topic_replication_factor as usize;
+                    decision = cluster.grow_offsets_topic(decision, NodeId(beat.broker_id), factor);
                 }
                 settle(ask, decision, BrokerAnswer::Beaten)
             }
@@ -298,12 +283,7 @@ pub fn alteration_answered(id: PartitionId, response: &AlterPartitionResponse) -
     let mut partitions = topics
         .filter(|topic| topic.topic_id == id.topic)
         .flat_map(|topic| &topic.partitions);
-    alteration_result(partitions.find(|it| it.partition_index == id.index.0))
-}
-
-/// The outcome of an ISR change by its entry in the response, if it has one.
-pub(crate) fn alteration_result(result: Option<&AlterPartitionResult>) -> ChangeAnswer {
-    match result {
+    match partitions.find(|it| it.partition_index == id.index.0) {
         None => ChangeAnswer::Lost,
         Some(it) if it.error_code != ErrorCode::NONE => ChangeAnswer::Refused(it.error_code.0),
         Some(it) => ChangeAnswer::Changed {

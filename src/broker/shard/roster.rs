@@ -1,21 +1,14 @@
 //! Where a shard keeps which partition. Every part of every request looks one up, so a look-up among many
 //! partitions touches a few lines of memory and not the path through a tree of all ids.
 
-use super::data_shards;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
-use std::cell::Cell;
 
 /// The slots of a shard's partitions, in the order of the partitions.
 pub(super) struct Roster {
     /// Each topic's, by index. Topics have no gaps and their partitions go from shard to shard, so
     /// one stands where its index says; where it does not, it is searched for.
-    lists: Vec<Vec<(PartitionIndex, u32)>>,
-    free_lists: Vec<usize>,
-    topics: SortedMap<TopicId, usize>,
-    /// The entry of `topics` that was used last: a request names a topic's partitions in a row.
-    recent: Cell<Option<(TopicId, usize)>>,
-    /// Those that own partitions.
+    topics: SortedMap<TopicId, Vec<(PartitionIndex, u32)>>,
     shards: u16,
 }
 
@@ -23,29 +16,14 @@ impl Roster {
     /// That of one of so many shards, without partitions.
     pub(super) fn new(shards: u16) -> Roster {
         Roster {
-            lists: Vec::new(),
-            free_lists: Vec::new(),
             topics: SortedMap::new(),
-            recent: Cell::new(None),
-            shards: data_shards(shards).len() as u16,
+            shards,
         }
-    }
-
-    #[inline]
-    fn list_of(&self, topic: TopicId) -> Option<usize> {
-        if let Some((recent, list)) = self.recent.get()
-            && recent == topic
-        {
-            return Some(list);
-        }
-        let list = *self.topics.get(&topic)?;
-        self.recent.set(Some((topic, list)));
-        Some(list)
     }
 
     /// The partition's slot.
     pub(super) fn get(&self, id: PartitionId) -> Option<u32> {
-        let of_topic = &self.lists[self.list_of(id.topic)?];
+        let of_topic = self.topics.get(&id.topic)?;
         let likely = id.index.0 as usize / usize::from(self.shards);
         match of_topic.get(likely) {
             Some((index, slot)) if *index == id.index => Some(*slot),
@@ -58,13 +36,7 @@ impl Roster {
 
     /// Takes in a partition, in the place of what may have been there.
     pub(super) fn insert(&mut self, id: PartitionId, slot: u32) {
-        let list = *self.topics.entry(id.topic).or_insert_with(|| {
-            self.free_lists.pop().unwrap_or_else(|| {
-                self.lists.push(Vec::new());
-                self.lists.len() - 1
-            })
-        });
-        let of_topic = &mut self.lists[list];
+        let of_topic = self.topics.entry(id.topic).or_default();
         match search(of_topic, id.index) {
             Ok(at) => of_topic[at].1 = slot,
             Err(at) => of_topic.insert(at, (id.index, slot)),
@@ -73,7 +45,7 @@ impl Roster {
 
     /// Strikes off one partition.
     pub(super) fn remove_one(&mut self, id: PartitionId) {
-        if let Some(of_topic) = self.list_of(id.topic).map(|list| &mut self.lists[list])
+        if let Some(of_topic) = self.topics.get_mut(&id.topic)
             && let Ok(at) = search(of_topic, id.index)
         {
             of_topic.remove(at);
@@ -82,26 +54,18 @@ impl Roster {
 
     /// Strikes off a topic; returns the slots of its partitions.
     pub(super) fn remove(&mut self, topic: TopicId) -> Vec<u32> {
-        let Some(list) = self.topics.remove(&topic) else {
-            return Vec::new();
-        };
-        self.recent.set(None);
-        self.free_lists.push(list);
-        let gone = std::mem::take(&mut self.lists[list]);
+        let gone = self.topics.remove(&topic).unwrap_or_default();
         gone.into_iter().map(|(_, slot)| slot).collect()
     }
 
     /// Strikes off everything.
     pub(super) fn clear(&mut self) {
-        self.lists.iter_mut().for_each(Vec::clear);
+        self.topics.clear();
     }
 
     /// All slots.
     pub(super) fn slots(&self) -> impl Iterator<Item = u32> {
-        self.topics
-            .values()
-            .flat_map(|list| &self.lists[*list])
-            .map(|(_, slot)| *slot)
+        self.topics.values().flatten().map(|(_, slot)| *slot)
     }
 
     /// A topic's partitions from this one on.
@@ -110,9 +74,7 @@ impl Roster {
         topic: TopicId,
         first: PartitionIndex,
     ) -> impl Iterator<Item = (PartitionIndex, u32)> {
-        let all = self
-            .list_of(topic)
-            .map_or(&[][..], |list| &self.lists[list]);
+        let all = self.topics.get(&topic).map_or(&[][..], |it| &it[..]);
         let from = all.partition_point(|(index, _)| *index < first);
         all[from..].iter().copied()
     }

@@ -21,8 +21,6 @@ macro_rules! timers {
 }
 
 timers!(
-    Accept,
-    QuotaLeases,
     Checkpoints,
     ProducerExpiry,
     Flush,
@@ -34,7 +32,6 @@ timers!(
     HighWatermarks,
     Groups,
     GroupLoad,
-    LeaderRequests,
     Retention,
     OfflineReplicas,
     Moves,
@@ -63,8 +60,6 @@ impl Shard {
     #[inline(always)]
     fn deadline_us(&self, timer: Timer) -> Option<u64> {
         match timer {
-            Timer::QuotaLeases => self.quotas.poll_timeout(),
-            Timer::Accept => self.control.acceptor.poll_timeout(),
             Timer::Checkpoints => self.control.checkpoints.poll_timeout(),
             Timer::ProducerExpiry => Some(self.partitions.expire_us),
             Timer::Flush => self.partitions.flushes.first().map(|(due_us, _)| *due_us),
@@ -83,7 +78,6 @@ impl Shard {
                 .coordinators
                 .has_ready_loads(&self.partitions)
                 .then_some(0),
-            Timer::LeaderRequests => self.partitions.leader_channel.poll_timeout(),
             Timer::Retention => self.retention.poll_timeout(),
             Timer::OfflineReplicas => self.missing.poll_timeout(),
             Timer::Moves => self.moves.poll_timeout(),
@@ -94,8 +88,6 @@ impl Shard {
 
     fn fire(&mut self, timer: Timer, now: Now, out: &mut Outbox) {
         match timer {
-            Timer::QuotaLeases => self.quotas.expire_leases(now),
-            Timer::Accept => self.control.acceptor.handle_timeout(now, out),
             Timer::Checkpoints => self
                 .control
                 .write_checkpoints(&mut self.partitions, now, out),
@@ -120,7 +112,6 @@ impl Shard {
                 self.coordinators
                     .go_on_loading_groups(&mut self.partitions, now, out)
             }
-            Timer::LeaderRequests => self.route_leader_requests(now, out),
             Timer::Retention => self.retention.retain(&mut self.partitions, now, out),
             Timer::OfflineReplicas => self.try_missing(now, out),
             Timer::Moves => {

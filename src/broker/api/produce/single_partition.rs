@@ -9,7 +9,6 @@ use crate::api::{Context, Head, Pending, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
 use crate::net::Reply;
-use crate::security::Operation;
 use crate::shard::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
@@ -59,8 +58,7 @@ pub(in crate::api) fn begin(
         acks,
         timeout_ms,
     });
-    let owner = context.record_transfer(partition, length as u64);
-    context.asks.asks.push((owner, ask));
+    context.asks.asks.push((context.owner(partition), ask));
     Ok((version, Progress::Wait(Pending::SingleProduce(waiting))))
 }
 
@@ -77,7 +75,7 @@ fn target(
         return None;
     }
     let topic = context.lone_topic(&request.topic)?;
-    let is_open = !is_closed(context, topic) && context.may_use_topic(Operation::Write, topic);
+    let is_open = !is_closed(context, topic);
     is_open.then(|| partition_of(topic, request.partition).ok())?
 }
 

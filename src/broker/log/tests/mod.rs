@@ -5,7 +5,6 @@ mod append;
 mod compaction;
 mod fetched;
 mod legacy;
-mod markers;
 mod recover;
 mod retention;
 mod transactions;
