@@ -70,4 +70,15 @@ fn a_steady_produce_and_fetch() {
     assert!(produced < 0.01, "a produce allocates {produced} times");
     assert!(fetched < 0.01, "a fetch allocates {fetched} times");
     requests::assert_fetched(&machine.ask(socket, &fetch));
+
+    requests::created(&machine.ask(socket, &requests::create_topic("wide", 64, &[])));
+    let partitions: Vec<i32> = (0..64).collect();
+    let wide = requests::produce_to("wide", &partitions, &requests::batch(1, 10));
+    requests::assert_produced(&machine.ask(socket, &wide));
+    let produced = per_request(&mut machine, socket, &wide);
+    // One list each for the request, the record sets, their results and the response; nothing per partition.
+    assert!(
+        produced < 6.0,
+        "a produce to 64 partitions allocates {produced} times"
+    );
 }

@@ -76,7 +76,7 @@ debian() {
     mount -t tmpfs tmpfs "$DEBIAN" || { say "nothing can be mounted here"; exit 3; }
     mkdir "$DEBIAN/tmp"
     # The release of this machine, whose C library the broker was built with.
-    TMPDIR=$DEBIAN/tmp mmdebstrap --quiet --variant=essential --include=passwd \
+    TMPDIR=$DEBIAN/tmp mmdebstrap --quiet --variant=essential --include=passwd,libssl3 \
         "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$DEBIAN/root" || fail "there is no Debian"
     DEBIAN=$DEBIAN/root
     exec unshare --net bash -uc story

@@ -28,7 +28,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("log", &["batch"]),
     ("metadata", &["wire", "batch"]),
     ("controller", &["wire", "batch", "metadata"]),
-    ("group", &["wire", "batch", "metadata"]),
+    ("group", &["wire", "batch", "metadata", "security"]),
     ("txn", &["wire", "batch", "metadata"]),
     ("replica", &["metadata"]),
     ("security", &["wire", "metadata"]),
@@ -164,7 +164,7 @@ fn nothing_is_left_half_done() {
 
 #[test]
 fn every_api_has_its_messages_its_handler_and_its_tests() {
-    let table = read(Path::new("src/broker/api/mod.rs"));
+    let table = read(Path::new("src/broker/api/table.rs"));
     let exists = |path: &str| Path::new(path).exists();
     nothing(missing_counterparts(&table, exists));
     if !api_files(&table).is_empty() {
@@ -292,7 +292,7 @@ fn missing_behaviours(code: &str) -> Vec<String> {
         .collect()
 }
 
-/// The `file: "..."` of each row of the `APIS` table; none as long as there is no table.
+/// The file, which is the only string, of each row of the `APIS` table; none as long as there is no table.
 fn api_files(table: &str) -> Vec<String> {
     let Some(start) = table
         .find("const APIS")
@@ -302,16 +302,17 @@ fn api_files(table: &str) -> Vec<String> {
     };
     let rows = &table[start..];
     let rows = &rows[..rows.find("\n];").unwrap_or(rows.len())];
-    rows.split("file: \"")
+    rows.split('"')
         .skip(1)
-        .filter_map(|row| Some(row.split_once('"')?.0.to_owned()))
+        .step_by(2)
+        .map(String::from)
         .collect()
 }
 
 fn missing_counterparts(table: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let files = api_files(table);
     let mut complaints = Vec::new();
-    if table.contains("APIS:") && files.is_empty() {
+    if table.contains("const APIS") && files.is_empty() {
         complaints.push("the rows of APIS have no file: \"...\"".to_owned());
     }
     for file in files {

@@ -4,16 +4,20 @@
 //! Counting begins and ends with [`counted`], so that only what stands between is in the figure; each
 //! does the same work [`TIMES`] times, warmed up before.
 
+mod acls;
 #[path = "../machine/mod.rs"]
 mod machine;
 #[path = "../machine/requests.rs"]
 mod requests;
+#[path = "../machine/sessions.rs"]
+mod sessions;
 
 use bytes::BytesMut;
 use machine::Machine;
 use millstream::batch::{self, Look, Rules, TimestampType};
 use millstream::types::Timestamp;
 use millstream::wire::{Message, MetadataRequest, ProduceRequest, Reader, RequestHeader};
+use sessions::{SessionReader, TailSession};
 use std::hint::black_box;
 
 /// How often each is done while it is counted.
@@ -37,7 +41,11 @@ const BENCHES: &[Bench] = &[
     ("produce-1k-64-connections", || produce(1, 64, 1, 1000)),
     ("produce-1k-4-shards", || produce(4, 1, 1, 1000)),
     ("produce-1k-16-shards", || produce(16, 1, 1, 1000)),
+    ("produce-1k-10000-acls", acls::produce),
     ("produce-1k-10000-partitions", produce_to_many),
+    ("produce-64-partitions", || produce_keyed(1)),
+    ("produce-64-partitions-16-shards", || produce_keyed(16)),
+    ("produce-64-partitions-64-shards", || produce_keyed(64)),
     ("produce-and-fetch-2-partitions", || several(&[0, 1])),
     ("produce-100-records", || produce(1, 1, 100, 100)),
     ("produce-64k", || produce(1, 1, 64, 1000)),
@@ -53,6 +61,30 @@ const BENCHES: &[Bench] = &[
     }),
     ("fetch-4k-last-of-10000-segments", || {
         fetch_of_many(ROLLS, BATCHES, |batches| batches - 1)
+    }),
+    ("session-fetch", || {
+        session_fetch(SessionReader::Consumer, 1, 64)
+    }),
+    ("session-fetch-16-shards", || {
+        session_fetch(SessionReader::Consumer, 16, 64)
+    }),
+    ("session-fetch-64-shards", || {
+        session_fetch(SessionReader::Consumer, 64, 64)
+    }),
+    ("session-fetch-4000-partitions", || {
+        session_fetch(SessionReader::Consumer, 1, 4000)
+    }),
+    ("follower-fetch", || {
+        session_fetch(SessionReader::Follower, 1, 64)
+    }),
+    ("follower-fetch-16-shards", || {
+        session_fetch(SessionReader::Follower, 16, 64)
+    }),
+    ("follower-fetch-64-shards", || {
+        session_fetch(SessionReader::Follower, 64, 64)
+    }),
+    ("follower-fetch-4000-partitions", || {
+        session_fetch(SessionReader::Follower, 1, 4000)
     }),
     ("batch-check-1k", || check(1, 1000)),
     ("batch-check-100-records", || check(100, 100)),
@@ -85,7 +117,10 @@ fn counted(work: &mut dyn FnMut()) {
 
 fn bench(mut work: impl FnMut()) {
     (0..WARM_UP).for_each(|_| work());
+    machine::take_traffic();
     counted(&mut work);
+    let traffic = machine::take_traffic();
+    println!("messages {} wake-ups {}", traffic.messages, traffic.wakeups);
 }
 
 fn machine(shards: u16, connections: usize, config: &[(&str, &str)]) -> (Machine, Vec<i32>, i32) {
@@ -113,6 +148,29 @@ fn produce(shards: u16, connections: usize, records: usize, value_bytes: usize) 
             .for_each(|socket| machine.send(*socket, &request));
         machine.run();
     });
+}
+
+/// An idempotent producer with keys: each request has one record of 1 KB for each of 64 partitions.
+fn produce_keyed(shards: u16) {
+    let mut machine = Machine::start(&std::env::temp_dir(), shards, &[]);
+    let socket = machine.connect();
+    let partitions: Vec<i32> = (0..64).collect();
+    requests::created(&machine.ask(socket, &requests::create_topic(TOPIC, 64, &[])));
+    let request = |sequence: usize| {
+        requests::produce_to(
+            TOPIC,
+            &partitions,
+            &requests::idempotent_batch(sequence as i32, 1000),
+        )
+    };
+    let all: Vec<_> = (0..WARM_UP + TIMES).map(request).collect();
+    let mut next = all.iter();
+    bench(|| {
+        machine.send(socket, next.next().expect("one for each turn"));
+        machine.run();
+    });
+    // It is in sequence only if all others were appended.
+    requests::assert_produced(&machine.ask(socket, &request(all.len())));
 }
 
 /// One connection's requests with a record set for each of these partitions: such go by the tables of `wire`.
@@ -199,6 +257,20 @@ fn fetch_again(mut machine: Machine, socket: i32, partition: i32, offset: i64, b
         machine.send(socket, &request);
         machine.run();
     });
+}
+
+/// A fetch that waits in a session of so many partitions, and the produce to one of them that wakes it.
+fn session_fetch(reader: SessionReader, shards: u16, partitions: i32) {
+    let mut session = TailSession::open(reader, shards, partitions);
+    let cycles: Vec<_> = (0..WARM_UP + TIMES).map(|_| session.next_cycle()).collect();
+    let mut cycles = cycles.iter();
+    bench(|| {
+        for (socket, request) in cycles.next().expect("one for each turn") {
+            session.machine.send(*socket, request);
+            session.machine.run();
+        }
+    });
+    session.assert_at_tail();
 }
 
 fn check(records: usize, value_bytes: usize) {

@@ -4,6 +4,8 @@
 //! else, so its instructions and its allocations can be counted to the last one. Sends go to a
 //! counter, receives come from bytes that the bench has laid ready; files lie in a temporary directory.
 
+mod peer;
+
 use bytes::BytesMut;
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
@@ -11,7 +13,7 @@ use millstream::io::{
     Closer, Completion, Disk as _, File, Interest, Operation, Outcome, Socket, Task as _, Token,
 };
 use millstream::server::{Event, Listening, Progress, Worker, boot};
-use millstream::shard::{Mail, Outbox, owner_of};
+use millstream::shard::{Mail, Outbox};
 use millstream::store::{Task, TaskOutcome};
 use millstream::sys::Files;
 use millstream::sys::{monotonic_ns, prefetch};
@@ -28,7 +30,7 @@ pub struct Machine {
     workers: Vec<Worker>,
     outboxes: Vec<Outbox>,
     completions: Vec<VecDeque<Completion<TaskOutcome>>>,
-    mail: Vec<VecDeque<(ShardId, Mail)>>,
+    mail: Vec<VecDeque<(ShardId, Vec<Mail>)>>,
     /// By socket.
     sockets: BTreeMap<i32, Wire>,
     listener: Option<(usize, Token)>,
@@ -39,6 +41,15 @@ pub struct Machine {
     /// Shards that have something to do, a bit each: looking at all of them would cost a request more the
     /// more shards there are, and the broker is what is to be counted.
     awake: u64,
+}
+
+/// What shards have sent each other.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Traffic {
+    /// Messages.
+    pub messages: u64,
+    /// Batches that reached a shard with nothing else to do.
+    pub wakeups: u64,
 }
 
 /// One connection as its client sees it.
@@ -99,6 +110,7 @@ impl Machine {
             awake: u64::MAX >> (64 - shards),
         };
         for shard in 0..shards {
+            machine.workers[shard].batch_mail();
             machine.workers[shard].measure_with(monotonic_ns);
             machine.workers[shard].prefetch_with(prefetch);
             machine.workers[shard].start(now, &mut machine.outboxes[shard]);
@@ -157,7 +169,7 @@ impl Machine {
             index: PartitionIndex(index),
         };
         let mut indexes = 0..i32::from(shards);
-        let local = indexes.find(|index| owner_of(index_of(*index), shards) == owner);
+        let local = indexes.find(|index| self.workers[0].owner(index_of(*index)) == owner);
         local.expect("consecutive partitions lie on different shards")
     }
 
@@ -170,6 +182,22 @@ impl Machine {
         names
             .filter(|name| name.as_encoded_bytes().ends_with(b".log"))
             .count()
+    }
+
+    /// Moves the clock forward, and fires the timers that are due.
+    #[allow(dead_code)] // not every user of the machine lets time pass
+    pub fn advance(&mut self, us: u64) {
+        self.now_us += us;
+        for (shard, worker) in self.workers.iter_mut().enumerate() {
+            if worker
+                .poll_timeout()
+                .is_some_and(|due_us| due_us <= self.now_us)
+            {
+                worker.handle(at(self.now_us), Event::Timeout, &mut self.outboxes[shard]);
+                self.awake |= 1 << shard;
+            }
+        }
+        self.run();
     }
 
     /// Runs until nobody has anything to do: round after round, as the event loop does.
@@ -193,16 +221,21 @@ impl Machine {
                 any = true;
             }
             while let Some((from, mail)) = self.mail[shard].pop_front() {
-                work(|| worker.handle(now, Event::Mail(from, mail), out));
+                work(|| worker.handle_batch(now, from, mail, out));
                 any = true;
             }
             work(|| worker.end_round(now, out));
             work(|| worker.worked(10));
-            for (to, mail) in out.mail.drain(..) {
-                self.mail[to.0 as usize].push_back((ShardId(shard as u16), mail));
-                self.awake |= 1 << to.0;
+            worker.flush_mail(out, |to, batch| {
+                let mut traffic = TRAFFIC.get();
+                traffic.messages += batch.len() as u64;
+                traffic.wakeups += u64::from((self.awake | awake) & (1 << to.0) == 0);
+                TRAFFIC.set(traffic);
+                self.mail[to.0 as usize].push_back((ShardId(shard as u16), batch));
+                // A shard whose turn in this round is still to come finds the batch then.
+                self.awake |= (1 << to.0) & !awake;
                 any = true;
-            }
+            });
             let mut operations = std::mem::take(&mut self.outboxes[shard].operations);
             for (token, operation) in operations.drain(..) {
                 self.perform(shard, token, operation);
@@ -307,6 +340,13 @@ impl Drop for Machine {
 
 thread_local! {
     static AT_WORK: Cell<bool> = const { Cell::new(false) };
+    static TRAFFIC: Cell<Traffic> = const { Cell::new(Traffic { messages: 0, wakeups: 0 }) };
+}
+
+/// The traffic between the shards of this thread's machine since the last call.
+#[allow(dead_code)] // not every user of the machine has several shards
+pub fn take_traffic() -> Traffic {
+    TRAFFIC.take()
 }
 
 /// Whether the broker is at work on this thread, and not the machine around it.

@@ -1,7 +1,7 @@
 //! Requests as clients send them, length in front.
 
 use millstream::batch::Builder;
-use millstream::types::{LeaderEpoch, Offset, Timestamp, Uuid};
+use millstream::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 use millstream::wire::{
     Body, CreateTopic, CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ProducePartition, ProduceRequest,
@@ -27,6 +27,23 @@ pub fn batch_at(timestamp: Timestamp, records: usize, value_bytes: usize) -> Vec
     for _ in 0..records {
         builder.push(timestamp, None, Some(&value), &[]);
     }
+    builder.finish()
+}
+
+/// An idempotent producer's batch of one record.
+#[allow(dead_code)] // not every user of the machine is idempotent
+pub fn idempotent_batch(sequence: i32, value_bytes: usize) -> Vec<u8> {
+    let mut builder = Builder::new(Offset(0), LeaderEpoch::UNKNOWN).producer(
+        ProducerId(1),
+        ProducerEpoch(0),
+        sequence,
+    );
+    builder.push(
+        Timestamp(1_700_000_001_000),
+        None,
+        Some(&vec![7; value_bytes]),
+        &[],
+    );
     builder.finish()
 }
 
@@ -132,12 +149,14 @@ pub fn assert_fetched(answer: &[u8]) {
     assert!(!partition.records.is_empty(), "{response:?}");
 }
 
-fn frame<'a, B: Body<'a>>(version: i16, body: &B) -> Vec<u8> {
+/// Any request.
+pub fn frame<'a, B: Body<'a>>(version: i16, body: &B) -> Vec<u8> {
     let frame = encode_request(version, 7, Some("bench"), body);
     frame.expect("a request of ours").bytes.to_vec()
 }
 
-fn decoded<'a, B: Body<'a>>(version: i16, answer: &'a [u8]) -> B {
+/// Any response.
+pub fn decoded<'a, B: Body<'a>>(version: i16, answer: &'a [u8]) -> B {
     let mut reader = Reader::new([&answer[4..]]);
     decode_response_header(&mut reader, B::KEY, version).expect("a header");
     B::decode(&mut reader, version).expect("an answer")

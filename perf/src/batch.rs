@@ -5,34 +5,15 @@
 //! Stamping changes bytes under the CRC; what lies behind the stamp does not change, so its CRC is kept
 //! and joined, and stamping costs the same for 1 KiB and 1 MiB. Inside a compressed set nothing can be
 //! changed: its header's timestamp, in milliseconds, is the stamp.
-//!
-//! ```text
-//! 0 base offset 8 | 8 length 4 | 12 leader epoch 4 | 16 magic 1 | 17 CRC 4 | 21 attributes 2
-//! 23 last offset delta 4 | 27 first timestamp 8 | 35 last timestamp 8 | 43 producer id 8
-//! 51 producer epoch 2 | 53 sequence 4 | 57 records 4 | 61 records
-//! ```
-//! The CRC is a CRC-32C of everything from the attributes on. Base offset and leader epoch are the
-//! broker's to set.
 
 use crate::clock;
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use millstream_formats::batch::{self as format, BASE_TIMESTAMP, Builder, CRC, MAX_TIMESTAMP};
+use millstream_formats::types::{LeaderEpoch, Offset, Timestamp};
 use serde::Serialize;
-use std::io::Write;
 
-/// Bytes before the records.
-pub const HEADER_BYTES: usize = 61;
-/// Where the length stands, which counts from the leader epoch on.
-pub const LENGTH_AT: usize = 8;
-const MAGIC_AT: usize = 16;
-const CRC_AT: usize = 17;
-/// Where the bytes begin that the CRC covers.
-pub const CRC_START: usize = 21;
-const LAST_DELTA_AT: usize = 23;
-const FIRST_TIME_AT: usize = 27;
-const LAST_TIME_AT: usize = 35;
-const COUNT_AT: usize = 57;
+pub use millstream_formats::batch::{CRC_START, HEADER_BYTES, LENGTH as LENGTH_AT, crc32c as crc};
+
 /// Bytes of a stamp.
 pub const STAMP_BYTES: usize = 8;
 
@@ -75,43 +56,27 @@ pub struct RecordSet {
 impl RecordSet {
     /// Makes a batch of these records.
     pub fn new<'a>(records: impl IntoIterator<Item = Record<'a>>, codec: Codec) -> RecordSet {
-        let mut encoded = Vec::new();
-        let mut count = 0;
-        let mut first_value = None;
+        let format_codec =
+            format::Codec::from_id(codec as u8).expect("the variants are in Kafka's order");
+        let mut builder = Builder::new(Offset(0), LeaderEpoch(-1)).codec(format_codec);
+        let now = Timestamp(clock::wall_ms());
+        let mut stamp_at = None;
         for record in records {
-            let value_at = put_record(&mut encoded, count, &record);
-            if count == 0 && record.value.len() >= STAMP_BYTES {
-                first_value = Some(HEADER_BYTES + value_at);
+            builder.push(now, record.key, Some(record.value), &[]);
+            if builder.len() == 1 && record.value.len() >= STAMP_BYTES && codec == Codec::None {
+                // Only the count of headers, one byte, follows the value.
+                stamp_at = Some(builder.size() - 1 - record.value.len());
             }
-            count += 1;
         }
-        let records = compress(&encoded, codec);
-        let now_ms = clock::wall_ms();
-        let mut bytes = 0i64.to_be_bytes().to_vec();
-        bytes.extend(((HEADER_BYTES - 12 + records.len()) as i32).to_be_bytes());
-        bytes.extend((-1i32).to_be_bytes()); // leader epoch
-        bytes.push(2); // magic
-        bytes.extend([0; 4]); // CRC
-        bytes.extend((codec as i16).to_be_bytes());
-        bytes.extend((count - 1).to_be_bytes());
-        bytes.extend(now_ms.to_be_bytes());
-        bytes.extend(now_ms.to_be_bytes());
-        bytes.extend((-1i64).to_be_bytes()); // producer id
-        bytes.extend((-1i16).to_be_bytes()); // its epoch
-        bytes.extend((-1i32).to_be_bytes()); // sequence
-        bytes.extend(count.to_be_bytes());
-        assert_eq!(bytes.len(), HEADER_BYTES);
-        bytes.extend(records);
-        let crc = crc(&bytes[CRC_START..]);
-        bytes[CRC_AT..CRC_START].copy_from_slice(&crc.to_be_bytes());
-        let stamp_at = first_value.filter(|_| codec == Codec::None);
+        let count = builder.len();
+        let bytes = builder.finish();
         let mut set = RecordSet {
             bytes,
             records: count as u32,
             stamp_at,
             rest_crc: 0,
         };
-        set.rest_crc = self::crc(&set.bytes[set.stamped_bytes()..]);
+        set.rest_crc = crc(&set.bytes[set.stamped_bytes()..]);
         set
     }
 
@@ -152,15 +117,15 @@ impl RecordSet {
 
     /// Writes time and stamp into `prefix`, a copy of the first [`RecordSet::stamped_bytes`] bytes.
     pub fn stamp(&self, prefix: &mut [u8], now_ns: u64, wall_ms: i64) {
-        prefix[FIRST_TIME_AT..LAST_TIME_AT].copy_from_slice(&wall_ms.to_be_bytes());
-        prefix[LAST_TIME_AT..LAST_TIME_AT + 8].copy_from_slice(&wall_ms.to_be_bytes());
+        prefix[BASE_TIMESTAMP..MAX_TIMESTAMP].copy_from_slice(&wall_ms.to_be_bytes());
+        prefix[MAX_TIMESTAMP..MAX_TIMESTAMP + 8].copy_from_slice(&wall_ms.to_be_bytes());
         if let Some(at) = self.stamp_at {
             prefix[at..at + STAMP_BYTES].copy_from_slice(&now_ns.to_be_bytes());
         }
         let rest_bytes = (self.bytes.len() - prefix.len()) as u64;
         let front = u64::from(crc(&prefix[CRC_START..]));
         let whole = crc_fast::checksum_combine(Crc32Iscsi, front, self.rest_crc.into(), rest_bytes);
-        prefix[CRC_AT..CRC_START].copy_from_slice(&(whole as u32).to_be_bytes());
+        prefix[CRC..CRC_START].copy_from_slice(&(whole as u32).to_be_bytes());
     }
 }
 
@@ -184,107 +149,26 @@ pub struct Header {
 impl Header {
     /// Reads one from its [`HEADER_BYTES`] bytes; `None` if it is none of version 2.
     pub fn read(bytes: &[u8]) -> Option<Header> {
-        let bytes = bytes.get(..HEADER_BYTES)?;
-        let length = i32::from_be_bytes(part(bytes, LENGTH_AT));
-        let total_bytes = 12 + usize::try_from(length).ok()?;
-        if bytes[MAGIC_AT] != 2 || total_bytes < HEADER_BYTES {
-            return None;
-        }
-        let base_offset = i64::from_be_bytes(part(bytes, 0));
+        let header = format::Header::read(bytes).filter(format::Header::is_plausible)?;
         Some(Header {
-            base_offset,
-            total_bytes,
-            next_offset: base_offset
-                .checked_add(i32::from_be_bytes(part(bytes, LAST_DELTA_AT)).into())?
-                .checked_add(1)?,
-            records: u32::try_from(i32::from_be_bytes(part(bytes, COUNT_AT))).ok()?,
-            is_compressed: bytes[CRC_START + 1] & 7 != 0,
-            last_time_ms: i64::from_be_bytes(part(bytes, LAST_TIME_AT)),
+            base_offset: header.base_offset.0,
+            total_bytes: header.size(),
+            next_offset: header.next_offset().0,
+            records: u32::try_from(header.record_count).ok()?,
+            is_compressed: header.codec_id() != 0,
+            last_time_ms: header.max_timestamp.0,
         })
     }
 }
 
 /// Whether a whole batch has the CRC that it says.
 pub fn is_intact(batch: &[u8]) -> bool {
-    batch.len() >= HEADER_BYTES
-        && crc(&batch[CRC_START..]).to_be_bytes() == batch[CRC_AT..CRC_START]
-}
-
-/// CRC-32C.
-pub fn crc(bytes: &[u8]) -> u32 {
-    crc_fast::checksum(Crc32Iscsi, bytes) as u32
+    format::Header::read(batch).is_some_and(|header| header.crc_holds(batch))
 }
 
 /// `N` bytes at a place that is there.
 pub fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("a range of N bytes")
-}
-
-/// Appends a record; where its value begins.
-fn put_record(into: &mut Vec<u8>, offset_delta: i32, record: &Record) -> usize {
-    let mut front = vec![0]; // attributes
-    put_varint(&mut front, 0); // timestamp delta
-    put_varint(&mut front, offset_delta.into());
-    match record.key {
-        None => put_varint(&mut front, -1),
-        Some(key) => {
-            put_varint(&mut front, key.len() as i64);
-            front.extend(key);
-        }
-    }
-    put_varint(&mut front, record.value.len() as i64);
-    put_varint(into, (front.len() + record.value.len() + 1) as i64);
-    into.extend(front);
-    let value_at = into.len();
-    into.extend(record.value);
-    put_varint(into, 0); // headers
-    value_at
-}
-
-/// Zigzag, seven bits a byte, lowest first.
-fn put_varint(into: &mut Vec<u8>, number: i64) {
-    let mut left = ((number << 1) ^ (number >> 63)) as u64;
-    while left > 0x7f {
-        into.push(left as u8 | 0x80);
-        left >>= 7;
-    }
-    into.push(left as u8);
-}
-
-fn compress(records: &[u8], codec: Codec) -> Vec<u8> {
-    const INTO_MEMORY: &str = "writing to memory does not fail";
-    match codec {
-        Codec::None => records.to_vec(),
-        Codec::Gzip => {
-            let mut encoder = GzEncoder::new(Vec::new(), Compression::new(6));
-            encoder.write_all(records).expect(INTO_MEMORY);
-            encoder.finish().expect(INTO_MEMORY)
-        }
-        Codec::Snappy => {
-            // xerial: a magic, two versions, then blocks with their length in front.
-            let mut out = b"\x82SNAPPY\0".to_vec();
-            out.extend(1i32.to_be_bytes());
-            out.extend(1i32.to_be_bytes());
-            for block in records.chunks(32 << 10) {
-                let compressed = snap::raw::Encoder::new()
-                    .compress_vec(block)
-                    .expect("a block below 4 GiB");
-                out.extend((compressed.len() as i32).to_be_bytes());
-                out.extend(compressed);
-            }
-            out
-        }
-        Codec::Lz4 => {
-            use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
-            let frame = FrameInfo::new()
-                .block_size(BlockSize::Max64KB)
-                .block_mode(BlockMode::Independent);
-            let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-            encoder.write_all(records).expect(INTO_MEMORY);
-            encoder.finish().expect(INTO_MEMORY)
-        }
-        Codec::Zstd => zstd::encode_all(records, 3).expect(INTO_MEMORY),
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! Both come from a seed, so that every run and every system gets the same bytes.
 
+use millstream_bench::random::Random;
 use serde::Serialize;
 
 /// Which bytes.
@@ -36,7 +37,7 @@ impl Source {
     pub fn take(&mut self, count: usize) -> Vec<u8> {
         while self.rest.len() < count {
             match self.corpus {
-                Corpus::Random => self.rest.extend(self.random.next().to_le_bytes()),
+                Corpus::Random => self.rest.extend(self.random.next_u64().to_le_bytes()),
                 Corpus::Compressible => self.line(),
             }
         }
@@ -47,7 +48,7 @@ impl Source {
     fn line(&mut self) {
         const ACTIONS: [&str; 6] = ["view", "search", "cart", "checkout", "return", "login"];
         const REGIONS: [&str; 4] = ["eu-central", "eu-west", "us-east", "ap-south"];
-        let mut pick = |count: u64| self.random.next() % count;
+        let mut pick = |count: u64| self.random.next_u64() % count;
         let line = format!(
             "{{\"event_id\":\"{:016x}\",\"action\":\"{}\",\"region\":\"{}\",\"user\":{},\"item\":{},\
              \"price\":{}.{:02},\"quantity\":{},\"session\":\"{:08x}\",\"mobile\":{}}}\n",
@@ -63,31 +64,6 @@ impl Source {
             pick(2) == 0,
         );
         self.rest.extend(line.into_bytes());
-    }
-}
-
-/// xorshift64*: enough for bytes that no codec shrinks and for arrival times.
-pub struct Random(u64);
-
-impl Random {
-    /// The same numbers for the same seed.
-    pub fn new(seed: u64) -> Random {
-        // Zero would stay zero.
-        Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
-    }
-
-    /// The next 64 bits.
-    #[allow(clippy::should_implement_trait)]
-    pub fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_F491_4F6C_DD1D)
-    }
-
-    /// Between 0, left out, and 1.
-    pub fn fraction(&mut self) -> f64 {
-        ((self.next() >> 11) + 1) as f64 / (1u64 << 53) as f64
     }
 }
 
@@ -109,14 +85,5 @@ mod tests {
             assert_eq!(Source::new(corpus, 1).take(1_000), bytes[..1_000]);
             assert_ne!(Source::new(corpus, 2).take(1_000), bytes[..1_000]);
         }
-    }
-
-    #[test]
-    fn fractions_are_above_zero_and_at_most_one() {
-        let mut random = Random::new(5);
-        let all: Vec<f64> = (0..10_000).map(|_| random.fraction()).collect();
-        assert!(all.iter().all(|it| *it > 0.0 && *it <= 1.0));
-        let mean = all.iter().sum::<f64>() / all.len() as f64;
-        assert!((mean - 0.5).abs() < 0.02, "{mean}");
     }
 }

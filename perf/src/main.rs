@@ -62,7 +62,6 @@ mod admin;
 mod batch;
 mod cli;
 mod client;
-mod clock;
 mod contest;
 mod corpus;
 mod leftovers;
@@ -75,6 +74,8 @@ mod sys;
 mod system;
 mod warm;
 mod wire;
+
+use millstream_client::clock;
 
 fn main() -> std::process::ExitCode {
     match cli::main() {

@@ -1,12 +1,13 @@
 //! The two requests that are measured, byte by byte: Produce 7 and Fetch 11, the last versions without
 //! tagged fields, which every broker since 2.3 and Kafka 4 still serves. Everything else a client asks
-//! goes through the kafka-protocol package (`admin`), which also checks these bytes in the tests.
+//! goes through the client package (`admin`). The kafka-protocol package checks these bytes in the tests.
 
 use crate::batch::part;
 
 /// The only topic that is measured.
 pub const TOPIC: &str = "perf";
-const CLIENT: &str = "perf";
+/// The client id.
+pub const CLIENT: &str = "perf";
 /// API key and version of Produce.
 pub const PRODUCE: (i16, i16) = (0, 7);
 /// API key and version of Fetch.

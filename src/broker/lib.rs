@@ -1,5 +1,5 @@
 //! Millstream: a log broker for Linux that speaks Kafka's wire protocol and keeps Kafka's files on
-//! disk. One pinned thread per core owns its partitions and its io_uring; nothing is shared.
+//! disk. One pinned thread per core owns its partitions and its io_uring; only budgets and quotas are shared.
 //!
 //! This page is the architecture. Modules stand in the order in which a record meets them; each may
 //! import only what stands in the table of `tests/tidy.rs`.
@@ -49,6 +49,8 @@ pub mod log;
 pub mod metadata;
 pub mod quota;
 pub mod replica;
+pub mod security;
+pub mod txn;
 pub use millstream_formats::{batch, wire};
 // -- the machine
 pub mod api;

@@ -62,6 +62,16 @@ pub enum Mutation {
     LostLogElected,
     /// A follower's fetch waits for the request budget behind the produces that wait for it.
     FollowersWaitForBudget,
+    /// A fetch session does not learn of a change that comes between two of its requests.
+    SessionNotNotified,
+    /// The last stable offset passes a transaction whose marker is not committed.
+    StableBeforeMarkerCommitted,
+    /// A new coordinator completes prepared transactions without resending their markers.
+    MarkerLostAtCrash,
+    /// EndTxn keeps the producer epoch under transaction version 2.
+    EpochNotBumped,
+    /// Offsets that are committed in a transaction take effect before its marker.
+    OffsetsVisibleEarly,
 }
 
 #[cfg(feature = "mutations")]

@@ -149,6 +149,14 @@ impl<K: Ord> Ledger<K> {
         ((used - bound) / bound * over_ms as f64).round() as u64
     }
 
+    /// How much more `owner` can use now without being throttled.
+    pub(crate) fn headroom(&mut self, owner: &K, bound: f64, now_ms: u64) -> f64 {
+        self.rates.get_mut(owner).map_or(0.0, |rate| {
+            let (used, over_ms) = rate.measure(self.window, now_ms);
+            (bound - used).max(0.0) * over_ms as f64 / 1000.0
+        })
+    }
+
     /// Takes back what was noted and then not used.
     pub fn take_back(&mut self, owner: &K, amount: f64, now_ms: u64) {
         if let Some(rate) = self.rates.get_mut(owner) {

@@ -4,8 +4,12 @@
 //! serve                                  a broker
 //! topics | configs | cluster             what a cluster has, through `client`
 //! groups                                 who consumes what, and how far they have come
+//! txns                                   transactions, and the consumers that they block
+//! users                                  SCRAM credentials
+//! acls                                   who may do what
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
+//! bench                                  a load generator
 //! log                                    the files themselves, offline
 //! tune                                   this machine against tuning.md
 //! completion | manual                    for a shell, and for man
@@ -14,6 +18,8 @@
 //! What goes wrong is one line on stderr that says what to do, with exit code 1; a command line that
 //! makes no sense exits with 2. Results go to stdout, as aligned columns or as JSON.
 
+mod acls;
+mod bench;
 mod client;
 mod cluster;
 mod completion;
@@ -35,6 +41,8 @@ mod text;
 mod time;
 mod topics;
 mod tune;
+mod txns;
+mod users;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use failure::Failure;
@@ -65,11 +73,15 @@ enum Command {
     Serve(Box<serve::Serve>),
     Topics(topics::Topics),
     Groups(groups::Groups),
+    Txns(txns::Txns),
     Cluster(cluster::Cluster),
     Produce(Box<produce::Produce>),
     Consume(Box<consume::Consume>),
     Configs(configs::Configs),
+    Users(users::Users),
+    Acls(acls::Acls),
     Stats(stats::Stats),
+    Bench(Box<bench::Bench>),
     Log(log::LogFiles),
     Tune(tune::Tune),
     Completion(completion::Completion),
@@ -82,11 +94,15 @@ impl Command {
             Command::Serve(serve) => serve.run(),
             Command::Topics(topics) => topics.run(),
             Command::Groups(groups) => groups.run(),
+            Command::Txns(txns) => txns.run(),
             Command::Cluster(cluster) => cluster.run(),
             Command::Produce(produce) => produce.run(),
             Command::Consume(consume) => consume.run(),
             Command::Configs(configs) => configs.run(),
+            Command::Users(users) => users.run(),
+            Command::Acls(acls) => acls.run(),
             Command::Stats(stats) => stats.run(),
+            Command::Bench(bench) => bench.run(),
             Command::Log(files) => files.run(),
             Command::Tune(tune) => tune.run(),
             Command::Completion(completion) => completion.run(),

@@ -210,6 +210,8 @@ pub enum Desk {
     Metadata,
     /// The conversation with controllers and brokers elsewhere.
     Cluster,
+    /// Transaction markers and verifications for partition leaders on this broker.
+    Leaders,
 }
 
 impl Desk {

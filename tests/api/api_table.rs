@@ -1,7 +1,7 @@
 //! The table of APIs in docs/kafka.md is made from what is served: a change of one without the other fails.
 //! `BLESS=1 cargo test --test api api_table` writes it.
 
-use millstream::api::APIS as SERVED;
+use millstream::api::{APIS as SERVED, Access};
 use millstream::wire::ApiKey;
 use std::path::Path;
 
@@ -25,7 +25,8 @@ fn the_table_of_apis_is_what_is_served() {
 
 /// Key, name, versions, status: every API of Kafka's that a client may ask for.
 fn table() -> String {
-    let mut text = String::from("| key | API | versions | status |\n|--:|---|---|---|\n");
+    let mut text =
+        String::from("| key | API | versions | status | rights checked |\n|--:|---|---|---|---|\n");
     for key in (0..).map(ApiKey) {
         let Some(known) = key.api() else { break };
         let served = SERVED.iter().find(|api| api.key == key);
@@ -44,21 +45,34 @@ fn table() -> String {
                 None => continue,
             },
         };
-        text += &format!("| {} | {} | {versions} | {status} |\n", key.0, known.name);
+        let rights = served.map(|api| rights(api.access)).unwrap_or_default();
+        text += &format!(
+            "| {} | {} | {versions} | {status} | {rights} |\n",
+            key.0, known.name
+        );
     }
     text
 }
 
+fn rights(access: Access) -> String {
+    match access {
+        Access::Cluster(operation, _) => format!("{operation:?} Cluster"),
+        Access::Resources(rights) => {
+            let rights = rights
+                .iter()
+                .map(|(operation, resource)| format!("{operation:?} {resource:?}"));
+            rights.collect::<Vec<_>>().join(", ")
+        }
+        _ => "none".into(),
+    }
+}
+
 fn status(key: ApiKey) -> String {
     match key {
-        ApiKey::FIND_COORDINATOR => "served for groups; others have no coordinator yet".into(),
+        ApiKey::FIND_COORDINATOR => "served for groups and transactions".into(),
         ApiKey::PRODUCE => "served from version 3 on (0 is named for librdkafka)".into(),
-        ApiKey::INIT_PRODUCER_ID => "served for idempotence; transactional ids are refused".into(),
         ApiKey::ALTER_REPLICA_LOG_DIRS => {
             "served, but a move to another directory is refused".into()
-        }
-        ApiKey::DESCRIBE_ACLS | ApiKey::CREATE_ACLS | ApiKey::DELETE_ACLS => {
-            "answered as Kafka does without an authorizer".into()
         }
         ApiKey::UPDATE_FEATURES => "served, but kraft.version stays".into(),
         _ => "served".into(),
@@ -69,7 +83,6 @@ fn status(key: ApiKey) -> String {
 /// brokers, or gone with ZooKeeper.
 fn waits_for(key: ApiKey) -> Option<&'static str> {
     let what = match key.0 {
-        24..=28 | 65 | 66 => "transactions",
         17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "security",
         76..=79 | 90..=92 => "share groups",
         88 | 89 | 93 => "streams groups",

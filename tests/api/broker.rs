@@ -129,7 +129,8 @@ impl Broker {
         Broker::run(directory, limited)
     }
 
-    fn run(directory: &Directory, mut command: Command) -> Broker {
+    /// The same with a command from [`command`].
+    pub fn run(directory: &Directory, mut command: Command) -> Broker {
         let said = directory.0.join("stderr");
         let log = File::create(&said).expect("the directory is writable");
         let child = command.stderr(log).spawn().expect("the binary runs");

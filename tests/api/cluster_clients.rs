@@ -233,28 +233,6 @@ fn offsets_topic_of_a_single_node_grows_when_brokers_join() {
 }
 
 #[test]
-fn running_broker_stops_when_the_cluster_starts_to_use_transactions() {
-    let cluster = Growing::start(&[IGNORE_TRANSACTIONS]);
-    let (strict, _lenient) = (
-        cluster.join(2, &[]),
-        cluster.join(3, &[IGNORE_TRANSACTIONS]),
-    );
-    let mut client = cluster.first.client();
-    topic_on(&mut client, "__transaction_state", &[3]);
-    until(|| strict.said(), |log| log.contains(IGNORE_TRANSACTIONS));
-    assert!(!strict.ended().success());
-    let request = FindCoordinatorRequest {
-        key: "id".into(),
-        key_type: 1,
-        ..Default::default()
-    };
-    until(
-        || client.call(2, &request),
-        |found: &FindCoordinatorResponse| found.node_id == 3,
-    );
-}
-
-#[test]
 fn controller_of_running_brokers_does_not_start_without_its_listener() {
     let cluster = Growing::start(&[]);
     let second = cluster.join(2, &[]);
@@ -268,10 +246,13 @@ fn controller_of_running_brokers_does_not_start_without_its_listener() {
 }
 
 #[test]
-fn controller_refuses_to_create_the_transaction_log() {
-    let three = Three::start(&[]);
-    let refused = three.run("topics create __transaction_state", "");
-    assert!(refused.err.contains(IGNORE_TRANSACTIONS), "{refused:?}");
+fn ignoring_transactions_is_still_accepted_and_has_no_effect() {
+    let three = Three::start(&[IGNORE_TRANSACTIONS]);
+    three.topic_on("__transaction_state", &[2]);
+    assert_eq!(
+        crate::transactor::Transactor::new(three.broker(2), "t").epoch,
+        0
+    );
 }
 
 #[test]

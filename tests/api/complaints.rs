@@ -4,7 +4,6 @@ use crate::broker::{Broker, Directory};
 use crate::records::batch;
 use millstream::wire::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-    FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
@@ -66,24 +65,6 @@ fn a_refusal_names_what_it_is_about_and_why() {
     let said = lines_with(&broker, "DescribeConfigs refused: INVALID_REQUEST");
     assert_eq!(said.len(), 1, "{}", broker.said());
     assert!(said[0].contains(&*why), "{why}: {said:?}");
-
-    // Most clients tell their users only that a transactional id was refused: the log tells why.
-    for version in [2, 4] {
-        let request = FindCoordinatorRequest {
-            key: if version < 4 { "t-1".into() } else { "".into() },
-            key_type: 1,
-            coordinator_keys: (version >= 4).then(|| "t-1".into()).into_iter().collect(),
-        };
-        let _: FindCoordinatorResponse = client.call(version, &request);
-    }
-    let request = InitProducerIdRequest {
-        transactional_id: Some("t-1".into()),
-        transaction_timeout_ms: 1000,
-        ..Default::default()
-    };
-    let _: InitProducerIdResponse = client.call(4, &request);
-    let said = lines_with(&broker, "does not serve transactions");
-    assert_eq!(said.len(), 3, "{}", broker.said());
 }
 
 #[test]

@@ -28,6 +28,10 @@ const EFFECTS: &[(&str, &str)] = &[
         "unclean.leader.election.enable",
         "unclean_leader_election_enable",
     ),
+    (
+        "transaction.partition.verification.enable",
+        "transaction_verification",
+    ),
     // of a topic, and of brokers as its default
     ("cleanup.policy", "cleanup_policy_compacts"),
     ("compression.gzip.level", "compression_type_and_levels"),
@@ -170,6 +174,19 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         Scope::Topic(_) => true,
         // What the file refers to is filled in when it is read.
         Scope::Broker if it.name == "config.providers" => false,
+        // tests/proofs/tls alters these on secured listeners: TLS settings and the rate apply, login settings are refused.
+        Scope::Broker
+            if [
+                "ssl.",
+                "sasl.",
+                "principal.builder.class",
+                "max.connection.creation.rate",
+            ]
+            .iter()
+            .any(|prefix| it.name.starts_with(prefix)) =>
+        {
+            false
+        }
         Scope::Broker => it.update != Update::ReadOnly,
         Scope::Group(_) | Scope::ClientMetrics => false,
     });
@@ -926,7 +943,7 @@ fn what_compaction_may_take() {
         "num.shards=2",
         "log.cleaner.backoff.ms=3600000",
         // Smaller than may be set while the broker runs.
-        "log.cleaner.dedupe.buffer.size=4800",
+        "log.cleaner.dedupe.buffer.size=2400",
     ];
     let broker = Broker::start(&directory, &hourly);
     let compact = [
@@ -966,7 +983,7 @@ fn what_compaction_may_take() {
         |bytes| *bytes < 700_000,
     );
     // How many keys the first pass over 300 of them takes; slow enough to be seen.
-    stage.set(("", RATE), "400000");
+    stage.set(("", RATE), "200000");
     let first_pass = |stage: &mut Stage<'_>, name: &str| {
         // What is not durable when a pass begins is left to the next one.
         let durable = [SMALL_SEGMENTS, ("flush.messages", "1")];
@@ -1050,4 +1067,24 @@ fn retention_counts_from_the_last_append() {
     set(&mut client, BROKER, "", CLOCK, "appends");
     until(all, |sizes| *sizes == [0]);
     broker.stop();
+}
+
+#[test]
+fn transaction_verification() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &crate::end_txn::SMALL);
+    let topic = broker.topic("t", 1);
+    let mut producer = crate::transactor::Transactor::new(&broker, "p");
+    assert_eq!(
+        producer.produce(11, &topic, 0),
+        ErrorCode::TRANSACTION_ABORTABLE
+    );
+    set(
+        &mut producer.client,
+        BROKER,
+        "",
+        "transaction.partition.verification.enable",
+        "false",
+    );
+    assert_eq!(producer.produce(11, &topic, 0), ErrorCode::NONE);
 }

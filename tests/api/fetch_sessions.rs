@@ -60,6 +60,25 @@ impl Session {
         self.exchange(&request)
     }
 
+    /// Sends the next request, which names nothing and waits for `min_bytes` for longer than any test.
+    fn begin_wait(&mut self, min_bytes: usize) {
+        let request = FetchRequest {
+            session_id: self.id,
+            session_epoch: self.epoch,
+            min_bytes: min_bytes as i32,
+            max_wait_ms: i32::MAX,
+            topics: Default::default(),
+            ..fetch_request(&self.topic, &[])
+        };
+        self.epoch += 1;
+        self.client.send(self.version, &request);
+    }
+
+    fn end_wait(&mut self) -> Vec<Fetched> {
+        let (response, frame) = self.client.receive::<FetchResponse>(self.version);
+        fetched(response, frame)
+    }
+
     fn exchange(&mut self, request: &FetchRequest<'static>) -> (ErrorCode, i32, Vec<Fetched>) {
         self.client.send(self.version, request);
         let (response, frame) = self.client.receive::<FetchResponse>(self.version);
@@ -304,4 +323,83 @@ fn a_topic_made_anew_is_another_topic_to_the_session() {
     let (_, _, all) = session.exchange(&request);
     let codes: Vec<ErrorCode> = all.iter().map(|it| it.response.error_code).collect();
     assert!(codes.contains(&ErrorCode::NONE) && codes.contains(&replaced));
+}
+
+#[test]
+fn min_bytes_are_summed_over_the_partitions_of_all_shards() {
+    const APPENDS: usize = 160;
+    let (mut session, _) = Session::open("session-min-bytes", FETCH, 4);
+    session.begin_wait(APPENDS * batch(&["a"]).len());
+    let mut producer = broker::shared().client();
+    for count in 0..APPENDS {
+        producer.append(&session.topic, count as i32 % 4, batch(&["a"]));
+    }
+    let counts = session
+        .end_wait()
+        .into_iter()
+        .map(|fetched| values(fetched.records).len());
+    assert_eq!(counts.collect::<Vec<_>>(), [APPENDS / 4; 4]);
+}
+
+#[test]
+fn a_forgotten_partition_does_not_end_a_wait() {
+    let (mut session, _) = Session::open("session-forgotten-wait", FETCH, 2);
+    session.expect(&[], &[0], &[]);
+    session.begin_wait(1);
+    session.append(0, "forgotten");
+    session.append(1, "wanted");
+    let all = session.end_wait();
+    assert_eq!(all.len(), 1);
+    assert_eq!(values(all[0].records), ["wanted"]);
+}
+
+#[test]
+fn an_idle_partition_reports_its_new_log_start_offset() {
+    let (mut session, _) = Session::open("session-log-start", FETCH, 2);
+    session.append(0, "a");
+    session.expect(&[(0, 1)], &[], &[(0, &[])]);
+    crate::delete_records::delete(&mut broker::shared().client(), &session.topic, 1);
+    let (_, _, all) = session.ask(&[], &[]);
+    assert_eq!(all.len(), 1);
+    assert_eq!(
+        (
+            all[0].response.log_start_offset,
+            all[0].response.high_watermark
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn deleting_an_idle_partition_ends_a_wait() {
+    let (mut session, _) = Session::open("session-deleted-wait", FETCH, 1);
+    session.begin_wait(1);
+    crate::delete_topics::delete(&session.topic.name);
+    assert_ne!(session.end_wait()[0].response.error_code, ErrorCode::NONE);
+}
+
+#[test]
+fn a_new_epoch_of_the_same_leader_fences_a_waiting_fetch() {
+    let three = crate::three::Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    let clients = [-1, 0].map(|session_epoch| {
+        let mut request = FetchRequest {
+            session_epoch,
+            min_bytes: 1,
+            max_wait_ms: i32::MAX,
+            ..fetch_request(&topic, &[(0, 0)])
+        };
+        request.topics[0].partitions[0].current_leader_epoch = 0;
+        let mut client = three.client(1);
+        client.send(FETCH, &request);
+        client
+    });
+    three.move_to(&topic, &[1]);
+    for mut client in clients {
+        let (response, _) = client.receive::<FetchResponse>(FETCH);
+        assert_eq!(
+            response.responses[0].partitions[0].error_code,
+            ErrorCode::FENCED_LEADER_EPOCH
+        );
+    }
 }

@@ -202,20 +202,18 @@ fn a_topic_that_cannot_be_made_is_no_coordinator() {
 fn every_version_refuses_other_coordinators_and_says_why() {
     let mut client = broker::of_groups().client();
     for version in 1..=FIND {
-        // 1 transactional ids; from version 6 on 2 share partitions; nothing else.
-        for key_type in [1, 2, 3, -1] {
-            // Codes after which clients give up; before version 3 librdkafka does for this one only.
+        // From version 6 on, 2 stands for share partitions.
+        for key_type in [2, 3, -1] {
+            // Codes after which clients give up.
             let expected = match (key_type, version) {
-                (1, ..=2) => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-                (1, _) | (2, 6..) => ErrorCode::UNSUPPORTED_VERSION,
+                (2, 6..) => ErrorCode::UNSUPPORTED_VERSION,
                 _ => ErrorCode::INVALID_REQUEST,
             };
             for found in ask(&mut client, version, key_type, &["a", "b"]) {
                 assert_eq!(found.error_code, expected);
                 assert_eq!((found.node_id, found.port), (-1, -1));
                 assert_eq!(&*found.host, "");
-                let why = found.error_message.expect("a reason");
-                assert_eq!(why.contains("does not serve transactions"), key_type == 1);
+                assert!(found.error_message.is_some());
             }
         }
     }

@@ -174,29 +174,6 @@ fn tombstones_stay_until_all_replicas_are_in_the_isr() {
 }
 
 #[test]
-fn a_lagging_replica_keeps_its_log_if_unclean_elections_are_enabled() {
-    let mut settings = EAGER_CLEANER.to_vec();
-    settings.push("unclean.leader.election.enable=true");
-    let mut three = Three::start(&settings);
-    let topic = three.topic_on("t", &[1, 2]);
-    let mut client = three.client(1);
-    for key in ["a", "b", "c"] {
-        put(&mut client, &topic, key, Some("value"));
-    }
-    let directory = three.broker(2).partition(&topic, 0);
-    three.take(2).stop();
-    wait_for_isr(&three, 1, &topic, 1);
-    put(&mut client, &topic, "filler", Some("outdated"));
-    compact_away(&three, &topic, &[1], "outdated");
-    three.start_broker(2);
-    wait_for_isr(&three, 1, &topic, 2);
-    for entry in fs::read_dir(directory.parent().unwrap()).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(!name.ends_with("-stray"), "the log was discarded: {name}");
-    }
-}
-
-#[test]
 fn a_deleted_key_does_not_return_with_a_restored_replica() {
     let mut three = Three::start(&EAGER_CLEANER);
     let topic = three.topic_on("t", &[1, 2]);
@@ -219,6 +196,78 @@ fn a_deleted_key_does_not_return_with_a_restored_replica() {
     three.move_to(&topic, &[2]);
     assert!(serves(&mut three.client(2), &topic, "kept"));
     assert!(!serves(&mut three.client(2), &topic, "deleted"));
+}
+
+fn unclean_election_during_a_recopy_keeps_old_keys(restarts: bool) {
+    let mut three = Three::start(
+        &[
+            &EAGER_CLEANER[..],
+            &[
+                "replica.fetch.max.bytes=1",
+                "unclean.leader.election.enable=true",
+            ],
+        ]
+        .concat(),
+    );
+    let topic = three.topic_on("t", &[2, 3]);
+    let mut client = three.client(2);
+    // The first batch of the copy exhausts the throttle, which then stalls it.
+    put(&mut client, &topic, "large", Some(&"x".repeat(900_000)));
+    put(&mut client, &topic, "shared", Some("old value"));
+    three.take(3).stop();
+    put(&mut client, &topic, "shared", Some("superseded"));
+    let is_served = || {
+        put(&mut client, &topic, "shared", Some("new value"));
+        serves(&mut client, &topic, "superseded")
+    };
+    until(is_served, |is_served| !is_served);
+    let mut admin = three.client(1);
+    set(
+        &mut admin,
+        TOPIC,
+        "t",
+        "leader.replication.throttled.replicas",
+        "*",
+    );
+    set(
+        &mut client,
+        BROKER,
+        "2",
+        "leader.replication.throttled.rate",
+        "1000",
+    );
+    three.start_broker(3);
+    until(
+        || three.broker(3).said(),
+        |log| log.contains("-outdated-stray"),
+    );
+    if restarts {
+        three.take(3).kill();
+    }
+    three.take(2).kill();
+    if restarts {
+        three.start_broker(3);
+    }
+    three.wait_for_leader(&topic, 3);
+    let mut client = three.client(3);
+    until(
+        || client.fetch(&topic, 0, 0).response.high_watermark,
+        |offset| *offset == 2,
+    );
+    assert!(serves(&mut client, &topic, "old value"));
+    put(&mut client, &topic, "later", Some("later"));
+    three.start_broker(2);
+    wait_for_isr(&three, 3, &topic, 2);
+}
+
+#[test]
+fn unclean_election_during_a_recopy_restores_the_old_log() {
+    unclean_election_during_a_recopy_keeps_old_keys(false);
+}
+
+#[test]
+fn outdated_log_is_restored_after_a_restart() {
+    unclean_election_during_a_recopy_keeps_old_keys(true);
 }
 
 #[test]

@@ -98,21 +98,30 @@ fn an_idempotent_producer_that_asks_again_gets_a_new_id() {
 }
 
 #[test]
-fn transactional_producers_are_told_that_there_is_no_coordinator() {
-    let mut client = broker::shared().client();
+fn transactional_id_keeps_its_producer_id_and_bumps_its_epoch() {
+    let directory = broker::Directory::new();
+    let broker = broker::Broker::start(&directory, &crate::end_txn::SMALL);
+    let mut first = crate::transactor::Transactor::new(&broker, "t");
+    assert_eq!(first.epoch, 0);
     for version in versions(ApiKey::INIT_PRODUCER_ID) {
         for (name, expected) in [
-            ("t", ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-            ("", ErrorCode::INVALID_REQUEST),
+            ("t", (ErrorCode::NONE, first.id, version + 1)),
+            ("", (ErrorCode::INVALID_REQUEST, -1, -1)),
         ] {
             let request = InitProducerIdRequest {
                 transactional_id: Some(name.into()),
                 transaction_timeout_ms: 1000,
                 ..Default::default()
             };
-            let response: InitProducerIdResponse = client.call(version, &request);
-            assert_eq!(response.error_code, expected);
-            assert_eq!((response.producer_id, response.producer_epoch), (-1, -1));
+            let response: InitProducerIdResponse = first.client.call(version, &request);
+            assert_eq!(
+                (
+                    response.error_code,
+                    response.producer_id,
+                    response.producer_epoch
+                ),
+                expected
+            );
         }
     }
 }

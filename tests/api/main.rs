@@ -5,6 +5,8 @@
 //! topics of its own name. Where a time is checked the bounds are generous upwards, because the
 //! machine may be busy, and exact downwards, because a broker is never early.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -44,9 +46,11 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod describe_user_scram_credentials;
 mod dynamic_settings;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod fetch_sessions;
 mod find_coordinator;
@@ -67,6 +71,7 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
 mod log_files;
 mod members;
 mod metadata;
@@ -97,5 +102,10 @@ mod shards;
 mod stats;
 mod sync_group;
 mod three;
+mod transactional_produce;
+mod transactor;
+mod txn_commands;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|node|java|java-versions|connect|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|node|java|java-versions|connect|spring|flink|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -123,13 +123,20 @@ setup_java_versions() { jars_of_versions java-versions versions.sha256 kafka-cli
 # The brokers from which a data directory comes.
 setup_kafka_versions() { jars_of_versions kafka-versions kafka-versions.sha256 kafka_2.13; }
 
-setup_connect() {
+# application_jars NAME: the dependencies of java/NAME.pom.xml, pinned by java/NAME.sha256.
+application_jars() {
     setup_java
-    pinned connect connect.sha256 && return
-    rm -rf "$CACHE/connect"
-    copy_jars connect connect.pom.xml
-    pinned connect connect.sha256 || fail "the jars are not the pinned ones"
+    pinned "$1" "$1.sha256" && return
+    rm -rf "${CACHE:?}/$1"
+    copy_jars "$1" "$1.pom.xml"
+    pinned "$1" "$1.sha256" || fail "the jars are not the pinned ones"
 }
+
+setup_connect() { application_jars connect; }
+
+setup_spring() { application_jars spring; }
+
+setup_flink() { application_jars flink; }
 
 setup_node() {
     need node nodejs

@@ -225,7 +225,7 @@ class Writer(Told):
 class Reader(Seen):
     """Reads everything there is, from the beginning."""
 
-    def __init__(self, name: str, bootstrap: str, topic: str, partitions: int):
+    def __init__(self, name: str, bootstrap: str, topic: str, partitions: int, **settings: Any):
         super().__init__(name, [{} for _ in range(partitions)])
         self.is_over = False
         self.consumer = Consumer({
@@ -238,6 +238,7 @@ class Reader(Seen):
             "reconnect.backoff.max.ms": 1000,
             "topic.metadata.refresh.interval.ms": 5000,
             "log_level": 0,
+            **settings,
         })
         self.consumer.assign([TopicPartition(topic, it, 0) for it in range(partitions)])
         self.thread = threading.Thread(target=self.read, daemon=True)

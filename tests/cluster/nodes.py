@@ -177,6 +177,7 @@ class Cluster:
         **properties: str,
     ):
         self.id = urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
+        self.format_arguments: list[str] = []
         count = controllers + len(brokers)
         hosts = hosts or ["127.0.0.1"] * count
         *ports, quorum_port = free_ports(count + 1)
@@ -228,7 +229,7 @@ class Cluster:
         node.command()
         path = str(node.directory / "server.properties")
         arguments = ["format", "--ignore-formatted", "-t", self.id, "-c", path] + (["--release-version", release] if release else [])
-        tool("kafka.tools.StorageTool", *arguments)
+        tool("kafka.tools.StorageTool", *arguments, *self.format_arguments)
 
     def start(self) -> None:
         kafkas = [it for it in self.brokers if it.kind == "kafka"]

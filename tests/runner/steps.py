@@ -19,7 +19,7 @@ BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
-    python-older python-oldest valgrind""".split()
+    python-older python-oldest valgrind spring flink""".split()
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -60,8 +60,8 @@ def source_checks(level: Level) -> Iterator[Step]:
     for name in sorted(targets - {"api", "sim"}):
         yield rust(name, f"--test {name}", share=HEAVY)
     seeds, fresh, clusters = [(200, 50, 60), (1000, 100, 300), (1000, 1000, 3000)][level]
-    yield rust("sim", "--test sim -- --nocapture", f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters}",
-               nice=IDLE)
+    counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 100, 5000)[level]}"
+    yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --exclude perf --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
@@ -126,6 +126,26 @@ def groups() -> Iterator[Step]:
             yield suite(f"groups/{name}", level, share, toolchains, f"tests/clients/groups.sh {name}")
 
 
+def transactions(level: Level) -> Iterator[Step]:
+    kills = [3, 5, 50][level]
+    for name, first_level, share, toolchains, arguments in [
+        ("libraries", DEFAULT, HEAVY, "java", "libraries java librdkafka"),
+        ("other-libraries", CI, LIGHT, "go node", "libraries franz-go sarama kafka-go aiokafka kafkajs"),
+        ("spring", FULL, HEAVY, "spring", "libraries spring"),
+        *((f"version-{n}", FULL, HEAVY, "java", f"libraries java --transaction-version {n}") for n in (0, 1)),
+        ("bank", DEFAULT, HEAVY, "go", f"bank one --kills {kills}"),
+        ("bank-mixed", CI, WHOLE, "go java", f"bank mixed --kills {50 if level == FULL else 1}"),
+        ("bank-three", FULL, WHOLE, "go", "bank three"),
+        ("bank-migration", FULL, WHOLE, "go java", "bank migration --kills 10"),
+        ("directory", FULL, WHOLE, "java", "directory"),
+        *((name, FULL, WHOLE, "java", f"application {name}") for name in ("relay", "streams")),
+        ("connect", FULL, WHOLE, "connect", "application connect"),
+        *((name, FULL, WHOLE, "flink", f"application {name}") for name in ("flink", "flink-pooling")),
+    ]:
+        command = f"tests/transactions/run {arguments}"
+        yield suite(f"transactions/{name}", first_level, share, f"python {toolchains}", command)
+
+
 def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     def size(short: object, full: object) -> object:
         return full if level == FULL else short
@@ -141,7 +161,12 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("load", DEFAULT, HEAVY, "go",
                 f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")
     yield Step("load/checker", go_test("./cmd/load"), needs=("setup/go",), share=LIGHT)
+    yield suite("bench/loads", DEFAULT, LIGHT, "", "tests/cluster/bench Inputs Loads")
+    yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults")
+    yield suite("bench/kafka", FULL, HEAVY, "java", "tests/cluster/bench ApacheKafka")
     yield suite("monitoring", DEFAULT, HEAVY, "prometheus", "tests/monitoring.sh")
+    yield suite("proofs/tls", DEFAULT, HEAVY, "", "tests/proofs/tls Records Refusals Metrics")
+    yield suite("proofs/tls-operations", CI, HEAVY, "", "tests/proofs/tls Reloads ConnectionRates Replication")
     yield suite("proofs/zero-copy", DEFAULT, HEAVY, "", "tests/proofs/zero_copy")
     yield suite("proofs/append-uring", DEFAULT, HEAVY, "", f"tests/proofs/append_uring {size(32, 512)}")
     yield suite("proofs/full-disk", DEFAULT, HEAVY, "", "tests/proofs/full_disk")
@@ -149,15 +174,18 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
     yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
-    yield suite("walk", CI, WHOLE, "java kcat prometheus", "tests/walk")
+    yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"
     yield suite("cluster/mixed", DEFAULT, WHOLE, f"kcat python java {size('', all_clients)}",
                 f"tests/cluster/mixed {size('--controllers 1 kcat confluent-kafka', '')}")
     yield suite("cluster/migration", CI, WHOLE, "java python",
                 f"tests/cluster/migration {size('--controllers 1 --seconds 1', '--controllers 3')}")
+    yield suite("cluster/migration-secured", FULL, WHOLE, "java python",
+                "tests/cluster/migration --secured --controllers 1 --seconds 2")
     yield suite("compare-tools", CI, WHOLE, "go kcat java", "tests/clients/compare-tools.sh")
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
+    yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
     yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")
     yield suite("kafka-go-suite", FULL, WHOLE, "go java", "tests/clients/kafka-go-suite.sh")
@@ -171,6 +199,8 @@ def measurements(level: Level) -> Iterator[Step]:
     yield Step("perf/unit", test, CI, ("build/perf-tests",), WHOLE, reads="debug")
     figures = "tests/cluster/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
     yield suite("perf/cluster", CI, WHOLE, "python", figures, "build/perf")
+    workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
+    yield suite("perf/workloads", FULL, WHOLE, "java", workloads)
     yield suite("perf/smoke", CI, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {[20, 20, 300][level]}", exclusive=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
@@ -180,7 +210,7 @@ def measurements(level: Level) -> Iterator[Step]:
 
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
-    suites = [*groups(), *clients(), *systems(level, against_kafka)]
+    suites = [*groups(), *clients(), *transactions(level), *systems(level, against_kafka)]
     return [*prerequisites(), *source_checks(level), *suites, *measurements(level)]
 
 

@@ -1,5 +1,6 @@
 //! A consumer: reads partitions from their start on, with long polls, jumping back now and then. What
 //! it is answered must be whole batches from the offset asked for on, contiguous, committed, in time.
+//! In a fetch session, a partition that a response leaves out is checked as if its last offsets had been repeated.
 
 use crate::conversation::{Answer, Conversation, News};
 use crate::history::{History, Partition, Phase};
@@ -8,8 +9,8 @@ use crate::random::Random;
 use crate::records;
 use crate::world::{Actor, Stage};
 use millstream::wire::{
-    ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
-    Records,
+    ErrorCode, FetchForgotten, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchTopic, Records,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -97,6 +98,17 @@ pub struct Consumer {
     history: Rc<RefCell<History>>,
     conversation: Conversation<Vec<Ask>>,
     positions: BTreeMap<Partition, Position>,
+    session: Option<Session>,
+}
+
+/// The client's side of an incremental fetch session.
+#[derive(Default)]
+struct Session {
+    id: i32,
+    epoch: i32,
+    /// The fetch offsets that the broker has.
+    offsets: BTreeMap<Partition, i64>,
+    high_watermarks: BTreeMap<Partition, i64>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -120,7 +132,10 @@ struct Ask {
 impl Consumer {
     /// A consumer of all partitions.
     pub fn new(client: u32, options: ConsumerOptions, history: Rc<RefCell<History>>) -> Consumer {
+        // Two thirds of the versions that have sessions, by name and by topic id.
+        let has_session = options.version >= 7 && options.version % 3 != 1 && !options.auditor;
         Consumer {
+            session: has_session.then(Session::default),
             client,
             options,
             conversation: Conversation::new(format!("consumer-{client}")),
@@ -207,7 +222,31 @@ impl Consumer {
             });
         }
         let mut topics: Vec<(usize, Vec<FetchPartition>)> = Vec::new();
+        let mut forgotten = Vec::new();
+        if let Some(session) = &mut self.session
+            && asks.len() > 1
+            && stage.random.percent(self.options.jump_percent)
+        {
+            // Pauses a partition for one request.
+            let paused = asks
+                .remove(stage.random.below(asks.len() as u64) as usize)
+                .partition;
+            session.high_watermarks.remove(&paused);
+            if session.offsets.remove(&paused).is_some() {
+                let topic = &history.topics[paused.topic];
+                forgotten.push(FetchForgotten {
+                    topic: topic.name.as_str().into(),
+                    topic_id: topic.id.expect("known before consuming"),
+                    partitions: vec![paused.index],
+                });
+            }
+        }
         for ask in &asks {
+            if let Some(session) = &mut self.session
+                && session.offsets.insert(ask.partition, ask.offset) == Some(ask.offset)
+            {
+                continue;
+            }
             if topics
                 .last()
                 .is_none_or(|(topic, _)| *topic != ask.partition.topic)
@@ -223,6 +262,9 @@ impl Consumer {
             });
         }
         let request = FetchRequest {
+            session_id: self.session.as_ref().map_or(0, |session| session.id),
+            session_epoch: self.session.as_ref().map_or(-1, |session| session.epoch),
+            forgotten_topics_data: forgotten,
             max_wait_ms: self.options.max_wait_ms,
             min_bytes: self.options.min_bytes,
             max_bytes: self.options.max_bytes,
@@ -243,10 +285,44 @@ impl Consumer {
 
     /// Checks an answer; how many bytes of records it had.
     fn answered(&mut self, answer: &Answer<Vec<Ask>>, slow: bool, stage: &mut Stage<'_>) -> usize {
-        let asks = &answer.asked.what;
+        let mut asks = answer.asked.what.clone();
         let body: FetchResponse<'_> = answer.body();
         assert!(body.error_code.is_none(), "{:?}", body.error_code);
-        let results = self.in_order(&body, answer.asked.version);
+        let mut omitted = Vec::new();
+        let mut results = self.in_order(&body, answer.asked.version);
+        if let Some(session) = &mut self.session {
+            assert_ne!(body.session_id, 0, "the session continues");
+            (session.id, session.epoch) = (body.session_id, session.epoch + 1);
+            for (partition, result) in &results {
+                session
+                    .high_watermarks
+                    .insert(*partition, result.high_watermark);
+            }
+            let rank = |ask: &Ask| {
+                results
+                    .iter()
+                    .position(|(partition, _)| *partition == ask.partition)
+            };
+            asks.sort_by_key(|ask| rank(ask).unwrap_or(usize::MAX));
+            for ask in asks.iter().filter(|ask| rank(ask).is_none()) {
+                let known = session.high_watermarks.get(&ask.partition);
+                let unchanged = FetchPartitionResponse {
+                    high_watermark: *known
+                        .expect("a partition that joins a session is in the response"),
+                    records: Records::Range {
+                        start: 0,
+                        length: 0,
+                    },
+                    ..Default::default()
+                };
+                omitted.push((ask.partition, unchanged));
+            }
+            results.extend(
+                omitted
+                    .iter()
+                    .map(|(partition, result)| (*partition, result)),
+            );
+        }
         assert_eq!(
             results
                 .iter()
@@ -282,7 +358,7 @@ impl Consumer {
             }
         }
         if !failed {
-            self.check_time(answer, asks, taken, slow);
+            self.check_time(answer, &asks, taken, slow);
         } else if self.conversation.is_open() {
             self.conversation.close(false, stage);
             let wait_us = stage.random.magnitude(1_000, 100_000);
@@ -444,6 +520,9 @@ impl Actor for Consumer {
         let mut empty = false;
         for answer in answers {
             empty = self.answered(&answer, slow, stage) == 0;
+        }
+        if let (News::Connected, Some(session)) = (&news, &mut self.session) {
+            *session = Session::default();
         }
         match news {
             // One that does not let the broker wait waits itself, or it would do nothing else.

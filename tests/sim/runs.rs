@@ -29,13 +29,14 @@ const KEPT: [u64; 2] = [
     502303692,
 ];
 
-const MUTATIONS: [Mutation; 11] = [
+const MUTATIONS: [Mutation; 12] = [
     Mutation::ShortWriteNotResumed,
     Mutation::AcknowledgedBeforeWritten,
     Mutation::HighWatermarkEarly,
     Mutation::WrongOffsetPatched,
     Mutation::FlushNotAwaited,
     Mutation::LostWakeUp,
+    Mutation::SessionNotNotified,
     Mutation::RepliesSwapped,
     Mutation::StaleIndex,
     Mutation::CommittedBeforeWritten,

@@ -136,7 +136,7 @@ impl Plan {
             .collect();
         Plan {
             seed,
-            shards: random.between(1, 4) as u16,
+            shards: [1, 1, 2, 2, 3, 3, 4, 4, 8, 16][random.below(10) as usize],
             settings: {
                 let mut settings = pairs(&[(
                     "log.flush.offset.checkpoint.interval.ms",

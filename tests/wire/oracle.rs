@@ -29,6 +29,8 @@ const SAME_LAYOUT: &[(&str, i16, i16)] = &[
     ("BrokerHeartbeatResponse", 2, 1),
     // KIP-1331 only added a field to the response.
     ("DeleteGroupsRequest", 3, 2),
+    // KIP-1228 only added a field to the request.
+    ("WriteTxnMarkersResponse", 2, 1),
 ];
 
 /// Versions with fields that kafka-protocol 0.18 lacks, newer than it or gone before it: their bytes are in
@@ -43,6 +45,9 @@ const UNKNOWN_TO_ORACLE: &[(&str, i16)] = &[
     ("OffsetFetchRequest", 10),
     ("DeleteGroupsResponse", 3),
     ("BrokerHeartbeatRequest", 2),
+    ("WriteTxnMarkersRequest", 2),
+    ("TxnOffsetCommitRequest", 6),
+    ("TxnOffsetCommitResponse", 6),
 ];
 
 /// Messages whose first field must repeat their version; the oracle goes by that field from there on.
@@ -183,6 +188,26 @@ fn the_message_about_a_group_that_is_not_deleted_stands_where_kafkas_schema_says
     response.encode(&mut writer, 3).unwrap();
     let bytes = b"\0\0\0\0\x03\x02g\0\x44\x02m\0\x02g\0\x44\0\0\0";
     assert_eq!(writer.finish().0[..], bytes[..]);
+}
+
+#[test]
+fn newest_transaction_messages_match_kafkas_schemas() {
+    let producer = [0, 0, 0, 0, 0, 0, 0, 7, 0, 3];
+    let bytes = [&[2][..], &producer, &[1, 1, 0, 0, 0, 9, 2, 0, 0]].concat();
+    let request = WriteTxnMarkersRequest::decode(&mut Reader::new([&bytes[..]]), 2).unwrap();
+    let marker = &request.markers[0];
+    assert_eq!(
+        (marker.coordinator_epoch, marker.transaction_version),
+        (9, 2)
+    );
+
+    let topics = b"\x020123456789abcdef\x01\0\0";
+    let bytes = [&b"\x02t\x02g"[..], &producer, b"\0\0\0\x05\x02m\0", topics].concat();
+    let request = TxnOffsetCommitRequest::decode(&mut Reader::new([&bytes[..]]), 6).unwrap();
+    assert_eq!(&request.topics[0].topic_id.0, b"0123456789abcdef");
+    let bytes = [&[0; 4][..], topics].concat();
+    let response = TxnOffsetCommitResponse::decode(&mut Reader::new([&bytes[..]]), 6).unwrap();
+    assert_eq!(&response.topics[0].topic_id.0, b"0123456789abcdef");
 }
 
 #[test]

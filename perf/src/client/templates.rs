@@ -4,11 +4,13 @@
 use crate::batch::{Codec, Record, RecordSet};
 use crate::client::Outgoing;
 use crate::clock;
-use crate::corpus::{Random, Source};
+use crate::corpus::Source;
 use crate::load::{Producers, Set, Spread};
 use crate::wire;
+use bytes::Bytes;
+use millstream_bench::random::Random;
+use millstream_client::partitioner::murmur2;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// A frame of up to this many bytes is copied whole, so that several leave with one call.
 const COPIED_BYTES_MAX: usize = 16 << 10;
@@ -20,7 +22,7 @@ const KEY_BYTES: usize = 16;
 /// One Produce request.
 pub struct Template {
     head: Vec<u8>,
-    tail: Arc<[u8]>,
+    tail: Bytes,
     /// Whether it has one partition, which is patched.
     is_for_any: bool,
     /// Where its record sets begin.
@@ -86,7 +88,7 @@ impl Templates {
                 set.stamp(prefix, to.meant_ns, wall_ms);
             }
         }
-        outgoing.share(&template.tail, 0);
+        outgoing.share(template.tail.clone());
     }
 }
 
@@ -121,7 +123,7 @@ impl Maker {
         wire::set_length(&mut head, total);
         Template {
             head,
-            tail: set.bytes[copied..].into(),
+            tail: Bytes::copy_from_slice(&set.bytes[copied..]),
             is_for_any: true,
             records: set.records.into(),
             bytes: set.bytes.len() as u64,
@@ -147,7 +149,11 @@ impl Maker {
         };
         let mut by_partition: BTreeMap<i32, Vec<(String, Vec<u8>)>> = BTreeMap::new();
         for _ in 0..count {
-            let key = format!("{:0width$}", self.random.next() % keys, width = KEY_BYTES);
+            let key = format!(
+                "{:0width$}",
+                self.random.next_u64() % keys,
+                width = KEY_BYTES
+            );
             let hash = murmur2(key.as_bytes()) & 0x7fff_ffff;
             let value = self.source.take(value_bytes);
             let records = by_partition.entry(hash as i32 % partitions).or_default();
@@ -169,7 +175,7 @@ impl Maker {
         wire::set_length(&mut head, total);
         Template {
             head,
-            tail: Arc::new([]),
+            tail: Bytes::new(),
             is_for_any: false,
             records: count as u64,
             bytes: sets.iter().map(|(_, set)| set.bytes.len() as u64).sum(),
@@ -178,35 +184,11 @@ impl Maker {
     }
 }
 
-/// The hash by which Java's producer chooses a partition.
-pub fn murmur2(key: &[u8]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let mut hash = 0x9747_b28c ^ key.len() as u32;
-    let mut words = key.chunks_exact(4);
-    for word in &mut words {
-        let mut word = u32::from_le_bytes(word.try_into().expect("four bytes")).wrapping_mul(M);
-        word ^= word >> 24;
-        hash = hash.wrapping_mul(M) ^ word.wrapping_mul(M);
-    }
-    let rest = words.remainder();
-    if !rest.is_empty() {
-        let rest = rest
-            .iter()
-            .rev()
-            .fold(0, |all, byte| all << 8 | u32::from(*byte));
-        hash = (hash ^ rest).wrapping_mul(M);
-    }
-    hash ^= hash >> 13;
-    hash = hash.wrapping_mul(M);
-    hash ^ hash >> 15
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::batch::{self, Header};
     use crate::corpus::Corpus;
-    use bytes::Bytes;
     use kafka_protocol::messages::{ProduceRequest, RequestHeader};
     use kafka_protocol::protocol::Decodable;
     use std::io::Read;

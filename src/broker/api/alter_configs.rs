@@ -4,6 +4,7 @@
 use super::{Context, Head, Pending, Progress, forwarded};
 use crate::io::Pieces;
 use crate::metadata::{ConfigChange, ConfigEdit, ConfigStep, Refusal, Resource};
+use crate::security::Operation;
 use crate::shard::{self, AdminAnswer, AdminAsk, Ask};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::{
@@ -56,7 +57,7 @@ pub(super) fn begin(
             .and_then(|()| check_resource(context, &named))
             .and_then(|()| match named.kind {
                 Resource::BROKER_LOGGER => Err(unknown_kind(named.kind)),
-                _ => Ok(()),
+                _ => authorize(context, &named),
             })
             .map(|()| {
                 let values =
@@ -196,6 +197,19 @@ pub(super) fn check_resource(context: &Context<'_>, resource: &Resource) -> Resu
         },
         kind => Err(unknown_kind(kind)),
     }
+}
+
+/// A forwarded change is authorized by the controller. A broker's settings are authorized here as well, because
+/// validating them reveals facts about this machine.
+pub(super) fn authorize(context: &Context<'_>, resource: &Resource) -> Result<(), Refusal> {
+    if forwarded::has_others(context)
+        && !matches!(resource.kind, Resource::BROKER | Resource::BROKER_LOGGER)
+    {
+        return Ok(());
+    }
+    context
+        .authorize_config(Operation::AlterConfigs, resource)
+        .map_err(|error| Refusal::new(error, error.message()))
 }
 
 fn unknown_kind(kind: i8) -> Refusal {

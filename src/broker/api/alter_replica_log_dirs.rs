@@ -25,6 +25,10 @@ pub(super) fn begin(
     let mut scatter = ScatterGather::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
+            context.audit_change(format_args!(
+                "requested a move of partitions {:?} of topic {:?} to {:?}",
+                topic.partitions, topic.name, dir.path
+            ));
             for index in &topic.partitions {
                 match target(context, &dir.path, &topic.name, *index) {
                     Err(error) => scatter.refuse(*index, error),

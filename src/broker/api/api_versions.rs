@@ -1,6 +1,6 @@
 //! ApiVersions: what this broker serves, and the features of the cluster.
 
-use super::{APIS, Api, Context, Head, Identity, Progress, quorum};
+use super::{APIS, Api, Context, Head, Identity, Progress, table};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::metadata::versions::FEATURES;
@@ -41,8 +41,9 @@ pub(super) fn begin(
         });
     let response = ApiVersionsResponse {
         api_keys: match context.is_for_controllers() {
-            true => quorum::served()
-                .map(|(key, versions)| row(key, versions))
+            true => table::of_controllers()
+                .iter()
+                .map(|api| row(api.key, api.advertised))
                 .collect(),
             false => APIS
                 .iter()

@@ -1,12 +1,12 @@
 //! ConsumerGroupDescribe: consumer groups and their members (KIP-848).
 
 use super::consumer_group_heartbeat::are_served;
-use super::describe_groups::GROUP_OPERATIONS;
 use super::{Context, Head, Progress, group_calls};
 use crate::group::{
     Call, ConsumerDescribe, ConsumerDescribed, ConsumerDescribedMember, DescribedTopic, Reply,
 };
 use crate::io::Pieces;
+use crate::security::{Operation, ResourceType};
 use crate::types::Few;
 use crate::wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DecodeError,
@@ -26,7 +26,7 @@ pub(super) fn begin(
         let refused = ConsumerDescribed::refused(ErrorCode::UNSUPPORTED_VERSION, None);
         let refused = groups
             .iter()
-            .map(|group| described_group(group, &refused, false));
+            .map(|group| described_group(context, group, &refused, false));
         return Ok(head.reply(&ConsumerGroupDescribeResponse {
             groups: refused.collect(),
             ..Default::default()
@@ -38,12 +38,12 @@ pub(super) fn begin(
         })
     });
     let calls: Vec<Call> = calls.collect();
-    let respond = move |_: &Context<'_>, head: &Head, replies: Few<Reply>| {
+    let respond = move |context: &Context<'_>, head: &Head, replies: Few<Reply>| {
         let described = groups.iter().zip(&replies).map(|(group, reply)| {
             let Reply::ConsumerDescribed(described) = reply else {
                 unreachable!("a description is not {reply:?}")
             };
-            described_group(group, described, with_operations)
+            described_group(context, group, described, with_operations)
         });
         head.reply(&ConsumerGroupDescribeResponse {
             groups: described.collect(),
@@ -54,10 +54,26 @@ pub(super) fn begin(
 }
 
 fn described_group<'a>(
+    context: &Context<'_>,
     group: &'a str,
     described: &'a ConsumerDescribed,
     with_operations: bool,
 ) -> DescribedConsumerGroup<'a> {
+    let mut topics = described
+        .members
+        .iter()
+        .flat_map(|member| member.assigned.iter().chain(&member.target));
+    if let Err(error_code) = topics.try_for_each(|topic| {
+        context.authorize(Operation::Describe, ResourceType::Topic, &topic.name)
+    }) {
+        let message = "The group is assigned a topic that the client may not describe.";
+        return DescribedConsumerGroup {
+            error_code,
+            error_message: Some(message.into()),
+            group_id: group.into(),
+            ..Default::default()
+        };
+    }
     DescribedConsumerGroup {
         error_code: described.error,
         error_message: described.message.as_deref().map(Into::into),
@@ -68,7 +84,9 @@ fn described_group<'a>(
         assignor_name: described.assignor.into(),
         members: described.members.iter().map(member).collect(),
         authorized_operations: match described.error {
-            ErrorCode::NONE if with_operations => GROUP_OPERATIONS,
+            ErrorCode::NONE if with_operations => {
+                context.authorized_operations(ResourceType::Group, group)
+            }
             _ => i32::MIN,
         },
     }

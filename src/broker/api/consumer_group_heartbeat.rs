@@ -5,6 +5,7 @@ use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, ConsumerBeat, ConsumerHeartbeat, Partitions, Reply};
 use crate::io::Pieces;
 use crate::metadata::GROUP_VERSION;
+use crate::security::{Operation, ResourceType};
 use crate::types::{PartitionIndex, Uuid};
 use crate::wire::{
     ConsumerGroupAssignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -20,6 +21,12 @@ pub(super) fn begin(
     if !are_served(context) {
         return Ok(head.reply(&ConsumerGroupHeartbeatResponse {
             error_code: ErrorCode::UNSUPPORTED_VERSION,
+            ..Default::default()
+        }));
+    }
+    if let Err(error_code) = authorize_subscription(context, &request) {
+        return Ok(head.reply(&ConsumerGroupHeartbeatResponse {
+            error_code,
             ..Default::default()
         }));
     }
@@ -43,8 +50,24 @@ pub(super) fn begin(
         client_host: context.session.client_host(),
         makes_its_id: head.version >= 1,
     };
-    let call = Call::ConsumerHeartbeat(beat);
+    let call = match context.topic_filter() {
+        Some(filter) => Call::RestrictedConsumerHeartbeat(beat, Box::new(filter)),
+        None => Call::ConsumerHeartbeat(beat),
+    };
     Ok(group_calls::make_one(context, head, call, respond))
+}
+
+fn authorize_subscription(
+    context: &Context<'_>,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), ErrorCode> {
+    let Some(topics) = &request.subscribed_topic_names else {
+        return Ok(());
+    };
+    context.authorize_group(Operation::Read, &request.group_id)?;
+    topics
+        .iter()
+        .try_for_each(|name| context.authorize(Operation::Describe, ResourceType::Topic, name))
 }
 
 /// Whether consumer groups are: by the broker's settings, and by the cluster's feature.

@@ -1,9 +1,11 @@
 //! CreatePartitions: handed to the shard that owns the metadata log, answered when every shard knows
 //! the new partitions.
 
-use super::{Context, Head, Pending, Progress};
+use super::create_topics::repeated;
+use super::{Context, Head, Pending, Progress, attribution};
 use crate::io::Pieces;
 use crate::metadata::MorePartitions;
+use crate::security::{Operation, ResourceType};
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::types::NodeId;
 use crate::wire::{
@@ -14,6 +16,7 @@ use crate::wire::{
 /// A request that waits for its partitions.
 pub struct CreatePartitions {
     head: Head,
+    denied: Vec<MorePartitions>,
 }
 
 pub(super) fn begin(
@@ -32,8 +35,16 @@ pub(super) fn begin(
                 .collect()
         }),
     });
+    // The controller rejects a repeated name as invalid for every caller.
+    let repeated = repeated(request.topics.iter().map(|topic| &*topic.name));
+    let (topics, denied) = topics.partition(|topic| {
+        repeated.contains(topic.name.as_str())
+            || context
+                .authorize(Operation::Alter, ResourceType::Topic, &topic.name)
+                .is_ok()
+    });
     let ask = AdminAsk::CreatePartitions {
-        topics: topics.collect(),
+        topics,
         validate_only: request.validate_only,
     };
     context
@@ -41,13 +52,17 @@ pub(super) fn begin(
         .asks
         .push((Context::CONTROLLER, Ask::Admin(ask)));
     Ok(Progress::Wait(Pending::CreatePartitions(
-        CreatePartitions { head: *head },
+        CreatePartitions {
+            head: *head,
+            denied,
+        },
     )))
 }
 
 impl CreatePartitions {
     /// The partitions are made, or refused.
-    pub(super) fn answered(self, answer: AdminAnswer) -> Progress {
+    pub(super) fn answered(mut self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
+        let answer = attribution::apply_throttle(context, &mut self.head, answer);
         let AdminAnswer::Grown(grown) = answer else {
             unreachable!("more partitions are answered by their results")
         };
@@ -63,8 +78,13 @@ impl CreatePartitions {
                 error_message: Some(refusal.message.as_str().into()),
             },
         });
+        let denied = self.denied.iter().map(|topic| CreatePartitionsResult {
+            name: topic.name.as_str().into(),
+            error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            error_message: None,
+        });
         let response = CreatePartitionsResponse {
-            results: results.collect(),
+            results: denied.chain(results).collect(),
             ..Default::default()
         };
         self.head.reply(&response)

@@ -1,15 +1,17 @@
 //! CreateTopics: handed to the shard that owns the metadata log, answered when every shard knows the
 //! new topics.
 
-use super::{Context, Head, Pending, Progress, internal_topics};
+use super::{Context, Head, Pending, Progress, attribution};
 use crate::config;
 use crate::io::Pieces;
-use crate::metadata::{CreatedTopic, NewTopic, Refusal};
+use crate::metadata::{CreatedTopic, METADATA_TOPIC_NAME, NewTopic, Refusal};
+use crate::security::{Operation, ResourceType};
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
+use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::{
     CreateTopicResult, CreateTopicResultConfig, CreateTopicsRequest, CreateTopicsResponse,
-    DecodeError,
+    DecodeError, ErrorCode,
 };
 
 /// A request that waits for its topics.
@@ -48,9 +50,10 @@ pub(super) fn begin(
             })
             .collect(),
     });
+    let repeated = repeated(request.topics.iter().map(|topic| &*topic.name));
     let (mut allowed, mut refused) = (Vec::new(), Vec::new());
     for topic in topics {
-        match internal_topics::check_creation(context, &topic.name) {
+        match authorize(context, &topic.name, &repeated) {
             Ok(()) => allowed.push(topic),
             Err(refusal) => refused.push((topic.name, Err(refusal))),
         }
@@ -69,9 +72,26 @@ pub(super) fn begin(
     })))
 }
 
+/// The names that occur more than once.
+pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a str>) -> SortedSet<&'a str> {
+    let mut seen = SortedSet::new();
+    names.filter(|name| !seen.insert(*name)).collect()
+}
+
+/// Repeated names and the metadata log pass: the controller rejects them as invalid for every caller.
+fn authorize(context: &Context<'_>, name: &str, repeated: &SortedSet<&str>) -> Result<(), Refusal> {
+    if repeated.contains(name) || name == METADATA_TOPIC_NAME {
+        return Ok(());
+    }
+    context
+        .authorize_topic_creation(name)
+        .map_err(|error| Refusal::new(error, "Authorization failed."))
+}
+
 impl CreateTopics {
     /// The topics are made, or refused.
-    pub(super) fn answered(self, context: &Context<'_>, answer: AdminAnswer) -> Progress {
+    pub(super) fn answered(mut self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
+        let answer = attribution::apply_throttle(context, &mut self.head, answer);
         let AdminAnswer::Created(created) = answer else {
             unreachable!("a creation is answered by its results")
         };
@@ -100,6 +120,15 @@ fn topic_result<'a>(
             configs: None,
             ..Default::default()
         },
+        Ok(topic) if !context.may(Operation::DescribeConfigs, ResourceType::Topic, name) => {
+            CreateTopicResult {
+                name: name.into(),
+                topic_id: topic.id,
+                topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                configs: Some(Vec::new()),
+                ..Default::default()
+            }
+        }
         Ok(topic) => {
             let configs = config::describe_topic(&topic.configs, context.config);
             let configs = configs.into_iter().map(|config| CreateTopicResultConfig {

@@ -1,25 +1,75 @@
-//! DeleteAcls: refused, filter by filter, as there is no authorizer.
+//! DeleteAcls: the controller applies the filters, so that they see every committed ACL.
 
-use super::create_acls::NO_AUTHORIZER;
-use super::{Context, Head, Progress};
+use super::create_acls::no_authorizer;
+use super::{Context, Head, Pending, Progress};
 use crate::io::Pieces;
+use crate::metadata::{Acl, Refusal};
+use crate::security::AclFilter;
+use crate::shard::{AdminAnswer, AdminAsk, Answer, Ask};
 use crate::wire::{
-    DecodeError, DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse, ErrorCode,
+    DecodeError, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
+    DeleteAclsResponse,
 };
 
 pub(super) fn begin(
-    _: &mut Context<'_>,
+    context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DeleteAclsRequest<'_> = head.decode(&frame)?;
-    let results = request.filters.iter().map(|_| DeleteAclsFilterResult {
-        error_code: ErrorCode::SECURITY_DISABLED,
-        error_message: Some(NO_AUTHORIZER.into()),
-        ..Default::default()
+    if context.config.authorizer.is_none() {
+        return Ok(respond(
+            head,
+            vec![Err(no_authorizer()); request.filters.len()],
+        ));
+    }
+    let filters = request.filters.into_iter().map(|filter| AclFilter {
+        resource_type: filter.resource_type_filter,
+        resource_name: filter.resource_name_filter.map(Into::into),
+        pattern_type: filter.pattern_type_filter,
+        principal: filter.principal_filter.map(Into::into),
+        host: filter.host_filter.map(Into::into),
+        operation: filter.operation,
+        permission: filter.permission_type,
     });
-    Ok(head.reply(&DeleteAclsResponse {
+    let ask = Ask::Admin(AdminAsk::DeleteAcls(filters.collect()));
+    context.asks.asks.push((Context::CONTROLLER, ask));
+    let head = *head;
+    Ok(Progress::Wait(Pending::boxed(
+        move |_, answer| match answer {
+            Answer::Admin(AdminAnswer::AclsDeleted(results)) => respond(&head, results),
+            answer => unreachable!("DeleteAcls did not request {answer:?}"),
+        },
+    )))
+}
+
+fn respond(head: &Head, results: Vec<Result<Vec<Acl>, Refusal>>) -> Progress {
+    let results = results.into_iter().map(|result| match result {
+        Ok(acls) => DeleteAclsFilterResult {
+            matching_acls: acls.into_iter().map(matching_acl).collect(),
+            ..Default::default()
+        },
+        Err(refusal) => DeleteAclsFilterResult {
+            error_code: refusal.code,
+            error_message: Some(refusal.message.into()),
+            matching_acls: Vec::new(),
+        },
+    });
+    head.reply(&DeleteAclsResponse {
         filter_results: results.collect(),
         ..Default::default()
-    }))
+    })
+}
+
+fn matching_acl(acl: Acl) -> DeleteAclsMatchingAcl<'static> {
+    DeleteAclsMatchingAcl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.into(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.into(),
+        host: acl.host.into(),
+        operation: acl.operation,
+        permission_type: acl.permission,
+        ..Default::default()
+    }
 }

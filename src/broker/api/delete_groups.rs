@@ -4,6 +4,7 @@
 use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, Delete, Reply};
 use crate::io::Pieces;
+use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedSet;
 use crate::types::Few;
 use crate::wire::{DecodeError, DeleteGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
@@ -17,6 +18,12 @@ pub(super) fn begin(
     let mut seen = SortedSet::new();
     let groups = request.groups_names.into_iter().map(String::from);
     let groups: Vec<String> = groups.filter(|group| seen.insert(group.clone())).collect();
+    for group in groups
+        .iter()
+        .filter(|group| context.may(Operation::Delete, ResourceType::Group, group))
+    {
+        context.audit_change(format_args!("requested the deletion of group {group:?}"));
+    }
     let calls = groups.iter().map(|group| {
         Call::Delete(Delete {
             group: group.clone(),

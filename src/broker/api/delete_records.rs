@@ -3,6 +3,7 @@
 use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, internal_topics, partition_of};
 use crate::io::Pieces;
+use crate::security::Operation;
 use crate::shard::{Answer, Ask, DeletePart};
 use crate::sorted::SortedMap;
 use crate::types::{Few, Offset};
@@ -30,18 +31,23 @@ pub(super) fn begin(
     }
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {
-        let topic = context.image.topic(&asked.name);
+        let topic = context.topic(Operation::Delete, &asked.name);
         for partition in &asked.partitions {
             let Some(offset) = offsets.remove(&(&*asked.name, partition.partition_index)) else {
                 continue;
             };
             let target = topic
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                 .and_then(|topic| partition_of(topic, partition.partition_index))
                 .and_then(|target| match internal_topics::is_internal(&asked.name) {
                     false => Ok(target),
                     true => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
                 });
+            if target.is_ok() {
+                let (name, index) = (&asked.name, partition.partition_index);
+                context.audit_change(format_args!(
+                    "requested the deletion of records of {name}-{index} before offset {offset}"
+                ));
+            }
             match target {
                 Err(error) => scatter.refuse(partition.partition_index, Err(error)),
                 Ok(target) => scatter.ask(target, |index| DeletePart {

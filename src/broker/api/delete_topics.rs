@@ -3,9 +3,9 @@
 //! A topic that a request names twice, or by a name and an id, stays: it may be a mistake, and a deletion
 //! cannot be undone.
 
-use super::{Context, Head, Pending, Progress};
+use super::{Context, Head, Pending, Progress, attribution};
 use crate::io::Pieces;
-use crate::metadata::Image;
+use crate::security::{Operation, ResourceType};
 use crate::shard::{AdminAnswer, AdminAsk, Ask, TopicName};
 use crate::sorted::SortedMap;
 use crate::types::Uuid;
@@ -26,7 +26,7 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DeleteTopicsRequest<'_> = head.decode(&frame)?;
-    let (topics, refused) = chosen(context.image, &request);
+    let (mut topics, mut refused) = chosen(context, &request);
     if !context.config.delete_topic_enable {
         let error = match head.version {
             3.. => ErrorCode::TOPIC_DELETION_DISABLED,
@@ -42,6 +42,13 @@ pub(super) fn begin(
         };
         return Ok(head.reply(&response));
     }
+    if !context.may_on_cluster(Operation::Delete) {
+        topics.retain(|topic| {
+            denial(context, topic)
+                .map(|result| refused.push(result))
+                .is_none()
+        });
+    }
     context.asks.asks.push((
         Context::CONTROLLER,
         Ask::Admin(AdminAsk::DeleteTopics { topics }),
@@ -52,9 +59,39 @@ pub(super) fn begin(
     })))
 }
 
+fn may_delete(context: &Context<'_>, name: &str) -> bool {
+    context.may_on_cluster(Operation::Delete)
+        || context.may(Operation::Delete, ResourceType::Topic, name)
+}
+
+/// The result for a topic that the caller cannot delete. Only Describe reveals its name, or that it does not exist.
+fn denial(context: &Context<'_>, topic: &TopicName) -> Option<DeleteTopicResult<'static>> {
+    let (name, id) = topic.parts();
+    let (name, error) = match name {
+        Some(name) => {
+            let topic = context.topic(Operation::Describe, name);
+            (
+                Some(name),
+                topic
+                    .and_then(|topic| context.authorize_topic(Operation::Delete, topic))
+                    .err()?,
+            )
+        }
+        None => {
+            let error = context.topic_by_id(Operation::Delete, id).err()?;
+            let name = context.image.topic_by_id(id).map(|topic| &*topic.name);
+            (
+                name.filter(|name| context.may(Operation::Describe, ResourceType::Topic, name)),
+                error,
+            )
+        }
+    };
+    Some(refuse(name, id, error, error.message()))
+}
+
 /// The topics that a request means to delete, and those on which it contradicts itself.
 fn chosen(
-    image: &Image,
+    context: &Context<'_>,
     request: &DeleteTopicsRequest<'_>,
 ) -> (Vec<TopicName>, Vec<DeleteTopicResult<'static>>) {
     let mut refused = Vec::new();
@@ -76,7 +113,11 @@ fn chosen(
     }
     let mut chosen = Vec::with_capacity(names.len() + ids.len());
     for (name, times) in names {
-        let id = image.topic(name).map(|topic| topic.id);
+        let id = context
+            .image
+            .topic(name)
+            .filter(|_| may_delete(context, name))
+            .map(|topic| topic.id);
         match id.and_then(|id| Some((id, ids.get_mut(&id)?))) {
             _ if times > 1 => wrong(Some(name), Uuid::ZERO, "Duplicate topic name."),
             Some((id, by_id)) => {
@@ -113,7 +154,8 @@ fn refuse(
 
 impl DeleteTopics {
     /// The topics are gone, or never were.
-    pub(super) fn answered(self, answer: AdminAnswer) -> Progress {
+    pub(super) fn answered(mut self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
+        let answer = attribution::apply_throttle(context, &mut self.head, answer);
         let AdminAnswer::Deleted(deleted) = answer else {
             unreachable!("a deletion is answered by its results")
         };

@@ -1,19 +1,68 @@
-//! DescribeAcls: there is no authorizer, and Kafka without one answers so. Clients that copy entries between
-//! clusters, such as MirrorMaker, then do without.
+//! DescribeAcls: the ACLs that this node enforces, by resource pattern. Without an authorizer the answer is
+//! SECURITY_DISABLED, which tools that copy ACLs between clusters expect.
 
 use super::{Context, Head, Progress};
 use crate::io::Pieces;
-use crate::wire::{DecodeError, DescribeAclsRequest, DescribeAclsResponse, ErrorCode};
+use crate::security::AclFilter;
+use crate::sorted::SortedMap;
+use crate::wire::{
+    AclDescription, DecodeError, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+    ErrorCode,
+};
 
 pub(super) fn begin(
-    _: &mut Context<'_>,
+    context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let _: DescribeAclsRequest<'_> = head.decode(&frame)?;
+    let request: DescribeAclsRequest<'_> = head.decode(&frame)?;
+    if context.config.authorizer.is_none() {
+        return Ok(head.reply(&DescribeAclsResponse {
+            error_code: ErrorCode::SECURITY_DISABLED,
+            error_message: Some("No Authorizer is configured on the broker".into()),
+            ..Default::default()
+        }));
+    }
+    let filter = AclFilter {
+        resource_type: request.resource_type_filter,
+        resource_name: request.resource_name_filter.map(Into::into),
+        pattern_type: request.pattern_type_filter,
+        principal: request.principal_filter.map(Into::into),
+        host: request.host_filter.map(Into::into),
+        operation: request.operation,
+        permission: request.permission_type,
+    };
+    let mut patterns: SortedMap<(i8, &str, i8), Vec<AclDescription<'_>>> = SortedMap::new();
+    for acl in context
+        .image
+        .acls()
+        .values()
+        .filter(|acl| filter.matches(acl))
+    {
+        let pattern = (
+            acl.resource_type,
+            acl.resource_name.as_str(),
+            acl.pattern_type,
+        );
+        patterns.entry(pattern).or_default().push(AclDescription {
+            principal: acl.principal.as_str().into(),
+            host: acl.host.as_str().into(),
+            operation: acl.operation,
+            permission_type: acl.permission,
+        });
+    }
+    let resources = patterns
+        .into_iter()
+        .map(
+            |((resource_type, name, pattern_type), acls)| DescribeAclsResource {
+                resource_type,
+                resource_name: name.into(),
+                pattern_type,
+                acls,
+            },
+        );
     Ok(head.reply(&DescribeAclsResponse {
-        error_code: ErrorCode::SECURITY_DISABLED,
-        error_message: Some("No Authorizer is configured on the broker".into()),
+        resources: resources.collect(),
         ..Default::default()
     }))
 }

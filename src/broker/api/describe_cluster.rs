@@ -9,9 +9,6 @@ use crate::wire::{
 /// The endpoints that brokers offer; the other kind, 2, is the controllers' (KIP-919).
 const BROKER_ENDPOINTS: i8 = 1;
 
-/// All that a client may do to the cluster where there is no authorizer (KIP-430).
-const CLUSTER_OPERATIONS: i32 = 1 << 5 | 1 << 7 | 1 << 8 | 1 << 9 | 1 << 10 | 1 << 11 | 1 << 12;
-
 pub(super) fn begin(
     context: &mut Context<'_>,
     head: &Head,
@@ -43,10 +40,8 @@ pub(super) fn begin(
         cluster_id: context.identity.cluster_id.as_ref().into(),
         controller_id: context.identity.node.0,
         brokers: brokers.collect(),
-        cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => CLUSTER_OPERATIONS,
-            false => i32::MIN,
-        },
+        cluster_authorized_operations: context
+            .cluster_operations(request.include_cluster_authorized_operations),
         ..Default::default()
     };
     Ok(head.reply(&response))

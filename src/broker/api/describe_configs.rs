@@ -5,6 +5,7 @@ use super::{Context, Head, Progress};
 use crate::config::{self, Entry, Source};
 use crate::io::Pieces;
 use crate::metadata::{self, Resource};
+use crate::security::Operation;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::{
@@ -93,6 +94,9 @@ fn entries(
         kind: resource.resource_type,
         name: name.to_string(),
     };
+    context
+        .authorize_config(Operation::DescribeConfigs, &named)
+        .map_err(|error| (error, error.message().to_owned()))?;
     let set = context.image.config(&named).map_or(&none, |set| &**set);
     match resource.resource_type {
         Resource::TOPIC => {

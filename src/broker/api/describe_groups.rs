@@ -1,17 +1,14 @@
 //! DescribeGroups: classic groups and their members.
 
-use super::metadata::operations;
 use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, Describe, Described, DescribedMember, Reply};
 use crate::io::Pieces;
+use crate::security::ResourceType;
 use crate::types::Few;
 use crate::wire::{
     DecodeError, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
     DescribedGroupMember, ErrorCode,
 };
-
-/// The operations that a client may do where there is no authorizer (KIP-430).
-pub(super) const GROUP_OPERATIONS: i32 = operations(&[3, 6, 8, 10, 11]);
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -31,12 +28,12 @@ pub(super) fn begin(
             })
         })
         .collect();
-    let respond = move |_: &Context<'_>, head: &Head, replies: Few<Reply>| {
+    let respond = move |context: &Context<'_>, head: &Head, replies: Few<Reply>| {
         let described = groups.iter().zip(&replies).map(|(group, reply)| {
             let Reply::Described(described) = reply else {
                 unreachable!("a description is not {reply:?}")
             };
-            described_group(head.version, group, described, with_operations)
+            described_group(context, head.version, group, described, with_operations)
         });
         head.reply(&DescribeGroupsResponse {
             groups: described.collect(),
@@ -47,6 +44,7 @@ pub(super) fn begin(
 }
 
 fn described_group<'a>(
+    context: &Context<'_>,
     version: i16,
     group: &'a str,
     described: &'a Described,
@@ -62,7 +60,9 @@ fn described_group<'a>(
         protocol_data: described.protocol.as_ref().into(),
         members: described.members.iter().map(member).collect(),
         authorized_operations: match described.error {
-            ErrorCode::NONE if with_operations => GROUP_OPERATIONS,
+            ErrorCode::NONE if with_operations => {
+                context.authorized_operations(ResourceType::Group, group)
+            }
             _ => i32::MIN,
         },
     }

@@ -5,6 +5,7 @@ use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
 use crate::log::ProducerState;
 use crate::metadata;
+use crate::security::Operation;
 use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::Few;
 use crate::wire::{
@@ -25,10 +26,9 @@ pub(super) fn begin(
     for asked in &request.topics {
         let topic = match metadata::check_topic_name(&asked.name) {
             Err(why) => Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(why))),
-            Ok(()) => context.image.topic(&asked.name).ok_or_else(|| {
-                let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-                (error, Some(error.message().to_string()))
-            }),
+            Ok(()) => context
+                .topic(Operation::Read, &asked.name)
+                .map_err(|error| (error, Some(error.message().to_string()))),
         };
         for index in &asked.partition_indexes {
             let target = topic.clone().and_then(|topic| {

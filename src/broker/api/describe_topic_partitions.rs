@@ -6,10 +6,11 @@
 
 use super::brokers::offline_replicas;
 use super::internal_topics::is_internal;
-use super::metadata::{TOPIC_OPERATIONS, ids};
+use super::metadata::ids;
 use super::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::{self, Topic};
+use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedSet;
 use crate::types::PartitionIndex;
 use crate::wire::{
@@ -36,8 +37,19 @@ pub(super) fn begin(
         .image
         .topics()
         .filter(|_| asked.is_empty())
-        .map(|topic| &*topic.name);
-    let names = all.chain(asked.iter().copied());
+        .map(|topic| &*topic.name)
+        .filter(|name| {
+            *name >= first_topic && context.may(Operation::Describe, ResourceType::Topic, name)
+        });
+    let (allowed, denied): (Vec<&str>, Vec<&str>) = asked
+        .iter()
+        .copied()
+        .filter(|name| *name >= first_topic)
+        .partition(|name| {
+            context
+                .authorize(Operation::Describe, ResourceType::Topic, name)
+                .is_ok()
+        });
     let mut page = Page {
         left: request
             .response_partition_limit
@@ -46,7 +58,7 @@ pub(super) fn begin(
         topics: Vec::new(),
         next: None,
     };
-    for name in names.skip_while(|name| *name < first_topic) {
+    for name in all.chain(allowed) {
         let first = match name == first_topic {
             true => first_partition,
             false => 0,
@@ -56,13 +68,22 @@ pub(super) fn begin(
         } else {
             match context.image.topic(name) {
                 Some(topic) => page.add(context, topic, first),
-                None => page.topics.push(not_found(name)),
+                None => page.topics.push(not_found(context, name)),
             }
         }
         if page.next.is_some() {
             break;
         }
     }
+    page.topics.extend(
+        denied
+            .into_iter()
+            .map(|name| DescribeTopicPartitionsTopicResponse {
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                name: Some(name.into()),
+                ..Default::default()
+            }),
+    );
     let response = DescribeTopicPartitionsResponse {
         topics: page.topics,
         next_cursor: page
@@ -132,12 +153,13 @@ impl<'a> Page<'a> {
             topic_id: topic.id,
             is_internal: is_internal(&topic.name),
             partitions,
-            topic_authorized_operations: TOPIC_OPERATIONS,
+            topic_authorized_operations: context
+                .authorized_operations(ResourceType::Topic, &topic.name),
         });
     }
 }
 
-fn not_found(name: &str) -> DescribeTopicPartitionsTopicResponse<'_> {
+fn not_found<'a>(context: &Context<'_>, name: &'a str) -> DescribeTopicPartitionsTopicResponse<'a> {
     DescribeTopicPartitionsTopicResponse {
         error_code: match metadata::check_topic_name(name) {
             Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -145,7 +167,7 @@ fn not_found(name: &str) -> DescribeTopicPartitionsTopicResponse<'_> {
         },
         name: Some(name.into()),
         is_internal: is_internal(name),
-        topic_authorized_operations: TOPIC_OPERATIONS,
+        topic_authorized_operations: context.authorized_operations(ResourceType::Topic, name),
         ..Default::default()
     }
 }

@@ -1,5 +1,4 @@
-//! DescribeUserScramCredentials: the users whose credentials the metadata log holds. Millstream makes
-//! none before it has SASL, but a data directory of Kafka's may bring some.
+//! DescribeUserScramCredentials: the users whose credentials the metadata log holds.
 
 use super::{Context, Head, Progress};
 use crate::io::Pieces;

@@ -1,52 +1,27 @@
 //! Requests that only the controller may answer, in a cluster with controllers of its own: they are handed on as
 //! they came, with who sent them, and the answer comes back whole (KIP-590).
 
-use super::{Context, Head, Pending, Progress};
+use super::authorize::Caller;
+use super::{Context, Head, Pending, Progress, attribution};
 use crate::config::Controllers;
 use crate::io::Pieces;
 use crate::net::{Part, Parts, Reply};
-use crate::shard::Ask;
-use crate::wire::ApiKey;
+use crate::security::Requester;
+use crate::shard::{AdminAsk, Ask};
+use crate::wire::{Reader, decode_response_header};
 use bytes::Bytes;
-
-/// The APIs of the controller.
-const CONTROLLERS: &[ApiKey] = &[
-    ApiKey::CREATE_TOPICS,
-    ApiKey::DELETE_TOPICS,
-    ApiKey::CREATE_PARTITIONS,
-    ApiKey::ALTER_CONFIGS,
-    ApiKey::INCREMENTAL_ALTER_CONFIGS,
-    ApiKey::ALTER_PARTITION_REASSIGNMENTS,
-    ApiKey::LIST_PARTITION_REASSIGNMENTS,
-    ApiKey::ELECT_LEADERS,
-    ApiKey::CREATE_ACLS,
-    ApiKey::DELETE_ACLS,
-    ApiKey::ALTER_CLIENT_QUOTAS,
-    ApiKey::UPDATE_FEATURES,
-    ApiKey::UNREGISTER_BROKER,
-    ApiKey::DESCRIBE_QUORUM,
-];
-
-/// Whether only a controller answers that API.
-pub(super) fn is_controllers(key: ApiKey) -> bool {
-    CONTROLLERS.contains(&key)
-}
+use std::net::IpAddr;
+use std::sync::Arc;
 
 /// A request that waits for the controller's answer.
-pub struct Forwarded;
+pub struct Forwarded {
+    head: Head,
+}
 
-/// Hands a request on, if it is not this broker's to answer.
-pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Option<Progress> {
-    // Of a broker's own settings the controller knows too little: their handler asks it itself.
-    let is_asked_by_handler = matches!(
-        head.key,
-        ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS
-    );
-    if !has_others(context) || is_asked_by_handler || !CONTROLLERS.contains(&head.key) {
-        return None;
-    }
+/// Forwards a request to the controller.
+pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Progress {
     ask(context, frame.to_vec().into());
-    Some(Progress::Wait(Pending::Forwarded(Forwarded)))
+    Progress::Wait(Pending::Forwarded(Forwarded { head: *head }))
 }
 
 /// Whether other nodes are this broker's controllers.
@@ -56,20 +31,67 @@ pub(super) fn has_others(context: &Context<'_>) -> bool {
 
 /// Has the controller answer a request, which is without its size.
 pub(super) fn ask(context: &mut Context<'_>, frame: Bytes) {
-    let client = context.session.peer;
-    let ask = Ask::Forward { frame, client };
+    let requester = Box::new(context.requester());
+    let ask = Ask::Admin(AdminAsk::Forward { frame, requester });
     context.asks.asks.push((Context::CONTROLLER, ask));
 }
 
 impl Forwarded {
     /// The controller's response with its header, if there is one.
-    pub(super) fn answered(self, response: Option<Bytes>) -> Progress {
+    pub(super) fn answered(self, context: &mut Context<'_>, response: Option<Bytes>) -> Progress {
         let Some(response) = response else {
             return no_controller();
         };
+        context.session.hold(
+            context.now,
+            self.mutation_throttle_ms(&response).unwrap_or(0),
+        );
         let size = Bytes::copy_from_slice(&(response.len() as u32).to_be_bytes());
         let parts = Parts::from_iter([Part::Bytes(size), Part::Bytes(response)]);
         Progress::Reply(Reply::from(parts))
+    }
+
+    /// The controller counts `controller_mutation_rate`, but only this broker has the client's connection.
+    fn mutation_throttle_ms(&self, response: &[u8]) -> Option<i32> {
+        attribution::strict_quota_version(self.head.key)?;
+        let mut reader = Reader::new([response]);
+        decode_response_header(&mut reader, self.head.key, self.head.version).ok()?;
+        reader.int32().ok()
+    }
+}
+
+/// On the controller, the client of a forwarded request.
+pub struct OriginalClient {
+    caller: Caller,
+    address: IpAddr,
+    client_id: Option<Arc<str>>,
+}
+
+impl OriginalClient {
+    pub(super) fn new(requester: Requester, client_id: Option<&str>) -> Box<OriginalClient> {
+        Box::new(OriginalClient {
+            caller: Caller::new(requester.principal),
+            address: requester.address,
+            client_id: client_id.map(Arc::from),
+        })
+    }
+
+    /// Runs a step of the request with this client in place of the forwarding broker.
+    pub(super) fn run(
+        &mut self,
+        context: &mut Context<'_>,
+        step: impl FnOnce(&mut Context<'_>) -> Progress,
+    ) -> Progress {
+        self.swap(context);
+        let progress = step(context);
+        self.swap(context);
+        progress
+    }
+
+    fn swap(&mut self, context: &mut Context<'_>) {
+        std::mem::swap(&mut self.caller, &mut context.session.caller);
+        std::mem::swap(&mut self.address, &mut context.session.peer);
+        std::mem::swap(&mut self.client_id, &mut context.session.client_id);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::{Context, Head, Pending, Progress, internal_topics};
 use crate::group::{Call, Reply};
+use crate::security::Operation;
 use crate::shard::Ask;
 use crate::types::Few;
 
@@ -57,7 +58,8 @@ impl GroupCalls {
 
     fn go_on(mut self, context: &mut Context<'_>) -> Progress {
         while let Some(call) = self.calls.next() {
-            match internal_topics::coordinator(context, call.group()) {
+            let authorized = context.authorize_group(required_operation(&call), call.group());
+            match authorized.and(internal_topics::coordinator(context, call.group())) {
                 Ok((_, partition)) => {
                     let owner = context.owner(partition);
                     let call = Box::new(call);
@@ -69,5 +71,14 @@ impl GroupCalls {
             }
         }
         (self.respond)(context, &self.head, self.replies)
+    }
+}
+
+/// The right on its group that a call needs.
+fn required_operation(call: &Call) -> Operation {
+    match call {
+        Call::Fetch(_) | Call::Describe(_) | Call::ConsumerDescribe(_) => Operation::Describe,
+        Call::Delete(_) | Call::DeleteOffsets(_) => Operation::Delete,
+        _ => Operation::Read,
     }
 }

@@ -27,6 +27,7 @@ pub(super) fn begin(
         });
         let edit = check_names(settings)
             .and_then(|()| check_resource(context, &named))
+            .and_then(|()| alter_configs::authorize(context, &named))
             .and_then(|()| match named.kind {
                 Resource::BROKER_LOGGER => Err(no_loggers()),
                 _ => steps(&resource.configs),

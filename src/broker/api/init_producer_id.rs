@@ -1,10 +1,11 @@
-//! InitProducerId for idempotent producers (KIP-98, KIP-360). Transactional ids are refused, as
-//! [`super::find_coordinator`] does.
+//! InitProducerId (KIP-98, KIP-360). An idempotent producer always gets a new id; a transactional one asks its
+//! coordinator.
 
-use super::find_coordinator::{NO_TRANSACTIONS, NO_TRANSACTIONS_WHY};
-use super::{Context, Head, Pending, Progress};
+use super::{Context, Head, Pending, Progress, txn_calls};
 use crate::io::Pieces;
+use crate::security::Operation;
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
+use crate::txn::{Call, InitProducer, Producer};
 use crate::wire::{DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 
 /// A request that waits for a producer id.
@@ -18,56 +19,65 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: InitProducerIdRequest<'_> = head.decode(&frame)?;
-    let longest_ms = context.config.transaction_timeout_ms_max;
-    let refused = match &request.transactional_id {
-        Some(id) if id.is_empty() => Some(ErrorCode::INVALID_REQUEST),
-        Some(_) if !(1..=longest_ms).contains(&request.transaction_timeout_ms) => {
-            Some(ErrorCode::INVALID_TRANSACTION_TIMEOUT)
-        }
-        Some(_) => Some(NO_TRANSACTIONS),
-        None => None,
-    };
-    if let Some(error_code) = refused {
-        let mut progress = head.reply(&refusal(error_code));
-        // The response has no place for the reason; the broker's log has.
-        if let Progress::Reply(reply) = &mut progress
-            && error_code == NO_TRANSACTIONS
-            && let Some(refusal) = &mut reply.refusal
-        {
-            refusal.texts.push(NO_TRANSACTIONS_WHY.to_owned());
-        }
-        return Ok(progress);
+    let head = *head;
+    if let Err(error) = check(context, &request) {
+        return Ok(respond(&head, error, Producer::NONE));
+    }
+    if let Some(id) = request.transactional_id {
+        let expected = Producer::new(request.producer_id, request.producer_epoch);
+        let call = Call::InitProducer(InitProducer {
+            transactional_id: id.into(),
+            timeout_ms: request.transaction_timeout_ms,
+            expected: (expected != Producer::NONE).then_some(expected),
+            fresh_id: None,
+        });
+        return Ok(txn_calls::request_producer(
+            context,
+            call,
+            move |error, producer| respond(&head, error, producer),
+        ));
     }
     context
         .asks
         .asks
         .push((Context::CONTROLLER, Ask::Admin(AdminAsk::ProducerId)));
     Ok(Progress::Wait(Pending::InitProducerId(InitProducerId {
-        head: *head,
+        head,
     })))
 }
 
 impl InitProducerId {
     /// Here is the id, or why there is none.
     pub(super) fn answered(self, answer: AdminAnswer) -> Progress {
-        let response = match answer {
-            AdminAnswer::ProducerId(Ok(id)) => InitProducerIdResponse {
-                producer_id: id.0,
-                producer_epoch: 0,
-                ..Default::default()
-            },
-            AdminAnswer::ProducerId(Err(error)) => refusal(error),
+        match answer {
+            AdminAnswer::ProducerId(Ok(id)) => {
+                respond(&self.head, ErrorCode::NONE, Producer::new(id.0, 0))
+            }
+            AdminAnswer::ProducerId(Err(error)) => respond(&self.head, error, Producer::NONE),
             answer => unreachable!("nobody asked for {answer:?}"),
-        };
-        self.head.reply(&response)
+        }
     }
 }
 
-fn refusal(error_code: ErrorCode) -> InitProducerIdResponse {
-    InitProducerIdResponse {
-        error_code,
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
+fn check(context: &Context<'_>, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
+    let Some(id) = &request.transactional_id else {
+        return context.authorize_idempotent_write();
+    };
+    context.authorize_transactional_id(Operation::Write, id)?;
+    if id.is_empty() || (request.producer_id == -1) != (request.producer_epoch == -1) {
+        return Err(ErrorCode::INVALID_REQUEST);
     }
+    if !(1..=context.config.transaction_timeout_ms_max).contains(&request.transaction_timeout_ms) {
+        return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
+    }
+    Ok(())
+}
+
+fn respond(head: &Head, error: ErrorCode, producer: Producer) -> Progress {
+    head.reply(&InitProducerIdResponse {
+        error_code: txn_calls::client_error(error, head.version >= 4),
+        producer_id: producer.id.0,
+        producer_epoch: producer.epoch.0,
+        ..Default::default()
+    })
 }

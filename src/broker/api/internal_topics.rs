@@ -1,35 +1,36 @@
-//! The topics that the broker keeps for itself: which they are, what `__consumer_offsets` is made like,
+//! The topics that the broker keeps for itself: which they are, how they are created,
 //! and the coordinator of a group.
 
 use super::Context;
-use crate::config::{Controllers, IGNORE_UNSUPPORTED};
-use crate::metadata::{self, NewTopic, OFFSETS_TOPIC_NAME, Refusal, Topic};
+use crate::config::Controllers;
+use crate::metadata::{self, NewTopic, OFFSETS_TOPIC_NAME, Topic};
+use crate::txn;
 use crate::types::PartitionId;
 use crate::wire::ErrorCode;
 use std::sync::Arc;
-
-/// The log of Apache Kafka's transaction coordinators.
-pub(super) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
 
 /// Whether clients are told that the topic is internal, and are kept from writing to it.
 pub(super) fn is_internal(topic: &str) -> bool {
     topic.starts_with("__")
         && (matches!(
             topic,
-            OFFSETS_TOPIC_NAME | TRANSACTIONS_TOPIC_NAME | "__share_group_state"
+            OFFSETS_TOPIC_NAME | txn::TOPIC_NAME | "__share_group_state"
         ) || topic == metadata::METADATA_TOPIC_NAME)
 }
 
 /// Whether the topic, which does not exist, is made for a client that asks for it by a name that is
-/// allowed. The logs of transactions and of share groups come with those.
+/// allowed. Share groups are not served.
 pub(super) fn may_be_made(topic: &str) -> bool {
-    topic == OFFSETS_TOPIC_NAME || !is_internal(topic)
+    matches!(topic, OFFSETS_TOPIC_NAME | txn::TOPIC_NAME) || !is_internal(topic)
 }
 
-/// An automatically created topic: `__consumer_offsets` as its settings say, others by the defaults that this broker's
+/// An automatically created topic: an internal one as its settings say, others by the defaults that this broker's
 /// file sets, else by the controller's (KIP-1211).
 pub(super) fn made_on_the_way(context: &Context<'_>, name: String) -> NewTopic {
     let config = context.config;
+    if name == txn::TOPIC_NAME {
+        return transaction_log(context);
+    }
     if name != OFFSETS_TOPIC_NAME {
         let partitions = config
             .is_set("num.partitions")
@@ -53,7 +54,11 @@ pub(super) fn made_on_the_way(context: &Context<'_>, name: String) -> NewTopic {
     NewTopic {
         name,
         partitions: config.offsets_topic_partitions,
-        replication_factor: offsets_replication_factor(context),
+        replication_factor: replication_factor(
+            context,
+            "offsets.topic.replication.factor",
+            config.offsets_topic_replication_factor,
+        ),
         configs: configs
             .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
             .into(),
@@ -61,11 +66,45 @@ pub(super) fn made_on_the_way(context: &Context<'_>, name: String) -> NewTopic {
     }
 }
 
+fn transaction_log(context: &Context<'_>) -> NewTopic {
+    let settings = context.config.transactions();
+    let factor = replication_factor(
+        context,
+        "transaction.state.log.replication.factor",
+        settings.log_replication_factor,
+    );
+    let (min_isr, segment_bytes) = (
+        settings.log_min_isr.to_string(),
+        settings.log_segment_bytes.to_string(),
+    );
+    let mut configs = vec![
+        ("cleanup.policy", "compact"),
+        ("compression.type", "uncompressed"),
+        ("segment.bytes", segment_bytes.as_str()),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    // The default minimum belongs to the default factor: with fewer replicas, the cluster's minimum applies.
+    if factor == settings.log_replication_factor
+        || context.config.is_set("transaction.state.log.min.isr")
+    {
+        configs.push(("min.insync.replicas", &min_isr));
+    }
+    NewTopic {
+        name: txn::TOPIC_NAME.to_owned(),
+        partitions: settings.log_partitions,
+        replication_factor: factor,
+        configs: configs
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), Some(value.to_owned())))
+            .collect(),
+        ..NewTopic::default()
+    }
+}
+
 /// In a cluster, a factor that is set holds as in Kafka: creation fails until there are enough brokers. A single node,
 /// and a cluster that sets none, use the brokers that there are.
-fn offsets_replication_factor(context: &Context<'_>) -> i16 {
-    let factor = context.config.offsets_topic_replication_factor;
-    if is_in_cluster(context) && context.config.is_set("offsets.topic.replication.factor") {
+fn replication_factor(context: &Context<'_>, property: &str, factor: i16) -> i16 {
+    if is_in_cluster(context) && context.config.is_set(property) {
         return factor;
     }
     let usable = context
@@ -82,21 +121,6 @@ fn is_in_cluster(context: &Context<'_>) -> bool {
             .image
             .brokers()
             .any(|broker| broker.id != config.node_id)
-}
-
-/// Refuses to create the transaction log in a cluster, whose Millstream brokers would stop because of it.
-pub(super) fn check_creation(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
-    if name != TRANSACTIONS_TOPIC_NAME
-        || !is_in_cluster(context)
-        || context.config.ignores_unsupported("transactions")
-    {
-        return Ok(());
-    }
-    let why = format!(
-        "This release of Millstream cannot complete transactions. To create {name} anyway, set \
-         {IGNORE_UNSUPPORTED}=transactions on every Millstream node."
-    );
-    Err(Refusal::new(ErrorCode::POLICY_VIOLATION, why))
 }
 
 /// The topic that holds the groups, and the partition where this one is coordinated.

@@ -4,7 +4,7 @@
 use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, Join, JoinedMember, Protocol, Reply};
 use crate::io::Pieces;
-use crate::wire::{DecodeError, JoinGroupMember, JoinGroupRequest, JoinGroupResponse};
+use crate::wire::{DecodeError, ErrorCode, JoinGroupMember, JoinGroupRequest, JoinGroupResponse};
 use bytes::Bytes;
 
 pub(super) fn begin(
@@ -58,7 +58,10 @@ fn respond(head: &Head, reply: Reply) -> Progress {
         .map(Into::into),
         leader: joined.leader.as_ref().into(),
         skip_assignment: head.version >= 9 && joined.skip_assignment,
-        member_id: joined.member.as_ref().into(),
+        member_id: match joined.error {
+            ErrorCode::GROUP_AUTHORIZATION_FAILED => "".into(),
+            _ => joined.member.as_ref().into(),
+        },
         members: joined.members.iter().map(member).collect(),
         ..Default::default()
     };

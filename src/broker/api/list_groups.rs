@@ -3,6 +3,7 @@
 use super::{Context, Head, Pending, Progress};
 use crate::group::{self, ListFilter};
 use crate::io::Pieces;
+use crate::security::{Operation, ResourceType};
 use crate::shard::{Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
@@ -43,7 +44,7 @@ pub(super) fn begin(
 
 impl ListGroups {
     /// Takes the answer of one shard.
-    pub(super) fn answered(mut self, answer: Inspected) -> Progress {
+    pub(super) fn answered(mut self, context: &Context<'_>, answer: Inspected) -> Progress {
         let Inspected::Groups(groups) = answer else {
             unreachable!("groups were asked for")
         };
@@ -59,6 +60,11 @@ impl ListGroups {
         if self.error != ErrorCode::NONE {
             // A part of the groups would be taken for all of them.
             self.groups.clear();
+        }
+        if !context.may_on_cluster(Operation::Describe) {
+            self.groups.retain(|listed| {
+                context.may(Operation::Describe, ResourceType::Group, &listed.group)
+            });
         }
         self.groups.sort_by(|a, b| a.group.cmp(&b.group));
         let groups = self.groups.iter().map(|listed| ListedGroup {

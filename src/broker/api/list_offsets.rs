@@ -4,6 +4,7 @@ use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, isolation, partition_of};
 use crate::io::Pieces;
 use crate::log::Isolation;
+use crate::security::Operation;
 use crate::shard::{Answer, Ask, OffsetPart, OffsetResult};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset};
@@ -39,14 +40,15 @@ pub(super) fn begin(
     }
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {
-        let topic = context.image.topic(&asked.name);
+        let topic = context.topic(Operation::Describe, &asked.name);
         for partition in &asked.partitions {
             // A partition that is named more than once is refused, and answered once.
             let Some(times) = times.remove(&(&*asked.name, partition.partition_index)) else {
                 continue;
             };
             let target = match (times, isolation) {
-                (1, Some(_)) => topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                _ if matches!(topic, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => topic,
+                (1, Some(_)) => topic,
                 (1, None) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
                 _ => Err(ErrorCode::INVALID_REQUEST),
             };

@@ -7,10 +7,11 @@
 
 use super::brokers::offline_replicas;
 use super::metadata_cache::Key;
-use super::{Context, Head, Pending, Progress, internal_topics};
+use super::{Context, Head, Pending, Progress, attribution, internal_topics};
 use crate::io::Pieces;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
+use crate::security::{Operation, ResourceType};
 use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -18,11 +19,6 @@ use crate::wire::{
     DecodeError, ErrorCode, MetadataBroker, MetadataPartitionResponse, MetadataRequest,
     MetadataResponse, MetadataTopicResponse,
 };
-
-/// The operations that a client may do where there is no authorizer: all of them. Bits are
-/// `AclOperation` codes (KIP-430).
-pub(super) const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
-const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
 
 /// A request that waits for topics to be made.
 pub struct AutoCreate {
@@ -35,6 +31,8 @@ struct Asked {
     topics: Option<Vec<(Uuid, Option<String>)>>,
     with_cluster_operations: bool,
     with_topic_operations: bool,
+    /// Missing topics that the client may describe, but not create.
+    uncreatable: SortedSet<String>,
 }
 
 pub(super) fn begin(
@@ -55,14 +53,15 @@ pub(super) fn begin(
         });
         asked.collect::<Vec<_>>()
     });
-    let asked = Asked {
+    let mut asked = Asked {
         // Version 0 has no null: an empty list asks for all.
         topics: topics.filter(|topics| head.version > 0 || !topics.is_empty()),
         with_cluster_operations: request.include_cluster_authorized_operations,
         with_topic_operations: request.include_topic_authorized_operations,
+        uncreatable: SortedSet::new(),
     };
     if context.config.auto_create_topics && request.allow_auto_topic_creation {
-        let missing = missing_topics(context, &asked);
+        let missing = missing_topics(context, &mut asked);
         if !missing.is_empty() {
             let missing = missing.into_iter();
             let made = missing.map(|name| internal_topics::made_on_the_way(context, name));
@@ -74,6 +73,7 @@ pub(super) fn begin(
                 .asks
                 .asks
                 .push((Context::CONTROLLER, Ask::Admin(ask)));
+            attribution::attribute_changes(context, head);
             return Ok(Progress::Wait(Pending::Metadata(AutoCreate {
                 head: *head,
                 asked,
@@ -97,14 +97,19 @@ fn refuse_ids(head: &Head, request: &MetadataRequest<'_>) -> Progress {
 }
 
 /// Names without a topic that may become one.
-fn missing_topics(context: &Context<'_>, asked: &Asked) -> SortedSet<String> {
+fn missing_topics(context: &Context<'_>, asked: &mut Asked) -> SortedSet<String> {
     let names = asked
         .topics
         .iter()
         .flatten()
         .filter_map(|(_, name)| name.as_ref());
-    names
+    let (allowed, denied): (Vec<&String>, Vec<&String>) = names
         .filter(|name| context.image.topic(name).is_none())
+        .filter(|name| context.may(Operation::Describe, ResourceType::Topic, name))
+        .partition(|name| context.authorize_topic_creation(name).is_ok());
+    asked.uncreatable.extend(denied.into_iter().cloned());
+    allowed
+        .into_iter()
         .filter(|name| metadata::check_topic_name(name).is_ok())
         .filter(|name| internal_topics::may_be_made(name))
         .cloned()
@@ -114,6 +119,11 @@ fn missing_topics(context: &Context<'_>, asked: &Asked) -> SortedSet<String> {
 impl AutoCreate {
     /// The topics are made, or could not be.
     pub(super) fn answered(self, context: &mut Context<'_>, answer: AdminAnswer) -> Progress {
+        // The mutation quota delays the topic, not the client's other requests.
+        let answer = match answer {
+            AdminAnswer::ForClient(result) => result.answer,
+            answer => answer,
+        };
         let AdminAnswer::Created(created) = answer else {
             unreachable!("a creation is answered by its results")
         };
@@ -122,6 +132,7 @@ impl AutoCreate {
             ErrorCode::TOPIC_ALREADY_EXISTS,
             ErrorCode::REQUEST_TIMED_OUT,
             ErrorCode::NOT_CONTROLLER,
+            ErrorCode::THROTTLING_QUOTA_EXCEEDED,
         ];
         let errors = created
             .into_iter()
@@ -138,23 +149,16 @@ fn answer(
     asked: &Asked,
     failed: &SortedMap<String, ErrorCode>,
 ) -> Progress {
-    let topic_operations = if asked.with_topic_operations {
-        TOPIC_OPERATIONS
-    } else {
-        i32::MIN
-    };
-    let cluster_operations = match asked.with_cluster_operations {
-        true => CLUSTER_OPERATIONS,
-        false => i32::MIN,
-    };
+    let cluster_operations = context.cluster_operations(asked.with_cluster_operations);
     let key = Key {
         version: head.version,
         listener: context.session.listener,
-        topic_operations,
+        with_topic_operations: asked.with_topic_operations,
         cluster_operations,
     };
-    // An answer with a throttle time is made for its client alone.
-    let wants_all = asked.topics.is_none() && head.throttle_time_ms == 0;
+    // An answer with a throttle time, or one that ACLs filter, is made for its client alone.
+    let wants_all =
+        asked.topics.is_none() && head.throttle_time_ms == 0 && context.is_unrestricted();
     if wants_all && let Some(reply) = context.metadata_cache.find(context.image, key, head) {
         return Progress::Reply(reply);
     }
@@ -164,20 +168,18 @@ fn answer(
         None => context
             .image
             .topics()
-            .map(|topic| topic_response(context, head.version, topic, topic_operations))
+            .filter(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
+            .map(|topic| topic_response(context, head.version, topic, asked))
             .collect(),
         Some(topics) => topics
             .iter()
             .map(|(id, name)| match name {
-                Some(name) => match context.image.topic(name) {
-                    Some(topic) => topic_response(context, head.version, topic, topic_operations),
-                    None => not_found(*id, Some(name), name_error(name, failed)),
-                },
-                None => match context.image.topic_by_id(*id) {
-                    Some(topic) => topic_response(context, head.version, topic, topic_operations),
-                    None if head.version >= 12 => not_found(*id, None, ErrorCode::UNKNOWN_TOPIC_ID),
+                Some(name) => named_topic(context, head.version, name, asked, failed),
+                None => match context.topic_by_id(Operation::Describe, *id) {
+                    Ok(topic) => topic_response(context, head.version, topic, asked),
+                    Err(error) if head.version >= 12 => not_found(*id, None, error),
                     // Ids are for version 12 on: before, an answer cannot do without a name.
-                    None => not_found(*id, Some(""), ErrorCode::INVALID_REQUEST),
+                    Err(_) => not_found(*id, Some(""), ErrorCode::INVALID_REQUEST),
                 },
             })
             .filter(|topic| told.insert((topic.topic_id, topic.name.clone())))
@@ -214,11 +216,42 @@ fn answer(
     })
 }
 
+fn named_topic<'a, 'c: 'a>(
+    context: &Context<'c>,
+    version: i16,
+    name: &'a str,
+    asked: &Asked,
+    failed: &SortedMap<String, ErrorCode>,
+) -> MetadataTopicResponse<'a> {
+    const DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    let refuse = |error| not_found(Uuid::ZERO, Some(name), error);
+    match context.topic(Operation::Describe, name) {
+        Ok(topic) => topic_response(context, version, topic, asked),
+        Err(DENIED) => MetadataTopicResponse {
+            is_internal: false,
+            ..refuse(DENIED)
+        },
+        Err(_) if asked.uncreatable.contains(name) => refuse(DENIED),
+        Err(_) => MetadataTopicResponse {
+            topic_authorized_operations: topic_operations(context, name, asked),
+            ..refuse(name_error(name, failed))
+        },
+    }
+}
+
+fn topic_operations(context: &Context<'_>, name: &str, asked: &Asked) -> i32 {
+    if asked.with_topic_operations {
+        context.authorized_operations(ResourceType::Topic, name)
+    } else {
+        i32::MIN
+    }
+}
+
 fn topic_response<'a>(
     context: &Context<'_>,
     version: i16,
     topic: &'a Topic,
-    operations: i32,
+    asked: &Asked,
 ) -> MetadataTopicResponse<'a> {
     let partitions = topic
         .partitions
@@ -230,7 +263,7 @@ fn topic_response<'a>(
         topic_id: topic.id,
         is_internal: internal_topics::is_internal(&topic.name),
         partitions: partitions.collect(),
-        topic_authorized_operations: operations,
+        topic_authorized_operations: topic_operations(context, &topic.name, asked),
     }
 }
 
@@ -288,15 +321,4 @@ fn name_error(name: &str, failed: &SortedMap<String, ErrorCode>) -> ErrorCode {
 
 pub(super) fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
-}
-
-/// Kafka's codes of operations as the bits of a field.
-pub(super) const fn operations(codes: &[u32]) -> i32 {
-    let mut all = 0;
-    let mut at = 0;
-    while at < codes.len() {
-        all |= 1 << codes[at];
-        at += 1;
-    }
-    all
 }

@@ -20,7 +20,7 @@ const OWN_BYTES: usize = 8;
 pub(super) struct Key {
     pub(super) version: i16,
     pub(super) listener: usize,
-    pub(super) topic_operations: i32,
+    pub(super) with_topic_operations: bool,
     pub(super) cluster_operations: i32,
 }
 

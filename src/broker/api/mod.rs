@@ -4,32 +4,45 @@
 //! request is about and leaves a [`Pending`] that their answers complete. Handlers decide policy
 //! (defaults, limits, which error); bytes are `wire`'s, state is the shards'.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod affinity;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_versions;
+mod attribution;
+mod authorize;
 mod brokers;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod credentials;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;
+mod denied;
 mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
+mod end_txn;
+mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
@@ -45,6 +58,8 @@ mod list_config_resources;
 mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
+mod list_transactions;
+mod login;
 mod metadata;
 mod metadata_cache;
 mod offset_commit;
@@ -55,13 +70,20 @@ mod pending;
 mod produce;
 mod quorum;
 mod recovery;
+mod renew_delegation_token;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod scatter_gather;
 mod session;
 mod spares;
 mod sync_group;
+mod table;
 mod throttle;
+mod txn_calls;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 pub use fetch::Fetch;
 pub use metadata_cache::MetadataCache;
@@ -69,6 +91,7 @@ pub use pending::{Event, Pending};
 pub use produce::Produce;
 pub use session::{Endpoint, Identity, Session};
 pub use spares::Spares;
+pub use table::{APIS, APIS_OF_ALL_LISTENERS, Access, Api, Listeners};
 pub use throttle::expected_ns;
 
 use crate::config::BrokerConfig;
@@ -78,351 +101,15 @@ use crate::log::Isolation;
 use crate::metadata::{Image, Topic};
 use crate::metrics::Requests;
 use crate::net::{Pool, Reply};
-use crate::shard::{Ask, owner_of};
+use crate::shard::{Ask, TopicOwners};
 use crate::types::{Few, Now, Offset, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Reader, RequestHeader,
     SingleHead, SingleTopic, decode_body, encode_response, encode_response_into,
 };
+use affinity::by_owner;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// An API that this broker serves.
-pub struct Api {
-    /// Kafka's number for it.
-    pub key: ApiKey,
-    /// The file of its messages in `wire/`, of its handler in `api/`, of its tests in `tests/api/`.
-    pub file: &'static str,
-    /// The versions that ApiVersions names (`first`, `last`).
-    pub advertised: (i16, i16),
-    /// The first version that is really parsed. Produce advertises 0 because librdkafka turns
-    /// compression off otherwise (KAFKA-18659); a request below this closes the connection.
-    pub parsed_from: i16,
-    begin: fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>,
-}
-
-/// Every API, by key.
-///
-/// GetTelemetrySubscriptions and PushTelemetry are not among them: Kafka advertises them only where a
-/// plugin receives the metrics of clients (KIP-714), which by default is nowhere, and here never.
-/// Subscriptions can be configured all the same, as there.
-pub const APIS: &[Api] = &[
-    Api {
-        key: ApiKey::PRODUCE,
-        file: "produce",
-        advertised: (0, 13),
-        parsed_from: 3,
-        begin: produce::begin,
-    },
-    Api {
-        key: ApiKey::FETCH,
-        file: "fetch",
-        advertised: (4, 18),
-        parsed_from: 4,
-        begin: fetch::begin,
-    },
-    Api {
-        key: ApiKey::LIST_OFFSETS,
-        file: "list_offsets",
-        advertised: (0, 11),
-        parsed_from: 0,
-        begin: list_offsets::begin,
-    },
-    Api {
-        key: ApiKey::METADATA,
-        file: "metadata",
-        advertised: (0, 13),
-        parsed_from: 0,
-        begin: metadata::begin,
-    },
-    Api {
-        key: ApiKey::OFFSET_COMMIT,
-        file: "offset_commit",
-        advertised: (1, 10),
-        parsed_from: 1,
-        begin: offset_commit::begin,
-    },
-    Api {
-        key: ApiKey::OFFSET_FETCH,
-        file: "offset_fetch",
-        advertised: (1, 10),
-        parsed_from: 1,
-        begin: offset_fetch::begin,
-    },
-    Api {
-        key: ApiKey::FIND_COORDINATOR,
-        file: "find_coordinator",
-        advertised: (0, 6),
-        parsed_from: 0,
-        begin: find_coordinator::begin,
-    },
-    Api {
-        key: ApiKey::JOIN_GROUP,
-        file: "join_group",
-        advertised: (0, 9),
-        parsed_from: 0,
-        begin: join_group::begin,
-    },
-    Api {
-        key: ApiKey::HEARTBEAT,
-        file: "heartbeat",
-        advertised: (0, 4),
-        parsed_from: 0,
-        begin: heartbeat::begin,
-    },
-    Api {
-        key: ApiKey::LEAVE_GROUP,
-        file: "leave_group",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: leave_group::begin,
-    },
-    Api {
-        key: ApiKey::SYNC_GROUP,
-        file: "sync_group",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: sync_group::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_GROUPS,
-        file: "describe_groups",
-        advertised: (0, 6),
-        parsed_from: 0,
-        begin: describe_groups::begin,
-    },
-    Api {
-        key: ApiKey::LIST_GROUPS,
-        file: "list_groups",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: list_groups::begin,
-    },
-    Api {
-        key: ApiKey::API_VERSIONS,
-        file: "api_versions",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: api_versions::begin,
-    },
-    Api {
-        key: ApiKey::CREATE_TOPICS,
-        file: "create_topics",
-        advertised: (2, 7),
-        parsed_from: 2,
-        begin: create_topics::begin,
-    },
-    Api {
-        key: ApiKey::DELETE_TOPICS,
-        file: "delete_topics",
-        advertised: (1, 6),
-        parsed_from: 1,
-        begin: delete_topics::begin,
-    },
-    Api {
-        key: ApiKey::DELETE_RECORDS,
-        file: "delete_records",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: delete_records::begin,
-    },
-    Api {
-        key: ApiKey::INIT_PRODUCER_ID,
-        file: "init_producer_id",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: init_producer_id::begin,
-    },
-    Api {
-        key: ApiKey::OFFSET_FOR_LEADER_EPOCH,
-        file: "offset_for_leader_epoch",
-        advertised: (2, 4),
-        parsed_from: 2,
-        begin: offset_for_leader_epoch::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_ACLS,
-        file: "describe_acls",
-        advertised: (1, 3),
-        parsed_from: 1,
-        begin: describe_acls::begin,
-    },
-    Api {
-        key: ApiKey::CREATE_ACLS,
-        file: "create_acls",
-        advertised: (1, 3),
-        parsed_from: 1,
-        begin: create_acls::begin,
-    },
-    Api {
-        key: ApiKey::DELETE_ACLS,
-        file: "delete_acls",
-        advertised: (1, 3),
-        parsed_from: 1,
-        begin: delete_acls::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_CONFIGS,
-        file: "describe_configs",
-        advertised: (1, 4),
-        parsed_from: 1,
-        begin: describe_configs::begin,
-    },
-    Api {
-        key: ApiKey::ALTER_CONFIGS,
-        file: "alter_configs",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: alter_configs::begin,
-    },
-    Api {
-        key: ApiKey::ALTER_REPLICA_LOG_DIRS,
-        file: "alter_replica_log_dirs",
-        advertised: (1, 2),
-        parsed_from: 1,
-        begin: alter_replica_log_dirs::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_LOG_DIRS,
-        file: "describe_log_dirs",
-        advertised: (0, 5),
-        parsed_from: 0,
-        begin: describe_log_dirs::begin,
-    },
-    Api {
-        key: ApiKey::CREATE_PARTITIONS,
-        file: "create_partitions",
-        advertised: (0, 3),
-        parsed_from: 0,
-        begin: create_partitions::begin,
-    },
-    Api {
-        key: ApiKey::DELETE_GROUPS,
-        file: "delete_groups",
-        advertised: (0, 3),
-        parsed_from: 0,
-        begin: delete_groups::begin,
-    },
-    Api {
-        key: ApiKey::ELECT_LEADERS,
-        file: "elect_leaders",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: elect_leaders::begin,
-    },
-    Api {
-        key: ApiKey::INCREMENTAL_ALTER_CONFIGS,
-        file: "incremental_alter_configs",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: incremental_alter_configs::begin,
-    },
-    Api {
-        key: ApiKey::ALTER_PARTITION_REASSIGNMENTS,
-        file: "alter_partition_reassignments",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: alter_partition_reassignments::begin,
-    },
-    Api {
-        key: ApiKey::LIST_PARTITION_REASSIGNMENTS,
-        file: "list_partition_reassignments",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: list_partition_reassignments::begin,
-    },
-    Api {
-        key: ApiKey::OFFSET_DELETE,
-        file: "offset_delete",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: offset_delete::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_CLIENT_QUOTAS,
-        file: "describe_client_quotas",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: describe_client_quotas::begin,
-    },
-    Api {
-        key: ApiKey::ALTER_CLIENT_QUOTAS,
-        file: "alter_client_quotas",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: alter_client_quotas::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
-        file: "describe_user_scram_credentials",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: describe_user_scram_credentials::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_QUORUM,
-        file: "describe_quorum",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: describe_quorum::begin,
-    },
-    Api {
-        key: ApiKey::UPDATE_FEATURES,
-        file: "update_features",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: update_features::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_CLUSTER,
-        file: "describe_cluster",
-        advertised: (0, 2),
-        parsed_from: 0,
-        begin: describe_cluster::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_PRODUCERS,
-        file: "describe_producers",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: describe_producers::begin,
-    },
-    Api {
-        key: ApiKey::UNREGISTER_BROKER,
-        file: "unregister_broker",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: unregister_broker::begin,
-    },
-    Api {
-        key: ApiKey::CONSUMER_GROUP_HEARTBEAT,
-        file: "consumer_group_heartbeat",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: consumer_group_heartbeat::begin,
-    },
-    Api {
-        key: ApiKey::CONSUMER_GROUP_DESCRIBE,
-        file: "consumer_group_describe",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: consumer_group_describe::begin,
-    },
-    Api {
-        key: ApiKey::LIST_CONFIG_RESOURCES,
-        file: "list_config_resources",
-        advertised: (0, 1),
-        parsed_from: 0,
-        begin: list_config_resources::begin,
-    },
-    Api {
-        key: ApiKey::DESCRIBE_TOPIC_PARTITIONS,
-        file: "describe_topic_partitions",
-        advertised: (0, 0),
-        parsed_from: 0,
-        begin: describe_topic_partitions::begin,
-    },
-];
 
 /// What a handler is given, and nothing else.
 pub struct Context<'a> {
@@ -511,11 +198,16 @@ pub enum Progress {
     Wait(Pending),
     /// The client cannot be answered; it is disconnected for that reason.
     Disconnect(String),
+    /// The connection is closed for that reason once the reply has been sent.
+    ReplyAndDisconnect(Box<Reply>, &'static str),
 }
 
 /// Takes a request. The frame is without its length. Also tells the API and the version as which it is counted, if it
 /// is of an API that is served.
 pub fn begin(context: &mut Context<'_>, frame: Pieces) -> (Option<(ApiKey, i16)>, Progress) {
+    if !context.session.login.is_valid(context.now) {
+        return (None, login::intercept(context, frame));
+    }
     if context.is_for_controllers() {
         return begin_for_controllers(context, frame);
     }
@@ -530,13 +222,16 @@ pub fn begin(context: &mut Context<'_>, frame: Pieces) -> (Option<(ApiKey, i16)>
         Ok(head) => head,
         Err(error) => return (None, Progress::Disconnect(error.to_string())),
     };
-    match APIS.iter().find(|api| api.key == head.key) {
+    match table::find(context, head.key) {
+        Some(api) if api.listeners == Listeners::BrokerUnadvertised => {
+            (None, api.enter(context, head, frame))
+        }
         Some(api) => {
             let (key, version) = (head.key, head.version);
             let progress = api.enter(context, head, frame);
             (Some((context.session.counted_as(key), version)), progress)
         }
-        None => (None, recovery::begin(context, &head, &frame)),
+        None => (None, head.not_served()),
     }
 }
 
@@ -549,14 +244,16 @@ fn begin_for_controllers(
         Ok(head) => head,
         Err(error) => return (None, Progress::Disconnect(error.to_string())),
     };
-    let progress = quorum::begin(context, &head, frame);
+    let progress = match table::find(context, head.key) {
+        Some(api) => api.enter(context, head, frame),
+        None => head.not_served(),
+    };
     // Only brokers read the metadata log.
     context.session.is_follower = true;
     let api = match progress {
-        Err(_) | Ok(Progress::Disconnect(_)) => None,
-        Ok(_) => Some((context.session.counted_as(head.key), head.version)),
+        Progress::Disconnect(_) => None,
+        _ => Some((context.session.counted_as(head.key), head.version)),
     };
-    let progress = progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()));
     (api, progress)
 }
 
@@ -603,7 +300,9 @@ impl Api {
             }
             return head.not_served();
         }
-        if throttle::admits(context, &head, frame.len() as u64) {
+        // A quota must not delay heartbeats, and the forwarding broker has charged its client.
+        let is_exempt = self.listeners == Listeners::Controller || head.is_forwarded;
+        if is_exempt || throttle::admits(context, &head, frame.len() as u64) {
             return self.take(context, &head, frame);
         }
         Progress::Wait(Pending::Admission(Admission {
@@ -614,11 +313,20 @@ impl Api {
     }
 
     fn take(&self, context: &mut Context<'_>, head: &Head, frame: Pieces) -> Progress {
-        if let Some(progress) = forwarded::begin(context, head, &frame) {
-            return progress;
+        if self.forwarding == table::Forwarding::Always && forwarded::has_others(context) {
+            return forwarded::begin(context, head, &frame);
         }
-        (self.begin)(context, head, frame)
-            .unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
+        context.session.caller.api = head.key;
+        let progress = match self.access {
+            Access::Cluster(operation, denied) if context.authorize_cluster(operation).is_err() => {
+                denied(head, &frame)
+            }
+            _ => (self.begin)(context, head, frame),
+        };
+        if self.forwarding != table::Forwarding::Never {
+            attribution::attribute_changes(context, head);
+        }
+        progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
     }
 }
 
@@ -708,7 +416,7 @@ impl Head {
 impl Context<'_> {
     /// The shard that owns a partition.
     fn owner(&self, partition: PartitionId) -> ShardId {
-        owner_of(partition, self.shards)
+        TopicOwners::new(self.image, partition.topic, self.shards).get(partition.index)
     }
 
     /// Whether the connection came in by a controller's listener.
@@ -720,7 +428,7 @@ impl Context<'_> {
     /// counted for its request.
     fn is_as_before(&self, head: &SingleHead<'_>) -> bool {
         let client = self.session.client_id.as_deref().map(str::as_bytes);
-        head.client_id == client && self.image.quotas().is_empty()
+        head.client_id == client && (self.image.quotas().is_empty() || throttle::is_exempt(self))
     }
 
     /// The topic that is meant, if there is one.
@@ -733,23 +441,6 @@ impl Context<'_> {
 
     /// The shard that owns the metadata log.
     const CONTROLLER: ShardId = ShardId(0);
-}
-
-/// Groups the parts of a request by the shard that owns them, in a fixed order.
-fn by_owner<T>(
-    context: &Context<'_>,
-    parts: impl IntoIterator<Item = (PartitionId, T)>,
-) -> Few<(ShardId, Few<T>)> {
-    let mut groups: Few<(ShardId, Few<T>)> = Few::new();
-    for (partition, part) in parts {
-        let owner = context.owner(partition);
-        let at = groups.partition_point(|(shard, _)| *shard < owner);
-        match groups.get_mut(at) {
-            Some((shard, group)) if *shard == owner => group.push(part),
-            _ => groups.insert(at, (owner, Few::from_buf([part]))),
-        }
-    }
-    groups
 }
 
 /// What a client may see at that isolation level. Kafka refuses a request with any other.

@@ -7,18 +7,20 @@
 use super::{Context, Head, Progress, group_calls, partition_of};
 use crate::group::{Call, Commit, CommitPartition, CommitTopic, Reply};
 use crate::io::Pieces;
+use crate::metadata::Topic;
+use crate::security::Operation;
 use crate::types::{Few, LeaderEpoch, Offset, TopicId};
 use crate::wire::{
     DecodeError, ErrorCode, OffsetCommitPartition, OffsetCommitPartitionResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
 };
+use std::sync::Arc;
 
-/// A topic as it was asked for, and its partitions: why one is refused, or nothing for those that the
-/// coordinator decides about.
-struct Asked {
-    name: String,
-    id: TopicId,
-    partitions: Vec<(i32, Option<ErrorCode>)>,
+/// A topic as the request names it, with a code for each partition. Those without an error go to the coordinator.
+pub(super) struct Asked {
+    pub(super) name: String,
+    pub(super) id: TopicId,
+    pub(super) partitions: Vec<(i32, ErrorCode)>,
 }
 
 pub(super) fn begin(
@@ -29,40 +31,17 @@ pub(super) fn begin(
     let request: OffsetCommitRequest<'_> = head.decode(&frame)?;
     let mut all = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
+    let authorized = context.authorize_group(Operation::Read, &request.group_id);
     for asked in request.topics {
-        let topic = match head.version {
-            10.. => context
-                .image
-                .topic_by_id(asked.topic_id)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
-            _ => context
-                .image
-                .topic(&asked.name)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-        };
-        let mut partitions = Vec::with_capacity(asked.partitions.len());
-        let mut to_commit = Vec::with_capacity(asked.partitions.len());
-        for partition in asked.partitions {
-            let index = partition.partition_index;
-            let refused = topic.and_then(|topic| partition_of(topic, index)).err();
-            if refused.is_none() {
-                to_commit.push(commit_partition(partition));
-            }
-            partitions.push((index, refused));
-        }
-        if let Ok(topic) = topic
-            && !to_commit.is_empty()
-        {
-            topics.push(CommitTopic {
-                name: topic.name.to_string(),
-                id: topic.id,
-                partitions: to_commit,
-            });
-        }
+        let topic = authorized.and_then(|()| match head.version {
+            10.. => context.topic_by_id(Operation::Read, asked.topic_id),
+            _ => context.topic(Operation::Read, &asked.name),
+        });
+        let partitions = asked.partitions.into_iter().map(commit_partition);
         all.push(Asked {
             name: asked.name.into_owned(),
             id: asked.topic_id,
-            partitions,
+            partitions: validate(topic, partitions, &mut topics),
         });
     }
     let commit = Commit {
@@ -76,7 +55,10 @@ pub(super) fn begin(
     };
     // Nothing to be committed is no question to the coordinator.
     let call = (!commit.topics.is_empty()).then_some(Call::Commit(commit));
-    let respond = move |_: &Context<'_>, head: &Head, replies| head.reply(&response(&all, replies));
+    let respond = move |_: &Context<'_>, head: &Head, replies| {
+        merge_results(&mut all, replies);
+        head.reply(&response(&all))
+    };
     Ok(group_calls::make_all(context, head, call, respond))
 }
 
@@ -89,21 +71,58 @@ fn commit_partition(partition: OffsetCommitPartition<'_>) -> CommitPartition {
     }
 }
 
-/// The coordinator's results stand in the order of what it was asked.
-fn response(all: &[Asked], replies: Few<Reply>) -> OffsetCommitResponse<'_> {
+/// Adds the partitions that exist to `valid`, and returns a code for every partition.
+pub(super) fn validate(
+    topic: Result<&Arc<Topic>, ErrorCode>,
+    partitions: impl ExactSizeIterator<Item = CommitPartition>,
+    valid: &mut Vec<CommitTopic>,
+) -> Vec<(i32, ErrorCode)> {
+    let mut codes = Vec::with_capacity(partitions.len());
+    let mut to_commit = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let index = partition.index.0;
+        let error = topic.and_then(|topic| partition_of(topic, index)).err();
+        if error.is_none() {
+            to_commit.push(partition);
+        }
+        codes.push((index, error.unwrap_or(ErrorCode::NONE)));
+    }
+    if let Ok(topic) = topic
+        && !to_commit.is_empty()
+    {
+        valid.push(CommitTopic {
+            name: topic.name.to_string(),
+            id: topic.id,
+            partitions: to_commit,
+        });
+    }
+    codes
+}
+
+/// Fills in the coordinator's results, which are in the order of the valid partitions.
+pub(super) fn merge_results(all: &mut [Asked], replies: Few<Reply>) {
     let committed = replies.into_iter().flat_map(|reply| match reply {
         Reply::Committed(committed) => committed.topics,
         reply => unreachable!("a commit is not answered by {reply:?}"),
     });
     let mut committed = committed.flat_map(|topic| topic.partitions);
+    for (_, code) in all.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if *code == ErrorCode::NONE {
+            *code = committed.next().expect("a result for each partition").1;
+        }
+    }
+}
+
+fn response(all: &[Asked]) -> OffsetCommitResponse<'_> {
     let topics = all.iter().map(|asked| {
-        let partitions = asked.partitions.iter().map(|(index, refused)| {
-            let of_coordinator = || committed.next().expect("a result for each partition").1;
-            OffsetCommitPartitionResponse {
-                partition_index: *index,
-                error_code: refused.unwrap_or_else(of_coordinator),
-            }
-        });
+        let partitions =
+            asked
+                .partitions
+                .iter()
+                .map(|(index, code)| OffsetCommitPartitionResponse {
+                    partition_index: *index,
+                    error_code: *code,
+                });
         OffsetCommitTopicResponse {
             name: asked.name.as_str().into(),
             topic_id: asked.id,

@@ -4,6 +4,7 @@
 use super::{Context, Head, Progress, group_calls, partition_of};
 use crate::group::{Call, DeleteOffsets, OffsetsDeleted, Reply};
 use crate::io::Pieces;
+use crate::security::Operation;
 use crate::types::PartitionIndex;
 use crate::wire::{
     DecodeError, ErrorCode, OffsetDeletePartitionResult, OffsetDeleteRequest, OffsetDeleteResponse,
@@ -20,11 +21,17 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetDeleteRequest<'_> = head.decode(&frame)?;
+    let group = &request.group_id;
+    if let Err(error_code) = context.authorize_group(Operation::Delete, group) {
+        return Ok(head.reply(&OffsetDeleteResponse {
+            error_code,
+            ..Default::default()
+        }));
+    }
     let mut all: Vec<Asked> = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
     for asked in request.topics {
-        let topic = context.image.topic(&asked.name);
-        let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let topic = context.topic(Operation::Read, &asked.name);
         let partitions = asked.partitions.iter().map(|partition| {
             let index = partition.partition_index;
             let found = topic.and_then(|topic| partition_of(topic, index));
@@ -35,6 +42,9 @@ pub(super) fn begin(
         let known: Vec<_> = known.map(|(index, _)| PartitionIndex(*index)).collect();
         let name = asked.name.into_owned();
         if !known.is_empty() {
+            context.audit_change(format_args!(
+                "requested the deletion of offsets of group {group:?} for topic {name:?}"
+            ));
             topics.push((name.clone(), known));
         }
         all.push((name, partitions));

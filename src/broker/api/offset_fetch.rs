@@ -4,7 +4,8 @@
 use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, FetchOffsets, FetchTopic, FetchedOffset, OffsetsFetched, Reply};
 use crate::io::Pieces;
-use crate::types::{Few, Offset, PartitionIndex, TopicId};
+use crate::security::{Operation, ResourceType};
+use crate::types::{Few, Offset, PartitionIndex};
 use crate::wire::{
     DecodeError, ErrorCode, OffsetFetchGroup, OffsetFetchGroupResponse,
     OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
@@ -14,8 +15,8 @@ use crate::wire::{
 /// A group of the request.
 struct Asked {
     group: String,
-    /// Topics of ids that nobody has: the coordinator does not hear of them.
-    unknown: Vec<(TopicId, Vec<i32>)>,
+    /// Unknown ids and denied topics: the coordinator does not hear of them.
+    refused: Vec<(FetchTopic, ErrorCode)>,
     /// What was asked of the coordinator; kept for version 1 alone, which has to be told an error of the
     /// group at each partition.
     partitions: Vec<FetchTopic>,
@@ -40,18 +41,18 @@ pub(super) fn begin(
     let mut calls = Vec::with_capacity(groups.len());
     for group in groups {
         let id = group.group_id.into_owned();
-        let mut unknown = Vec::new();
+        let mut refused = Vec::new();
         let topics = group.topics.map(|topics| {
             let known = topics.into_iter().filter_map(|topic| {
                 let found = fetch_topic(context, head.version, topic);
-                found.map_err(|topic| unknown.push(topic)).ok()
+                found.map_err(|topic| refused.push(topic)).ok()
             });
             known.collect::<Vec<_>>()
         });
         let is_without_group_error = head.version < 2;
         all.push(Asked {
             group: id.clone(),
-            unknown,
+            refused,
             partitions: match &topics {
                 Some(topics) if is_without_group_error => topics.clone(),
                 _ => Vec::new(),
@@ -76,25 +77,28 @@ pub(super) fn begin(
     Ok(group_calls::make_all(context, head, calls, respond))
 }
 
-/// The topic as the coordinator is asked for it, or what to say of an id that nobody has.
+/// The topic as the coordinator is asked for it, or why it is not.
 fn fetch_topic(
     context: &Context<'_>,
     version: i16,
     topic: OffsetFetchTopic<'_>,
-) -> Result<FetchTopic, (TopicId, Vec<i32>)> {
-    let name = match version {
-        10.. => match context.image.topic_by_id(topic.topic_id) {
-            Some(known) => known.name.to_string(),
-            None => return Err((topic.topic_id, topic.partition_indexes)),
-        },
-        _ => topic.name.into_owned(),
-    };
+) -> Result<FetchTopic, (FetchTopic, ErrorCode)> {
     let indexes = topic.partition_indexes.into_iter();
-    Ok(FetchTopic {
-        name,
+    let mut topic = FetchTopic {
+        name: topic.name.into_owned(),
         id: topic.topic_id,
         partitions: indexes.map(PartitionIndex).collect(),
-    })
+    };
+    let checked = match version {
+        10.. => context
+            .topic_by_id(Operation::Describe, topic.id)
+            .map(|known| topic.name = known.name.to_string()),
+        _ => context.authorize(Operation::Describe, ResourceType::Topic, &topic.name),
+    };
+    match checked {
+        Ok(()) => Ok(topic),
+        Err(error) => Err((topic, error)),
+    }
 }
 
 fn response<'a>(
@@ -109,6 +113,7 @@ fn response<'a>(
             topics: asked
                 .partitions
                 .iter()
+                .chain(asked.refused.iter().map(|(topic, _)| topic))
                 .map(|it| failed(it, error))
                 .collect(),
             ..Default::default()
@@ -136,7 +141,7 @@ fn response<'a>(
     }
 }
 
-/// A topic of a group with an error, for version 1.
+/// A topic with that error at each partition.
 fn failed(topic: &FetchTopic, error: ErrorCode) -> OffsetFetchTopicResponse<'_> {
     let partitions = topic
         .partitions
@@ -158,14 +163,18 @@ fn no_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchPartitio
     }
 }
 
-/// The group's topics; those of ids that nobody has stand last, as in Kafka.
+/// The group's topics; refused ones stand last, as in Kafka.
 fn topics<'a>(
     context: &Context<'_>,
     version: i16,
     asked: &'a Asked,
     fetched: &'a OffsetsFetched,
 ) -> Vec<OffsetFetchTopicResponse<'a>> {
-    let known = fetched.topics.iter().filter_map(|topic| {
+    let visible = fetched
+        .topics
+        .iter()
+        .filter(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name));
+    let known = visible.filter_map(|topic| {
         // Where everything is asked for, a topic is found by its name; one that has no id any more
         // cannot be told.
         let topic_id = match topic.id.is_zero() {
@@ -178,16 +187,11 @@ fn topics<'a>(
             partitions: topic.partitions.iter().map(partition).collect(),
         })
     });
-    let unknown = asked.unknown.iter().map(|(id, indexes)| {
-        let partitions = indexes.iter();
-        let partitions = partitions.map(|index| no_offset(*index, ErrorCode::UNKNOWN_TOPIC_ID));
-        OffsetFetchTopicResponse {
-            topic_id: *id,
-            partitions: partitions.collect(),
-            ..Default::default()
-        }
-    });
-    known.chain(unknown).collect()
+    let refused = asked
+        .refused
+        .iter()
+        .map(|(topic, error)| failed(topic, *error));
+    known.chain(refused).collect()
 }
 
 fn partition(fetched: &FetchedOffset) -> OffsetFetchPartitionResponse<'_> {

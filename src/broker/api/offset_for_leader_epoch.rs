@@ -3,6 +3,7 @@
 use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
+use crate::security::Operation;
 use crate::shard::{Answer, Ask, EpochEnd, EpochPart, InspectAsk, Inspected};
 use crate::types::{Few, LeaderEpoch};
 use crate::wire::{
@@ -16,13 +17,19 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetForLeaderEpochRequest<'_> = head.decode(&frame)?;
+    let is_broker = context.may_on_cluster(Operation::ClusterAction);
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {
-        let topic = context.image.topic(&asked.topic);
-        for partition in &asked.partitions {
-            let target = topic
+        let topic = if is_broker {
+            context
+                .image
+                .topic(&asked.topic)
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                .and_then(|topic| partition_of(topic, partition.partition));
+        } else {
+            context.topic(Operation::Describe, &asked.topic)
+        };
+        for partition in &asked.partitions {
+            let target = topic.and_then(|topic| partition_of(topic, partition.partition));
             match target {
                 Err(error) => scatter.refuse(partition.partition, Err(error)),
                 Ok(target) => scatter.ask(target, |index| EpochPart {

@@ -4,8 +4,8 @@ use super::{
     Admission, Context, Progress, alter_client_quotas, alter_configs,
     alter_partition_reassignments, create_partitions, create_topics, delete_topics,
     describe_log_dirs, describe_quorum, elect_leaders, fetch, find_coordinator, forwarded,
-    group_calls, init_producer_id, list_groups, metadata, produce, quorum, unregister_broker,
-    update_features,
+    group_calls, init_producer_id, list_groups, login, metadata, produce, quorum,
+    unregister_broker, update_features,
 };
 use crate::shard::Answer;
 
@@ -80,6 +80,8 @@ pub enum Pending {
     Groups(Box<group_calls::GroupCalls>),
     /// For the groups of all shards.
     ListGroups(list_groups::ListGroups),
+    /// For the delay after a failed login to end.
+    FailedLogin(login::FailedLogin),
     /// For an answer that a closure takes. New APIs wait this way, and need no variant.
     Boxed(Continuation),
 }
@@ -101,6 +103,7 @@ impl Pending {
     pub fn deadline_us(&self) -> Option<u64> {
         match self {
             Pending::Fetch(fetch) => fetch.deadline_us(),
+            Pending::FailedLogin(login) => Some(login.deadline_us),
             _ => None,
         }
     }
@@ -135,10 +138,10 @@ impl Pending {
                 it.decided(response)
             }
             (Pending::CreatePartitions(it), Event::Answer(Answer::Admin(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::DeleteTopics(it), Event::Answer(Answer::Admin(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
             (Pending::InitProducerId(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(answer)
@@ -165,7 +168,7 @@ impl Pending {
                 it.answered(answer)
             }
             (Pending::Forwarded(it), Event::Answer(Answer::Forwarded(response))) => {
-                it.answered(response)
+                it.answered(context, response)
             }
             (Pending::FindCoordinator(it), Event::Answer(Answer::Admin(answer))) => {
                 it.answered(context, answer)
@@ -174,8 +177,9 @@ impl Pending {
                 it.answered(context, *reply)
             }
             (Pending::ListGroups(it), Event::Answer(Answer::Inspected(answer))) => {
-                it.answered(answer)
+                it.answered(context, answer)
             }
+            (Pending::FailedLogin(login), Event::Timeout) => login.finish(),
             (Pending::Boxed(Continuation(resume)), Event::Answer(answer)) => {
                 resume(context, answer)
             }

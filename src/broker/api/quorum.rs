@@ -4,17 +4,18 @@
 //! The metadata log is read by Fetch and FetchSnapshot, as from any of Kafka's controllers. Requests for the
 //! controller are the same as at a broker, and are answered by the same handlers.
 
-use super::forwarded::is_controllers;
-use super::{APIS, Context, Event, Head, Pending, Progress, api_versions};
+use super::forwarded::OriginalClient;
+use super::table::{self, Forwarding};
+use super::{Context, Event, Head, Pending, Progress};
 use crate::controller::Registration;
 use crate::io::Pieces;
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
+use crate::security::Requester;
 use crate::shard::{
     AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
     SnapshotPart,
 };
-use crate::sorted::SortedMap;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
@@ -25,36 +26,6 @@ use crate::wire::{
     RequestHeader,
 };
 use bytes::BytesMut;
-
-/// The APIs of a controller besides those that brokers have, with their versions.
-pub(super) const APIS_OF_CONTROLLERS: &[(ApiKey, i16, i16)] = &[
-    (ApiKey::FETCH, 17, 18),
-    (ApiKey::ALTER_PARTITION, 2, 3),
-    (ApiKey::ENVELOPE, 0, 0),
-    (ApiKey::FETCH_SNAPSHOT, 0, 1),
-    (ApiKey::DESCRIBE_CLUSTER, 1, 2),
-    (ApiKey::BROKER_REGISTRATION, 0, 4),
-    (ApiKey::BROKER_HEARTBEAT, 0, 2),
-    (ApiKey::ALLOCATE_PRODUCER_IDS, 0, 0),
-    (ApiKey::ASSIGN_REPLICAS_TO_DIRS, 0, 0),
-];
-
-/// Every API of the controller's listener, by key, with its versions.
-pub(super) fn served() -> impl Iterator<Item = (ApiKey, (i16, i16))> {
-    let handed_on = APIS.iter();
-    let handed_on = handed_on
-        .filter(|api| api.key == ApiKey::API_VERSIONS || is_shared(api.key))
-        .map(|api| (api.key, api.advertised));
-    let own = APIS_OF_CONTROLLERS.iter();
-    let own = own.map(|(key, first, last)| (*key, (*first, *last)));
-    let all: SortedMap<ApiKey, (i16, i16)> = own.chain(handed_on).collect();
-    all.into_iter()
-}
-
-/// Whether the controller's listener serves that API with the broker's handler.
-fn is_shared(key: ApiKey) -> bool {
-    key == ApiKey::DESCRIBE_CONFIGS || is_controllers(key)
-}
 
 /// The kind of endpoints that controllers have (KIP-919).
 const CONTROLLER_ENDPOINTS: i8 = 2;
@@ -68,26 +39,16 @@ pub enum FromBroker {
     /// For a part of a snapshot, from that byte on.
     Snapshot(Head, LogPosition, usize),
     /// For the answer to a request that was handed on.
-    Envelope(Head, Box<Pending>),
+    Envelope(Head, Box<OriginalClient>, Box<Pending>),
 }
 
-/// Takes a request.
-pub(super) fn begin(
+/// Passes a broker's request to the controller.
+pub(super) fn decide(
     context: &mut Context<'_>,
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let known = APIS_OF_CONTROLLERS
-        .iter()
-        .find(|(key, ..)| *key == head.key);
-    if known.is_some_and(|(_, first, last)| !(*first..=*last).contains(&head.version)) {
-        return Ok(head.not_served());
-    }
     let ask = match head.key {
-        ApiKey::FETCH => return fetch(context, head, &frame),
-        ApiKey::FETCH_SNAPSHOT => return fetch_snapshot(context, head, &frame),
-        ApiKey::DESCRIBE_CLUSTER => return describe_cluster(context, head, &frame),
-        ApiKey::ENVELOPE => return envelope(context, head, &frame),
         ApiKey::BROKER_REGISTRATION => {
             let request = head.decode::<BrokerRegistrationRequest<'_>>(&frame)?;
             BrokerAsk::Register(Box::new(Registration::from(&request)))
@@ -96,14 +57,6 @@ pub(super) fn begin(
         ApiKey::ALTER_PARTITION => BrokerAsk::AlterPartitions(head.decode(&frame)?),
         ApiKey::ALLOCATE_PRODUCER_IDS => BrokerAsk::AllocateProducerIds(head.decode(&frame)?),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => BrokerAsk::AssignReplicas(head.decode(&frame)?),
-        ApiKey::API_VERSIONS => return api_versions::begin(context, head, frame),
-        key if is_shared(key) => {
-            let api = APIS.iter().find(|api| api.key == key);
-            return match api {
-                Some(api) => Ok(api.enter(context, *head, frame)),
-                None => Ok(head.not_served()),
-            };
-        }
         _ => return Ok(head.not_served()),
     };
     let ask = Ask::Admin(AdminAsk::Broker(ask));
@@ -118,8 +71,9 @@ fn wait(question: FromBroker) -> Progress {
 impl FromBroker {
     pub(super) fn handle(self, context: &mut Context<'_>, event: Event) -> Progress {
         match (self, event) {
-            (FromBroker::Envelope(head, pending), event) => {
-                seal(&head, pending.handle(context, event))
+            (FromBroker::Envelope(head, mut client, pending), event) => {
+                let progress = client.run(context, |context| pending.handle(context, event));
+                seal(&head, client, progress)
             }
             (FromBroker::Decision(head), Event::Answer(Answer::Admin(AdminAnswer::Broker(it)))) => {
                 match it {
@@ -148,8 +102,12 @@ impl FromBroker {
 
 // -- the metadata log
 
-fn fetch(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Result<Progress, DecodeError> {
-    let request: FetchRequest<'_> = head.decode(frame)?;
+pub(super) fn fetch(
+    context: &mut Context<'_>,
+    head: &Head,
+    frame: Pieces,
+) -> Result<Progress, DecodeError> {
+    let request: FetchRequest<'_> = head.decode(&frame)?;
     if is_foreign(context, request.cluster_id.as_deref()) {
         return Ok(head.reply(&FetchResponse {
             error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
@@ -292,12 +250,12 @@ fn snapshot_id(position: LogPosition) -> FetchSnapshotId {
     }
 }
 
-fn fetch_snapshot(
+pub(super) fn fetch_snapshot(
     context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: FetchSnapshotRequest<'_> = head.decode(frame)?;
+    let request: FetchSnapshotRequest<'_> = head.decode(&frame)?;
     if is_foreign(context, request.cluster_id.as_deref()) {
         return Ok(head.reply(&FetchSnapshotResponse {
             error_code: ErrorCode::INCONSISTENT_CLUSTER_ID,
@@ -359,12 +317,12 @@ fn snapshot_answered(
 
 // -- the rest
 
-fn describe_cluster(
-    context: &Context<'_>,
+pub(super) fn describe_cluster(
+    context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: DescribeClusterRequest = head.decode(frame)?;
+    let request: DescribeClusterRequest = head.decode(&frame)?;
     if request.endpoint_type != CONTROLLER_ENDPOINTS {
         return Ok(head.reply(&DescribeClusterResponse {
             error_code: ErrorCode::MISMATCHED_ENDPOINT_TYPE,
@@ -378,6 +336,8 @@ fn describe_cluster(
         endpoint_type: CONTROLLER_ENDPOINTS,
         cluster_id: identity.cluster_id.as_ref().into(),
         controller_id: identity.node.0,
+        cluster_authorized_operations: context
+            .cluster_operations(request.include_cluster_authorized_operations),
         brokers: vec![DescribeClusterBroker {
             broker_id: identity.node.0,
             host: own.host.as_str().into(),
@@ -390,15 +350,28 @@ fn describe_cluster(
 }
 
 /// Takes a request out of its envelope and begins it.
-fn envelope(
+pub(super) fn envelope(
     context: &mut Context<'_>,
     head: &Head,
-    frame: &Pieces,
+    frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let envelope: EnvelopeRequest<'_> = head.decode(frame)?;
+    let envelope: EnvelopeRequest<'_> = head.decode(&frame)?;
+    let refuse = |error_code| {
+        Ok(head.reply(&EnvelopeResponse {
+            error_code,
+            ..Default::default()
+        }))
+    };
+    let requester = match Requester::of_envelope(&envelope) {
+        Ok(requester) => requester,
+        Err(error) => return refuse(error),
+    };
     let inner = Pieces::from(&envelope.request_data[..]);
     let mut reader = Reader::new(inner.chunks());
-    let header = RequestHeader::decode(&mut reader)?;
+    let Ok(header) = RequestHeader::decode(&mut reader) else {
+        return refuse(ErrorCode::UNSUPPORTED_VERSION);
+    };
+    let mut client = OriginalClient::new(requester, header.client_id.as_deref());
     let inside = Head {
         key: header.api_key,
         version: header.api_version,
@@ -408,22 +381,28 @@ fn envelope(
         is_forwarded: true,
     };
     drop(reader);
-    if !is_controllers(inside.key) {
-        return Ok(head.reply(&EnvelopeResponse {
-            error_code: ErrorCode::INVALID_REQUEST,
-            ..Default::default()
-        }));
-    }
-    let api = APIS.iter().find(|api| api.key == inside.key);
-    let api = api.expect("the controller's APIs are served");
-    Ok(seal(head, api.enter(context, inside, inner)))
+    let api = table::find(context, inside.key);
+    let Some(api) = api.filter(|api| api.forwarding != Forwarding::Never) else {
+        return refuse(ErrorCode::INVALID_REQUEST);
+    };
+    let progress = client.run(context, |context| api.enter(context, inside, inner));
+    Ok(seal(head, client, progress))
 }
 
 /// Puts the answer to a request that was handed on into an envelope.
-fn seal(head: &Head, progress: Progress) -> Progress {
+fn seal(head: &Head, client: Box<OriginalClient>, progress: Progress) -> Progress {
     let reply = match progress {
-        Progress::Wait(pending) => return wait(FromBroker::Envelope(*head, Box::new(pending))),
+        Progress::Wait(pending) => {
+            return wait(FromBroker::Envelope(*head, client, Box::new(pending)));
+        }
         Progress::Reply(reply) => reply,
+        // One client's malformed request must not close the connection that all clients of its broker share.
+        Progress::Disconnect(_) => {
+            return head.reply(&EnvelopeResponse {
+                error_code: ErrorCode::UNSUPPORTED_VERSION,
+                ..Default::default()
+            });
+        }
         end => return end,
     };
     let mut response = BytesMut::with_capacity(reply.len() as usize);

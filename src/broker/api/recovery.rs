@@ -1,6 +1,7 @@
 //! RecoveryState: this broker's committed metadata and log ends, for `millstream cluster recover`.
 //!
-//! Any client can send the request, so the response leaves out credentials and the settings that DescribeConfigs hides.
+//! The request needs ClusterAction. Without an authorizer any client has that, so the response leaves out credentials
+//! and the settings that DescribeConfigs hides.
 
 use super::{Context, Head, Pending, Progress};
 use crate::config::{self, Controllers};
@@ -9,7 +10,7 @@ use crate::metadata::{Image, Resource, State};
 use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
-    Body, ConfigRecord, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
+    ConfigRecord, DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
     RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
 };
 
@@ -20,16 +21,13 @@ struct RecoveryState {
     missing: usize,
 }
 
-/// Takes a request whose key is not in the table of APIs.
 #[cold]
-pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> Progress {
-    if head.key != RecoveryStateRequest::KEY || head.version != 0 {
-        return head.not_served();
-    }
-    let request: RecoveryStateRequest = match head.decode(frame) {
-        Ok(request) => request,
-        Err(error) => return Progress::Disconnect(error.to_string()),
-    };
+pub(super) fn begin(
+    context: &mut Context<'_>,
+    head: &Head,
+    frame: Pieces,
+) -> Result<Progress, DecodeError> {
+    let request: RecoveryStateRequest = head.decode(&frame)?;
     let (peer, controller) = (context.session.peer, request.controller_id);
     tracing::debug!("sending the metadata to {peer} for the recovery of controller {controller}");
     let response = RecoveryStateResponse {
@@ -39,7 +37,7 @@ pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> P
         ..Default::default()
     };
     if response.is_controller {
-        return head.reply(&response);
+        return Ok(head.reply(&response));
     }
     let asks = &mut context.asks.asks;
     asks.push((
@@ -54,7 +52,7 @@ pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> P
         response,
         missing: usize::from(context.shards) + 1,
     };
-    request.wait()
+    Ok(request.wait())
 }
 
 impl RecoveryState {

@@ -1,11 +1,15 @@
 //! What a broker knows of itself and of a connection.
 
+use super::affinity::Affinity;
+use super::authorize::Caller;
 use super::fetch::FetchSession;
+use super::login::Login;
+use super::throttle::QuotaCache;
 use crate::metrics::FETCH_OF_FOLLOWER;
 use crate::quota::UsedUp;
-use crate::types::{LeaderEpoch, NodeId, Now};
+use crate::security::{Principal, host_address};
+use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
-use std::fmt::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -46,6 +50,8 @@ pub struct Session {
     /// The incremental fetch session, if the client has opened one (KIP-227). It ends with the
     /// connection: a client that comes back is told that its session is unknown and opens another.
     pub fetch_session: Option<FetchSession>,
+    /// The address of the request that began last, at which a waiting session fetch is woken.
+    pub(crate) request: ReturnTo,
     /// Until when the client is held back for its quota, microseconds on the monotonic clock: not yet
     /// told to the connection.
     pub held_until_us: Option<u64>,
@@ -53,6 +59,10 @@ pub struct Session {
     pub is_follower: bool,
     /// Of a follower's connection: what throttled partitions may be sent is used up.
     pub replicas_used_up: UsedUp,
+    pub(super) caller: Caller,
+    pub(super) login: Login,
+    pub(super) quotas: QuotaCache,
+    pub(crate) affinity: Affinity,
 }
 
 impl Session {
@@ -65,10 +75,25 @@ impl Session {
             client_id: None,
             fetch_session_id,
             fetch_session: None,
+            request: ReturnTo::request(ShardId(0), 0),
             held_until_us: None,
             is_follower: false,
             replicas_used_up: UsedUp::default(),
+            quotas: QuotaCache::default(),
+            affinity: Affinity::default(),
+            login: Login::NOT_REQUIRED,
+            caller: Caller::new(Principal::anonymous()),
         }
+    }
+
+    /// The client's principal; while a forwarded request is handled, that of the original client.
+    pub fn principal(&self) -> &Principal {
+        self.caller.principal()
+    }
+
+    /// Sets the principal that the client has authenticated as.
+    pub fn set_principal(&mut self, principal: Principal) {
+        self.caller.set_principal(principal);
     }
 
     /// As what a request over it is counted: the fetches of followers stand apart.
@@ -87,18 +112,7 @@ impl Session {
     /// The client's address as DescribeGroups has it in Kafka: Java's way of writing one, behind the slash
     /// that separates it from a name, which is not looked up.
     pub(super) fn client_host(&self) -> String {
-        let mut host = String::from("/");
-        let written = match self.peer.to_canonical() {
-            IpAddr::V4(address) => write!(host, "{address}"),
-            IpAddr::V6(address) => {
-                let [first, rest @ ..] = address.segments();
-                let rest = rest.iter();
-                write!(host, "{first:x}")
-                    .and_then(|()| rest.into_iter().try_for_each(|it| write!(host, ":{it:x}")))
-            }
-        };
-        written.expect("strings take everything");
-        host
+        format!("/{}", host_address(self.peer))
     }
 
     /// Holds the client back once it has its answer (KIP-219).

@@ -25,6 +25,11 @@ impl<T> Spares<T> {
         }
     }
 
+    /// An answered request, whose buffers the next one reuses.
+    pub(super) fn take(&mut self) -> Option<Box<T>> {
+        self.0.pop()
+    }
+
     /// Takes a place back. What holds memory or files in it has been dropped.
     pub(super) fn take_back(&mut self, place: Box<T>) {
         if self.0.len() < SPARE_REQUESTS_MAX {

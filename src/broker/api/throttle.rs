@@ -10,18 +10,61 @@
 //! kernel included, and handlers know no clock. A produce and a fetch are counted together with their
 //! bytes, every other request before it begins. ApiVersions alone cannot be told: its throttle time
 //! does not stand first.
-//!
-//! Quotas of `controller_mutation_rate` and `connection_creation_rate` are kept and described but bind
-//! nobody yet.
 
 use super::{Context, Head};
 use crate::limits;
-use crate::metadata::{self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE};
+use crate::metadata::{
+    self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, QuotaEntity, QuotaOwner, REQUEST_PERCENTAGE,
+};
 use crate::shard::{Ask, Debit, Resource, Way};
+use crate::sorted::SortedMap;
 use crate::wire::ApiKey;
+use std::cell::{RefCell, RefMut};
+use std::sync::Arc;
 
-/// Everybody, as long as there is no authentication.
-const USER: &str = "ANONYMOUS";
+/// The quotas that every request may be subject to.
+const CACHED_KEYS: [&str; 3] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE];
+
+/// A connection's quotas. Resolving one takes up to eight look-ups.
+#[derive(Default, Debug)]
+pub(super) struct QuotaCache(RefCell<Option<Box<Resolved>>>);
+
+#[derive(Debug)]
+struct Resolved {
+    table: Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>>,
+    user: String,
+    client: String,
+    /// In the order of [`CACHED_KEYS`].
+    quotas: [Option<(QuotaOwner, f64)>; 3],
+}
+
+fn resolved<'a>(context: &'a Context<'_>) -> RefMut<'a, Resolved> {
+    let (user, client) = (
+        context.session.principal().name(),
+        context.session.client_id_or_empty(),
+    );
+    let table = context.image.shared_quotas();
+    RefMut::map(context.session.quotas.0.borrow_mut(), |cache| {
+        cache.take_if(|old| {
+            !Arc::ptr_eq(&old.table, table) || old.user != user || old.client != client
+        });
+        &mut **cache.get_or_insert_with(|| {
+            Box::new(Resolved {
+                table: table.clone(),
+                user: user.to_owned(),
+                client: client.to_owned(),
+                quotas: CACHED_KEYS
+                    .map(|key| metadata::client_quota(context.image, key, user, client)),
+            })
+        })
+    })
+}
+
+/// Whether no quota applies to the client's produces and fetches.
+#[inline(never)]
+pub(super) fn is_exempt(context: &Context<'_>) -> bool {
+    resolved(context).quotas.iter().all(Option::is_none)
+}
 
 /// Asks what a produce request of that many bytes costs; `false` if no quota binds the client. Without
 /// an answer to be waited for (acks=0) Kafka counts no time.
@@ -105,9 +148,20 @@ pub(super) fn fetch_bytes_max(context: &Context<'_>) -> Option<u64> {
     Some((bound * windows_ms as f64 / 1000.0) as u64)
 }
 
-fn quota(context: &Context<'_>, key: &str) -> Option<(metadata::QuotaOwner, f64)> {
+pub(super) fn quota(context: &Context<'_>, key: &str) -> Option<(QuotaOwner, f64)> {
+    if context.image.quotas().is_empty() {
+        return None;
+    }
+    if let Some(index) = CACHED_KEYS.iter().position(|cached| *cached == key) {
+        return resolved(context).quotas[index].clone();
+    }
     let client = context.session.client_id_or_empty();
-    metadata::client_quota(context.image, key, USER, client)
+    metadata::client_quota(
+        context.image,
+        key,
+        context.session.principal().name(),
+        client,
+    )
 }
 
 fn time(context: &Context<'_>, bytes: u64) -> Option<Debit> {

@@ -7,18 +7,20 @@ use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
 use crate::io::Pieces;
 use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
+use crate::security::{Principal, Requester};
 use crate::shard::{AdminAnswer, AdminAsk, Answer, Outbox};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, ProducerId, ReturnTo};
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, CreateTopic, CreateTopicConfig,
-    CreateTopicsRequest, CreateTopicsResponse, DecodeError, EnvelopeRequest, EnvelopeResponse,
-    ErrorCode, decode_response,
+    CreateTopicsRequest, CreateTopicsResponse, DecodeError, EnvelopeResponse, ErrorCode,
+    decode_response, encode_request,
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::ops::Range;
+use std::sync::Arc;
 
 const CREATE_TOPICS: i16 = 7;
 const ENVELOPE: i16 = 0;
@@ -30,9 +32,6 @@ const TOPICS_PATIENCE_US: u64 = 500_000;
 /// How long a topic that was made may take to be known here.
 const KNOWN_US: u64 = 5_000_000;
 
-/// `User:ANONYMOUS` as Kafka's brokers write it: version 0, type and name as compact strings, no token, no tags.
-const ANONYMOUS: &[u8] = b"\x00\x00\x05User\x0aANONYMOUS\x00\x00";
-
 /// What is asked of the controller.
 #[derive(Debug)]
 pub(super) enum Wish {
@@ -43,7 +42,7 @@ pub(super) enum Wish {
         /// The request without its size.
         frame: Bytes,
         /// The client.
-        client: IpAddr,
+        client: Box<Requester>,
         /// Until when the client waits, microseconds.
         until_us: u64,
     },
@@ -53,6 +52,8 @@ pub(super) enum Wish {
         from: ReturnTo,
         /// Which.
         topics: Vec<NewTopic>,
+        /// The client whose rights and quota apply, with its id; otherwise this broker's do.
+        client: Option<Box<(Requester, Option<Arc<str>>)>>,
     },
     /// A block of producer ids.
     ProducerIds,
@@ -75,8 +76,16 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    /// A client's request is handed on.
+    /// Forwards an anonymous client's request.
     pub(super) fn forward(&mut self, now: Now, from: ReturnTo, frame: Bytes, client: IpAddr) {
+        let client = Requester {
+            principal: Principal::anonymous(),
+            address: client,
+        };
+        self.forward_as(now, from, frame, Box::new(client));
+    }
+
+    fn forward_as(&mut self, now: Now, from: ReturnTo, frame: Bytes, client: Box<Requester>) {
         let until_us = now.monotonic_us + PATIENCE_US;
         let wish = Wish::Request {
             from,
@@ -89,13 +98,25 @@ impl Decisions {
 
     /// This broker itself wants something.
     pub(super) fn ask(&mut self, now: Now, from: ReturnTo, ask: AdminAsk, out: &mut Outbox) {
+        let (ask, client) = match ask {
+            AdminAsk::ForClient(change) => (
+                change.ask,
+                Some(Box::new((change.requester, change.client_id))),
+            ),
+            ask => (ask, None),
+        };
         match ask {
+            AdminAsk::Forward { frame, requester } => self.forward_as(now, from, frame, requester),
             AdminAsk::ProducerId => {
                 self.wanted_ids.push_back(from);
                 self.give_ids(now, out);
             }
             AdminAsk::CreateTopics { topics, .. } => {
-                let wish = Wish::Topics { from, topics };
+                let wish = Wish::Topics {
+                    from,
+                    topics,
+                    client,
+                };
                 self.waiting
                     .push_back((now.monotonic_us + TOPICS_PATIENCE_US, wish));
             }
@@ -168,17 +189,36 @@ impl Decisions {
         for (_, wish) in std::mem::take(&mut self.waiting) {
             match (&wish, link.request_peer(peers)) {
                 (Wish::Request { frame, client, .. }, Some(controller)) => {
-                    let address = match client.to_canonical() {
-                        IpAddr::V4(address) => address.octets().to_vec(),
-                        IpAddr::V6(address) => address.octets().to_vec(),
-                    };
-                    let request = EnvelopeRequest {
-                        request_data: frame[..].into(),
-                        request_principal: Some(ANONYMOUS.into()),
-                        client_host_address: address[..].into(),
-                    };
-                    let frame = peers.frame(controller, ENVELOPE, &request);
-                    peers.send(controller, frame, Question::Decision(wish), context);
+                    let frame = client
+                        .envelope(frame)
+                        .map(|request| peers.frame(controller, ENVELOPE, &request));
+                    match frame {
+                        Ok(frame) => {
+                            peers.send(controller, frame, Question::Decision(wish), context)
+                        }
+                        Err(_) => self.refuse(wish, context.out),
+                    }
+                }
+                (
+                    Wish::Topics {
+                        topics,
+                        client: Some(client),
+                        ..
+                    },
+                    Some(controller),
+                ) => {
+                    let (client, id) = &**client;
+                    let frame = encode_request(CREATE_TOPICS, 0, id.as_deref(), &creation(topics))
+                        .and_then(|inner| {
+                            let request = client.envelope(&inner.bytes[size_of::<u32>()..])?;
+                            Ok(peers.frame(controller, ENVELOPE, &request))
+                        });
+                    match frame {
+                        Ok(frame) => {
+                            peers.send(controller, frame, Question::Decision(wish), context)
+                        }
+                        Err(_) => self.refuse(wish, context.out),
+                    }
                 }
                 (Wish::Topics { topics, .. }, Some(controller)) => {
                     let request = creation(topics);
@@ -220,11 +260,24 @@ impl Decisions {
                     self.waiting.push_back((until_us, wish));
                     return Ok(());
                 }
-                let data = response
-                    .response_data
-                    .filter(|_| response.error_code == ErrorCode::NONE);
-                let data = data.map(|data| Bytes::copy_from_slice(&data));
+                let data = unwrap_envelope(&response).map(Bytes::copy_from_slice);
                 out.answer(from, Answer::Forwarded(data));
+            }
+            Wish::Topics {
+                from,
+                client: Some(_),
+                ..
+            } => {
+                let (_, envelope) =
+                    decode_response::<EnvelopeResponse<'_>>(frame.chunks(), ENVELOPE)?;
+                let Some(inner) = unwrap_envelope(&envelope) else {
+                    self.refuse(wish, out);
+                    return Ok(());
+                };
+                let (_, response) =
+                    decode_response::<CreateTopicsResponse<'_>>([inner], CREATE_TOPICS)?;
+                let answer = AdminAnswer::Created(created(&response));
+                self.made.push((now.monotonic_us + KNOWN_US, from, answer));
             }
             Wish::Topics { from, .. } => {
                 let (_, response) =
@@ -257,7 +310,7 @@ impl Decisions {
     pub(super) fn refuse(&mut self, wish: Wish, out: &mut Outbox) {
         match wish {
             Wish::Request { from, .. } => out.answer(from, Answer::Forwarded(None)),
-            Wish::Topics { from, topics } => {
+            Wish::Topics { from, topics, .. } => {
                 let why = "no controller of the cluster answers";
                 let refusal = || Refusal::new(ErrorCode::REQUEST_TIMED_OUT, why);
                 let results = topics.into_iter().map(|topic| (topic.name, Err(refusal())));
@@ -274,6 +327,19 @@ impl Decisions {
             }
         }
     }
+}
+
+/// The response inside, if the controller accepted the Envelope.
+fn unwrap_envelope<'a>(envelope: &'a EnvelopeResponse<'_>) -> Option<&'a [u8]> {
+    if envelope.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+        tracing::warn!(
+            "failed to forward a request: this broker's principal lacks ClusterAction on the controller"
+        );
+    }
+    envelope
+        .response_data
+        .as_deref()
+        .filter(|_| envelope.error_code == ErrorCode::NONE)
 }
 
 fn creation(topics: &[NewTopic]) -> CreateTopicsRequest<'_> {

@@ -206,7 +206,10 @@ impl Followers {
                     fetcher.moved(id, position);
                 }
             }
-            ReplicaNews::Change { .. } | ReplicaNews::Lies { .. } | ReplicaNews::Brokers => {
+            ReplicaNews::Change { .. }
+            | ReplicaNews::Lies { .. }
+            | ReplicaNews::Brokers
+            | ReplicaNews::LeaderRequests => {
                 unreachable!("that is the controller's")
             }
         }
@@ -414,16 +417,19 @@ impl Followers {
         context: &mut PeerContext<'_>,
     ) {
         if shard.may_miss_tombstones(context.now, id, &records)
-            && let Some(start) = self
+            && let Some(leader) = self
                 .fetcher(id)
                 .and_then(|fetcher| fetcher.restart_copy(id))
         {
+            let (partition, start) = (partition_name(shard, id), leader.log_start);
             tracing::warn!(
-                "copying {} again from offset {start}: the replica lags by more than delete.retention.ms, and the \
-                 leader has compacted records that it lacks",
-                partition_name(shard, id)
+                "copying {partition} again from offset {start}: the replica lags by more than delete.retention.ms, \
+                 and the leader has compacted records that it lacks"
             );
-            return cut(shard, id, Cut::All(start), context);
+            if let Err(error) = shard.recopy(context.now, id, leader, context.out) {
+                tracing::warn!("failed to copy {partition} again: {}", error.name());
+            }
+            return;
         }
         shard.append_fetched(context.now, id, records);
     }

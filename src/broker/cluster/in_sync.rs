@@ -4,10 +4,15 @@
 use super::Question;
 use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
+use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::replica::{ChangeAnswer, IsrChange};
-use crate::shard::{Answer, Outbox, alteration, alteration_answered};
+use crate::shard::{Answer, Outbox, alteration, alteration_result};
+use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ReturnTo};
-use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic};
+use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic, ErrorCode};
+
+/// Partitions in one request. The controller appends a request's changes as one batch, whose size is limited.
+const PARTITIONS_PER_REQUEST_MAX: usize = METADATA_BATCH_RECORDS_MAX / 2;
 
 /// A change that a leader wants.
 #[derive(Debug)]
@@ -34,15 +39,14 @@ impl Proposal {
 /// The changes that are to be asked for.
 #[derive(Default)]
 pub(super) struct InSyncSets {
-    waiting: Vec<Proposal>,
+    waiting: SortedMap<PartitionId, Proposal>,
     is_asked: bool,
 }
 
 impl InSyncSets {
     pub(super) fn add(&mut self, proposal: Proposal) {
         // A newer wish for the same partition takes the place of one that was not asked for.
-        self.waiting.retain(|it| it.id != proposal.id);
-        self.waiting.push(proposal);
+        self.waiting.insert(proposal.id, proposal);
     }
 
     /// Asks the active controller for the changes that wait.
@@ -56,8 +60,10 @@ impl InSyncSets {
         if self.is_asked || self.waiting.is_empty() {
             return;
         }
-        let mut proposals = std::mem::take(&mut self.waiting);
-        proposals.sort_by_key(|it| it.id);
+        let mut waiting = std::mem::take(&mut self.waiting).into_iter();
+        let batch = waiting.by_ref().take(PARTITIONS_PER_REQUEST_MAX);
+        let proposals: Vec<Proposal> = batch.map(|(_, proposal)| proposal).collect();
+        self.waiting.extend(waiting);
         let mut topics: Vec<AlterPartitionTopic> = Vec::new();
         for Proposal { id, change, .. } in &proposals {
             let partition = alteration(*id, change);
@@ -87,8 +93,18 @@ impl InSyncSets {
         out: &mut Outbox,
     ) {
         self.is_asked = false;
+        let mut results = SortedMap::new();
+        for topic in &response.topics {
+            for result in &topic.partitions {
+                results.insert((topic.topic_id, result.partition_index), result);
+            }
+        }
         for proposal in proposals {
-            let answer = alteration_answered(proposal.id, response);
+            let key = (proposal.id.topic, proposal.id.index.0);
+            let answer = match response.error_code {
+                ErrorCode::NONE => alteration_result(results.get(&key).copied()),
+                error => ChangeAnswer::Refused(error.0),
+            };
             proposal.answer(answer, out);
         }
     }

@@ -6,7 +6,7 @@
 
 use crate::config::BrokerConfig;
 use crate::metadata::Image;
-use crate::shard::{Ask, Change, Mail, Outbox};
+use crate::shard::{Ask, Change, Mail, Outbox, ShardAssigner};
 use crate::sorted::SortedSet;
 use crate::types::{Desk, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ const REPLY_TO: ReturnTo = Desk::Cluster.of(ShardId(0));
 pub(super) struct Installer {
     node: NodeId,
     shards: u16,
+    assigner: ShardAssigner,
     /// The image that all shards have, as it was committed.
     image: Image,
     /// The offset of its last record; `None` before the first image.
@@ -42,6 +43,7 @@ impl Installer {
         Installer {
             node: config.node_id,
             shards: config.shards,
+            assigner: ShardAssigner::new(config.node_id, config.shards),
             image,
             offset: (offset.0 >= 0).then_some(offset),
             in_flight: None,
@@ -110,6 +112,10 @@ impl Installer {
         if !self.offline.is_empty() {
             shown = shown.without_leaders(self.node, &self.offline);
         }
+        shown.set_owners(
+            self.assigner
+                .update(&self.image, &committed, touched.iter().copied()),
+        );
         let change = Arc::new(Change {
             touched: touched.into_iter().collect(),
             image: Arc::new(shown),

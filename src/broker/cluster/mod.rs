@@ -19,6 +19,7 @@ mod fetch_errors;
 mod followers;
 mod in_sync;
 mod installer;
+mod leader_requests;
 mod lineage;
 mod link;
 mod membership;
@@ -34,16 +35,17 @@ pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use peers::PeerContext;
 pub use stored_metadata::StoredMetadata;
-pub(crate) use unsupported::FeatureGate;
 
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
 use crate::metadata::{Identity, Image};
+use crate::net::Budget;
 use crate::shard::{AdminAnswer, Answer, Ask, Mail, ReplicaNews, Shard};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
 use installer::Installer;
+use leader_requests::LeaderRequests;
 use link::Link;
 use membership::Membership;
 use peers::{News, PeerId, Peers};
@@ -100,6 +102,8 @@ enum Question {
     LogStart(PartitionId, LeaderEpoch),
     /// Where it ends, as it begins there.
     LogEnd(PartitionId, Offset),
+    /// WriteTxnMarkers or AddPartitionsToTxn.
+    Leader,
 }
 
 /// A run of a broker that is about to join a cluster.
@@ -120,6 +124,7 @@ pub struct Cluster {
     /// On shard 0.
     controllers: Option<Box<Controllers>>,
     followers: Followers,
+    leader_requests: LeaderRequests,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
 }
@@ -129,12 +134,10 @@ impl Cluster {
     pub fn new(config: &BrokerConfig) -> Cluster {
         let replication = &config.replication;
         Cluster {
-            peers: Peers::new(
-                replication.connect_timeout_ms,
-                replication.socket_timeout_ms,
-            ),
+            peers: Peers::new(config),
             controllers: None,
             followers: Followers::new(config.node_id, replication),
+            leader_requests: LeaderRequests::default(),
             watch: Watch::default(),
         }
     }
@@ -143,6 +146,17 @@ impl Cluster {
     pub(crate) fn with_cluster_id(mut self, cluster_id: &str) -> Cluster {
         self.followers.set_cluster_id(cluster_id.into());
         self
+    }
+
+    /// Sets the memory budget for the responses of other nodes.
+    pub(crate) fn with_budget(mut self, budget: Budget) -> Cluster {
+        self.peers.budget = budget;
+        self
+    }
+
+    /// Whether [`Cluster::handle_timeout`] has to poll for a loan from the broker-wide budget.
+    pub(crate) fn awaits_loan(&self) -> bool {
+        self.peers.budget.awaits_loan()
     }
 
     /// Begins to talk with the controllers (shard 0).
@@ -268,6 +282,7 @@ impl Cluster {
 
     /// Does what has become due.
     pub fn handle_timeout(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+        self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
         self.go_on(shard, context);
     }
@@ -376,6 +391,8 @@ impl Cluster {
                         let ask = Ask::NoteDirectory { id, directory };
                         ask_controller(shard, ask, context);
                     }
+                    // `go_on` sends them.
+                    ReplicaNews::LeaderRequests => {}
                     ReplicaNews::Brokers => self.watch.turn(shard, &mut self.peers, context),
                     news => self
                         .followers
@@ -402,6 +419,8 @@ impl Cluster {
                 }
                 News::Lost(peer, questions) => {
                     self.watch.lost(peer, &self.peers, shard);
+                    self.leader_requests
+                        .on_disconnect(peer, shard, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
@@ -418,6 +437,7 @@ impl Cluster {
         let own = shard.image().broker(shard.config().node_id);
         let epoch = own.map_or(-1, |broker| broker.epoch);
         self.followers.drive(epoch, shard, peers, context);
+        self.leader_requests.drive(shard, peers, context);
     }
 
     fn take_answer(
@@ -430,6 +450,11 @@ impl Cluster {
     ) {
         let (peers, followers) = (&mut self.peers, &mut self.followers);
         let taken = match question {
+            Question::Leader => {
+                return self
+                    .leader_requests
+                    .on_response(peer, &frame, shard, context);
+            }
             Question::Records => followers.fetched(peer, &mut frame, shard, peers, context),
             Question::LogStart(id, epoch) => {
                 followers.start_told(peer, (id, epoch), &frame, shard, peers, context)

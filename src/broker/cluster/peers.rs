@@ -5,10 +5,12 @@
 //! stands.
 
 mod addresses;
+mod login;
 
 use self::addresses::Addresses;
+use self::login::Login;
 use super::Question;
-use crate::config::Address;
+use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec};
 use crate::io::{Operation, Outcome, Pieces, Token, literal_address};
 use crate::limits;
 use crate::metrics::Requests;
@@ -18,11 +20,13 @@ use crate::sorted::SortedMap;
 use crate::store::{Task, TaskOutcome};
 use crate::types::Now;
 use crate::wire::{Body, encode_request};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use millstream_auth::tls::TlsSession;
 use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// The first pause before a peer is called again, in microseconds; each further one is twice as long.
 const PAUSE_US_MIN: u64 = 50_000;
@@ -73,8 +77,10 @@ pub(super) struct Peers {
     callers: SortedMap<u64, (PeerId, Caller)>,
     /// Counts callers and look-ups of names.
     tokens: u64,
-    budget: Budget,
+    pub(super) budget: Budget,
     settings: CallerSettings,
+    inter_broker_listener: Option<Arc<ListenerSpec>>,
+    controller_listener: Option<Arc<ListenerSpec>>,
     heard: Vec<(u64, Heard)>,
     news: VecDeque<News>,
 }
@@ -82,6 +88,12 @@ pub(super) struct Peers {
 struct Peer {
     address: Address,
     resolved: Addresses,
+    /// How its connections are secured. One that is only watched sends nothing and has none.
+    listener: Option<Arc<ListenerSpec>>,
+    /// The SASL session of the current connection.
+    login: Option<Login>,
+    /// Why that session cannot be renewed.
+    login_failure: Option<String>,
     stage: Stage,
     asked: VecDeque<Question>,
     correlation: i32,
@@ -105,8 +117,22 @@ enum Stage {
     Calling { caller: u64, stands: bool },
 }
 
+impl Peer {
+    fn tls_session(&self) -> Result<Option<TlsSession>, String> {
+        let Some(listener) = &self.listener else {
+            return Ok(None);
+        };
+        let session = listener
+            .credentials()?
+            .tls
+            .as_ref()
+            .map(|tls| tls.connect(&self.address.host));
+        session.transpose().map_err(|error| error.to_string())
+    }
+}
+
 impl Peers {
-    pub(super) fn new(connect_timeout_ms: u64, request_timeout_ms: u64) -> Peers {
+    pub(super) fn new(config: &BrokerConfig) -> Peers {
         Peers {
             peers: SortedMap::new(),
             added: 0,
@@ -114,22 +140,47 @@ impl Peers {
             tokens: 0,
             budget: Budget::new(limits::PEER_BUDGET_BYTES),
             settings: CallerSettings {
-                connect_us: connect_timeout_ms * 1000,
-                request_timeout_us: request_timeout_ms * 1000,
+                connect_us: config.replication.connect_timeout_ms * 1000,
+                request_timeout_us: config.replication.socket_timeout_ms * 1000,
                 response_bytes_max: limits::PEER_ANSWER_BYTES_MAX,
             },
+            inter_broker_listener: config
+                .listener_with_role(ListenerRole::InterBroker)
+                .cloned(),
+            controller_listener: config.listener_with_role(ListenerRole::Controller).cloned(),
             heard: Vec::new(),
             news: VecDeque::new(),
         }
     }
 
-    /// Adds a node, which is called at once.
+    /// Adds a broker, which is called at once.
     pub(super) fn add(&mut self, address: Address, context: &mut PeerContext<'_>) -> PeerId {
-        self.add_one(address, self.settings, false, context)
+        self.add_one(
+            address,
+            self.inter_broker_listener.clone(),
+            self.settings,
+            false,
+            context,
+        )
     }
 
-    /// Adds a node that counts as lost when a connection or an answer takes longer than that.
-    pub(super) fn add_with_timeout(
+    /// Adds a controller.
+    pub(super) fn add_controller(
+        &mut self,
+        address: Address,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        self.add_one(
+            address,
+            self.controller_listener.clone(),
+            self.settings,
+            false,
+            context,
+        )
+    }
+
+    /// Adds a controller that counts as lost when a connection or an answer takes longer than that.
+    pub(super) fn add_controller_with_timeout(
         &mut self,
         address: Address,
         timeout_ms: u64,
@@ -140,18 +191,25 @@ impl Peers {
             request_timeout_us: timeout_ms * 1000,
             ..self.settings
         };
-        self.add_one(address, settings, false, context)
+        self.add_one(
+            address,
+            self.controller_listener.clone(),
+            settings,
+            false,
+            context,
+        )
     }
 
     /// Adds a node that is not asked: what counts is whether its connection stands. That it is closed when it has been
     /// idle for long is no failure.
     pub(super) fn watch(&mut self, address: Address, context: &mut PeerContext<'_>) -> PeerId {
-        self.add_one(address, self.settings, true, context)
+        self.add_one(address, None, self.settings, true, context)
     }
 
     fn add_one(
         &mut self,
         address: Address,
+        listener: Option<Arc<ListenerSpec>>,
         settings: CallerSettings,
         is_watched: bool,
         context: &mut PeerContext<'_>,
@@ -161,6 +219,9 @@ impl Peers {
         let peer = Peer {
             address,
             resolved: Addresses::default(),
+            listener,
+            login: None,
+            login_failure: None,
             stage: Stage::Pausing { until_us: 0 },
             asked: VecDeque::new(),
             correlation: 0,
@@ -208,9 +269,13 @@ impl Peers {
 
     /// Hangs up and calls again after a pause: its questions are lost.
     pub(super) fn call_again(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
+        self.fail(id, "it was hung up", context);
+    }
+
+    fn fail(&mut self, id: PeerId, why: &str, context: &mut PeerContext<'_>) {
         if let Some(peer) = self.peers.get(&id) {
             let stage = peer.stage;
-            self.lost(id, "it was hung up", context.now);
+            self.lost(id, why, context.now);
             self.hang_up(stage, context);
         }
     }
@@ -274,7 +339,23 @@ impl Peers {
             unreachable!("only a connected peer is asked")
         };
         peer.asked.push_back(question);
-        let correlation = peer.correlation;
+        let Some(login) = &mut peer.login else {
+            return self.transmit(caller, frame, context);
+        };
+        if peer.login_failure.is_some() {
+            return;
+        }
+        match login.submit(frame, context.now.monotonic_us) {
+            Ok(Some(frame)) => self.transmit(caller, frame, context),
+            Ok(None) => {}
+            // The caller may have further requests for this peer, so it is lost at its next timeout, not here.
+            Err(error) => peer.login_failure = Some(error.to_string()),
+        }
+    }
+
+    fn transmit(&mut self, caller: u64, frame: Bytes, context: &mut PeerContext<'_>) {
+        // After the size, the API key and the version.
+        let correlation = (&frame[8..]).get_i32();
         let parts = smallvec![frame];
         self.with_caller(caller, context, |caller, context| {
             caller.ask(parts, correlation, context);
@@ -310,7 +391,7 @@ impl Peers {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let pauses = self.peers.iter().filter_map(|(_, peer)| match peer.stage {
             Stage::Pausing { until_us } => Some(until_us),
-            _ => None,
+            _ => peer.login_failure.as_ref().map(|_| 0),
         });
         let callers = self
             .callers
@@ -330,6 +411,13 @@ impl Peers {
             self.with_caller(token, context, |caller, context| {
                 caller.handle_timeout(context);
             });
+        }
+        let failed = self
+            .peers
+            .iter_mut()
+            .filter_map(|(id, peer)| Some((*id, peer.login_failure.take()?)));
+        for (id, why) in failed.collect::<Vec<_>>() {
+            self.fail(id, &why, context);
         }
         let due = self.peers.iter().filter(
             |(_, peer)| matches!(peer.stage, Stage::Pausing { until_us } if until_us <= now_us),
@@ -396,7 +484,12 @@ impl Peers {
     fn connect(&mut self, id: PeerId, address: SocketAddr, context: &mut PeerContext<'_>) {
         let token = self.token();
         let peer = self.peers.get_mut(&id).expect("a peer is there");
-        let caller = Caller::new(token, address, peer.settings, context.now);
+        (peer.login, peer.login_failure) = (None, None);
+        let tls = match peer.tls_session() {
+            Ok(tls) => tls,
+            Err(why) => return self.lost(id, &why, context.now),
+        };
+        let caller = Caller::new(token, address, peer.settings, context.now).with_tls(tls);
         self.callers.insert(token, (id, caller));
         peer.stage = Stage::Calling {
             caller: token,
@@ -446,18 +539,45 @@ impl Peers {
             .filter(|peer| matches!(peer.stage, Stage::Calling { caller, .. } if caller == from));
         match (peer, heard) {
             (Some(peer), Heard::Connected) => {
-                peer.pause_us = PAUSE_US_MIN;
-                peer.complained_of.retain(|it| *it != peer.address);
                 peer.refuses = false;
-                peer.resolved.on_connect();
-                if peer.is_watched {
-                    peer.resolved.confirm();
+                let credentials = peer
+                    .listener
+                    .as_ref()
+                    .and_then(|listener| listener.credentials().ok());
+                match credentials
+                    .and_then(|credentials| credentials.sasl_client.as_ref())
+                    .map(Login::start)
+                {
+                    None => self.on_ready(id, from),
+                    Some(Ok((login, request))) => {
+                        peer.login = Some(login);
+                        self.transmit(from, request, context);
+                    }
+                    Some(Err(error)) => self.fail(id, &error.to_string(), context),
                 }
-                peer.stage = Stage::Calling {
-                    caller: from,
-                    stands: true,
-                };
-                self.news.push_back(News::Connected(id));
+            }
+            (
+                Some(Peer {
+                    login: Some(login),
+                    asked,
+                    ..
+                }),
+                Heard::Answer {
+                    frame, reservation, ..
+                },
+            ) if login.expects_response(asked.len()) => {
+                self.budget.release(reservation);
+                let requests =
+                    match login.handle_response(&frame.to_vec(), context.now.monotonic_us) {
+                        Ok(requests) => requests,
+                        Err(error) => return self.fail(id, &error.to_string(), context),
+                    };
+                if login.is_authenticated() && !self.is_connected(id) {
+                    self.on_ready(id, from);
+                }
+                for request in requests {
+                    self.transmit(from, request, context);
+                }
             }
             (
                 Some(peer),
@@ -490,6 +610,22 @@ impl Peers {
             (None, Heard::Answer { reservation, .. }) => self.budget.release(reservation),
             (None, Heard::Connected | Heard::Ended(_)) => {}
         }
+    }
+
+    /// The connection is established and authenticated.
+    fn on_ready(&mut self, id: PeerId, caller: u64) {
+        let peer = self.peers.get_mut(&id).expect("a peer is there");
+        peer.pause_us = PAUSE_US_MIN;
+        peer.complained_of.retain(|it| *it != peer.address);
+        peer.resolved.on_connect();
+        if peer.is_watched {
+            peer.resolved.confirm();
+        }
+        peer.stage = Stage::Calling {
+            caller,
+            stands: true,
+        };
+        self.news.push_back(News::Connected(id));
     }
 
     /// There is no connection: the next attempt follows after a pause.

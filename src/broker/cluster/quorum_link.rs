@@ -99,7 +99,7 @@ impl QuorumLink {
     ) -> QuorumLink {
         // The successor of a silent leader must be found before it ends this broker's session.
         let timeout_ms = config.controller_timeout_ms + WAIT_MS as u64;
-        let log = peers.add_with_timeout(servers[0].clone(), timeout_ms, context);
+        let log = peers.add_controller_with_timeout(servers[0].clone(), timeout_ms, context);
         QuorumLink {
             config: config.clone(),
             next_server: 0,
@@ -393,11 +393,11 @@ impl QuorumLink {
         let timeout_ms =
             (self.config.session_timeout_ms / 2).max(self.config.controller_timeout_ms);
         let beats = self.beats.get_or_insert_with(|| {
-            Channel::new(peers.add_with_timeout(address.clone(), timeout_ms, context))
+            Channel::new(peers.add_controller_with_timeout(address.clone(), timeout_ms, context))
         });
         let active = self
             .active
-            .get_or_insert_with(|| Channel::new(peers.add(address.clone(), context)));
+            .get_or_insert_with(|| Channel::new(peers.add_controller(address.clone(), context)));
         for channel in [beats, active] {
             if peers.address(channel.peer) != address {
                 channel.trust = Trust::Unverified;

@@ -1,4 +1,5 @@
-//! Features of Apache Kafka that this release lacks, and that cannot be ignored without harm to data or access.
+//! Features of Apache Kafka that this node lacks or has turned off, and that cannot be ignored without harm to data
+//! or access.
 //!
 //! A node of a cluster stops before it applies metadata that uses one, unless `millstream.ignore.unsupported` names
 //! the feature. A single node warns and serves.
@@ -18,6 +19,7 @@ struct Finding {
     feature: &'static str,
     cause: String,
     harm: &'static str,
+    remedy: &'static str,
 }
 
 impl FeatureGate {
@@ -37,23 +39,15 @@ impl FeatureGate {
             feature,
             cause,
             harm,
+            remedy,
         } in findings
         {
             if !self.warned.contains(&feature) {
                 self.warned.push(feature);
-                tracing::warn!("ignoring an unsupported feature: {cause}, but {harm}");
+                tracing::warn!("{cause}, but {harm}. {remedy}");
             }
         }
         Ok(())
-    }
-
-    /// Checks the configuration alone, before the node touches its directories.
-    ///
-    /// # Errors
-    /// Why the node must not start.
-    pub(crate) fn check_config(config: &BrokerConfig) -> Result<(), String> {
-        let image = Image::new();
-        refuse(config, &image, &findings(config, &image))
     }
 }
 
@@ -62,14 +56,19 @@ fn refuse(config: &BrokerConfig, image: &Image, findings: &[Finding]) -> Result<
         .iter()
         .filter(|finding| !config.ignores_unsupported(finding.feature));
     let reasons: Vec<String> = refused
-        .map(|finding| format!("{}, but {}", finding.cause, finding.harm))
+        .map(|finding| {
+            format!(
+                "{}, but {}. {}",
+                finding.cause, finding.harm, finding.remedy
+            )
+        })
         .collect();
     if reasons.is_empty() || is_single_node(config, image) {
         return Ok(());
     }
     let features: Vec<&str> = findings.iter().map(|finding| finding.feature).collect();
     Err(format!(
-        "{}. Run Apache Kafka on this node, or accept that with {IGNORE_UNSUPPORTED}={}",
+        "{}, or accept that with {IGNORE_UNSUPPORTED}={}",
         reasons.join("; "),
         features.join(",")
     ))
@@ -85,11 +84,7 @@ fn is_single_node(config: &BrokerConfig, image: &Image) -> bool {
 }
 
 fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
-    let all = [
-        tiered_storage(config, image),
-        acls(config, image),
-        transactions(config, image),
-    ];
+    let all = [tiered_storage(config, image), acls(config, image)];
     all.into_iter().flatten().collect()
 }
 
@@ -112,37 +107,17 @@ fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
             topic.name
         ),
         harm: "this release has no tiered storage: once this broker has led the topic, Apache Kafka deletes its remote records",
+        remedy: "Run Apache Kafka on this node",
     })
 }
 
 fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    let cause = if !image.acls().is_empty() {
-        "the cluster has ACLs"
-    } else if config
-        .value("authorizer.class.name")
-        .is_some_and(|class| !class.is_empty())
-    {
-        "authorizer.class.name is set"
-    } else {
-        return None;
-    };
-    Some(Finding {
-        feature: "acls",
-        cause: cause.into(),
-        harm: "this release does not enforce ACLs: every client can read, write and delete everything through this node",
-    })
-}
-
-fn transactions(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    let topic = image
-        .topic("__transaction_state")
-        .filter(|_| config.is_broker())?;
-    Some(Finding {
-        feature: "transactions",
-        cause: format!("the cluster uses transactions ({} exists)", topic.name),
-        harm: "this release cannot complete a transaction: one that is open on this broker hides all later records \
-               from read_committed consumers",
-    })
+    (config.authorizer.is_none() && !image.acls().is_empty()).then(|| Finding {
+feature: "acls",
+cause: "the cluster has ACLs".into(),
+harm: "this node has no authorizer: every client can read, write and delete everything through it",
+remedy: "Set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+})
 }
 
 #[cfg(test)]
@@ -207,12 +182,6 @@ mod tests {
                 "acls,transactions",
             ),
             (with_acl, "has ACLs", "acls", "tiered-storage,transactions"),
-            (
-                with_topic("__transaction_state", 2, "false"),
-                "__transaction_state",
-                "transactions",
-                "acls",
-            ),
         ] {
             let check = |config| FeatureGate::new(&config).check(&image);
             let refusal = check(member((IGNORE_UNSUPPORTED, others))).unwrap_err();
@@ -236,12 +205,5 @@ mod tests {
         for image in [with_topic("t", 2, "true"), with_topic("t", 1, "false")] {
             assert_eq!(FeatureGate::new(&config).check(&image), Ok(()));
         }
-    }
-
-    #[test]
-    fn authorizer_is_refused_without_any_acl() {
-        let authorizer = ("authorizer.class.name", "an.Authorizer");
-        assert!(FeatureGate::check_config(&member(authorizer)).is_err());
-        assert!(FeatureGate::check_config(&BrokerConfig::of(&[authorizer]).unwrap()).is_ok());
     }
 }

@@ -1,5 +1,6 @@
 //! The broker's configuration as typed fields, units in the names.
 
+use super::authorizer::AuthorizerConfig;
 use super::cleaner::CleanerConfig;
 use super::consumer_groups::ConsumerGroups;
 use super::listeners::{self, Listener};
@@ -9,6 +10,7 @@ use super::providers::Outside;
 use super::quarantine::QuarantineConfig;
 use super::quorum::Controllers;
 use super::replication::Replication;
+use super::security::{self, ListenerSpec};
 use super::topic::TopicConfig;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -16,6 +18,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// A broker's settings at its start. Of the properties in the table, those that it uses.
 #[derive(Clone, Debug)]
@@ -24,7 +27,7 @@ pub struct BrokerConfig {
     pub node_id: NodeId,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// The listeners to open, at least one, all PLAINTEXT.
+    /// The listeners to open, at least one.
     pub listeners: Vec<Listener>,
     /// What clients are told for each of `listeners`, in the same order. A port of 0 stands for the one
     /// that was bound.
@@ -116,6 +119,8 @@ pub struct BrokerConfig {
     pub cleaner: CleanerConfig,
     /// `millstream.quarantine.*`.
     pub quarantine: QuarantineConfig,
+    /// `None` if ACLs are not enforced.
+    pub authorizer: Option<AuthorizerConfig>,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_ms: i64,
     /// `quota.window.num`, at least 1.
@@ -166,6 +171,8 @@ pub struct BrokerConfig {
     /// What a topic without settings of its own has.
     pub topic_defaults: TopicConfig,
 
+    /// The security of each listener, shared by all clones.
+    pub(super) listener_specs: Vec<Arc<ListenerSpec>>,
     /// What was set in the file or by `--override`, in normal form, unknown names included: the static
     /// configuration that DescribeConfigs reports.
     pub(super) set: SortedMap<String, String>,
@@ -278,6 +285,7 @@ impl BrokerConfig {
         let log_dirs = log_dirs(&settings, notes)?;
         let topic_defaults = TopicConfig::broker_defaults(&settings)?;
         Ok(BrokerConfig {
+            listener_specs: security::resolve(&settings, &listeners, &controllers, notes)?,
             node_id,
             rack: settings.get("broker.rack").map(str::to_owned),
             listeners: listeners.opened,
@@ -343,6 +351,7 @@ impl BrokerConfig {
             initial_task_delay_ms: settings.number("log.initial.task.delay.ms"),
             retention_clock: RetentionClock::of(settings.get(RetentionClock::NAME)),
             cleaner: cleaner(&settings, notes),
+            authorizer: AuthorizerConfig::new(&settings)?,
             quarantine: QuarantineConfig::new(|name| settings.number(name)),
             high_watermark_checkpoint_ms: settings
                 .number("replica.high.watermark.checkpoint.interval.ms"),

@@ -93,8 +93,14 @@ pub fn describe_broker(broker: &BrokerConfig) -> Vec<Entry> {
     for (name, value) in &broker.set {
         if broker_property(name).is_none() {
             let entry = listener_entry(name, broker);
-            entries
-                .push(entry.unwrap_or_else(|| unlisted(name, value, Source::StaticBroker, true)));
+            // Kafka hides these two as unknown; `millstream acls explain` needs them.
+            let is_sensitive = !matches!(
+                name.as_str(),
+                "super.users" | "allow.everyone.if.no.acl.found"
+            );
+            entries.push(
+                entry.unwrap_or_else(|| unlisted(name, value, Source::StaticBroker, is_sensitive)),
+            );
         }
     }
     for name in unlisted_dynamic(broker) {

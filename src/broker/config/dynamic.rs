@@ -61,7 +61,7 @@ const THREADS: [&str; 8] = [
 ];
 
 /// What a listener's own settings begin with.
-const LISTENER_PREFIX: &str = "listener.name.";
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 impl BrokerConfig {
     /// This configuration under these dynamic settings: the cluster's defaults and this broker's own.
@@ -269,6 +269,9 @@ fn check_together(now: &BrokerConfig, then: &BrokerConfig) -> Result<(), String>
         }
     }
     check_requirements(now, then)?;
+    now.refuse_login_change(then)?;
+    now.validate_tls_change(then)?;
+    now.validate_sasl_change(then)?;
     let cordoned = then.value(CORDONED_LOG_DIRS).unwrap_or("");
     cordoned_log_dirs(cordoned, &then.log_dirs)
         .map_err(|why| format!("{CORDONED_LOG_DIRS}: {why}"))?;

@@ -4,6 +4,7 @@ use super::load::{ConfigError, Machine, Note, Settings};
 use super::property::list_elements;
 use super::quorum::{has_role, own_address};
 use crate::sorted::SortedMap;
+use millstream_auth::SecurityProtocol;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -39,10 +40,14 @@ pub(super) struct Listeners {
     pub advertised: Vec<Listener>,
     /// The listeners by which other brokers reach this node as their controller.
     pub controller: Vec<Listener>,
-    /// What those are told, in the same order, followed by the secured ones, which are not opened.
+    /// What those are told, in the same order.
     pub advertised_controller: Vec<Listener>,
     /// The listener between brokers.
     pub inter_broker: String,
+    /// `controller.listener.names`. A broker connects by the first.
+    pub controller_names: Vec<String>,
+    /// `listener.security.protocol.map`.
+    pub protocols: SortedMap<String, SecurityProtocol>,
 }
 
 /// Resolves the listeners as Kafka does.
@@ -76,18 +81,15 @@ pub(super) fn resolve(
         return Err(settings.refuse("listeners", "names no listener for clients"));
     }
     let protocols = protocols(settings, &opened)?;
-    let secured =
-        secured_controller_listeners(settings, &controller_names, &controller, &protocols, notes)?;
-    let mut advertised_controller =
+    let advertised_controller =
         advertised_controller(settings, machine, &controller_names, &controller)?;
-    advertised_controller.sort_by_key(|listener| secured.contains(&listener.name));
-    let mut plaintext = controller.clone();
-    plaintext.retain(|listener| !secured.contains(&listener.name));
     if is_controller_only {
         return Ok(Listeners {
             opened,
             advertised: Vec::new(),
-            controller: plaintext,
+            controller,
+            controller_names,
+            protocols,
             advertised_controller,
             inter_broker: String::new(),
         });
@@ -156,51 +158,12 @@ pub(super) fn resolve(
     Ok(Listeners {
         opened,
         advertised,
-        controller: plaintext,
+        controller,
+        controller_names,
+        protocols,
         advertised_controller,
         inter_broker,
     })
-}
-
-/// The controller listeners that need TLS or SASL. A node with both roles can serve alone, so it leaves them closed;
-/// any other node is refused.
-fn secured_controller_listeners(
-    settings: &Settings,
-    names: &[String],
-    own: &[Listener],
-    protocols: &SortedMap<String, String>,
-    notes: &mut Vec<Note>,
-) -> Result<Vec<String>, ConfigError> {
-    let is_controller = has_role(settings, "controller");
-    let used: Vec<&String> = if is_controller {
-        own.iter().map(|listener| &listener.name).collect()
-    } else {
-        // A broker connects by the first name only.
-        names.iter().take(1).collect()
-    };
-    let mut secured = Vec::new();
-    for name in used {
-        let Some(protocol) = protocols
-            .get(name)
-            .filter(|protocol| *protocol != "PLAINTEXT")
-        else {
-            continue;
-        };
-        let cause = format!(
-            "controller listener {name} needs {protocol}, which this release does not support"
-        );
-        let remedy = format!(
-            "to run it without encryption and authentication, set {name}:PLAINTEXT in {MAP} on every node"
-        );
-        if !is_controller || !has_role(settings, "broker") {
-            return Err(settings.refuse(MAP, format!("{cause}; {remedy}")));
-        }
-        let warning =
-            format!("{cause}: it stays closed, and no broker can join through it; {remedy}");
-        notes.push(Note::Warn(settings.refuse(MAP, warning).to_string()));
-        secured.push(name.clone());
-    }
-    Ok(secured)
 }
 
 /// Where brokers are sent for each controller listener. As in Kafka, a wildcard address gives way to this node's address
@@ -283,7 +246,7 @@ fn where_advertised(
     Ok(listeners)
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(super) fn is_loopback(host: &str) -> bool {
     let address = host.parse::<IpAddr>().map(|it| it.to_canonical());
     host == "localhost" || address.is_ok_and(|it| it.is_loopback())
 }
@@ -391,40 +354,27 @@ fn distinct_ports(settings: &Settings, listeners: &[Listener]) -> Result<(), Con
     Ok(())
 }
 
-/// The protocol of each listener name. Every opened listener must be mapped to PLAINTEXT.
+/// The protocol of each listener name. Every opened listener must be mapped.
 fn protocols(
     settings: &Settings,
     opened: &[Listener],
-) -> Result<SortedMap<String, String>, ConfigError> {
+) -> Result<SortedMap<String, SecurityProtocol>, ConfigError> {
     let mut map = SortedMap::new();
     for text in list_elements(settings.get(MAP).unwrap_or("")) {
         let Some((name, protocol)) = text.split_once(':') else {
             return Err(settings.refuse(MAP, format!("'{text}' is not NAME:PROTOCOL")));
         };
         let protocol = protocol.trim().to_ascii_uppercase();
-        if !matches!(
-            protocol.as_str(),
-            "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL"
-        ) {
+        let Some(protocol) = SecurityProtocol::parse(&protocol) else {
             let reason = format!("{protocol} is none of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL");
             return Err(settings.refuse(MAP, reason));
-        }
+        };
         map.insert(name.trim().to_ascii_uppercase(), protocol);
     }
     for listener in opened {
         let name = &listener.name;
-        match map.get(name).map(String::as_str) {
-            Some("PLAINTEXT") => {}
-            Some(protocol) => {
-                let reason = format!(
-                    "{listener} needs {protocol}, which this release does not serve: only PLAINTEXT"
-                );
-                return Err(settings.refuse(opening(settings), reason));
-            }
-            None => {
-                let reason = format!("{name} is not in {MAP}");
-                return Err(settings.refuse(opening(settings), reason));
-            }
+        if !map.contains_key(name) {
+            return Err(settings.refuse(opening(settings), format!("{name} is not in {MAP}")));
         }
     }
     Ok(map)

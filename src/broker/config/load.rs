@@ -7,6 +7,7 @@ use super::java_properties::{self, BadEscape};
 use super::properties::{FAMILIES, REMOVED, SECURITY};
 use super::property::{Kind, Property, Scope, Support};
 use super::providers::{self, Outside};
+use super::security::is_security_property;
 use super::{PROPERTIES, broker_property};
 use crate::sorted::SortedMap;
 use std::fmt;
@@ -112,6 +113,8 @@ pub(super) enum Place {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     values: SortedMap<String, (Place, String)>,
+    /// The first security setting whose reference leads nowhere: an error if the node is secured.
+    pub(super) unresolved_secret: Option<ConfigError>,
 }
 
 impl Settings {
@@ -141,6 +144,13 @@ impl Settings {
             match providers::fill_in(value, &setting, outside) {
                 Ok(None) => {}
                 Ok(Some(filled)) => *value = filled,
+                Err(reason) if is_security_property(name) => {
+                    self.unresolved_secret.get_or_insert(ConfigError {
+                        place: place.clone(),
+                        property: Some(name.clone()),
+                        reason,
+                    });
+                }
                 Err(reason) if matters => {
                     return Err(ConfigError {
                         place: place.clone(),
@@ -165,10 +175,7 @@ impl Settings {
             if name.starts_with(providers::PREFIX) {
                 continue;
             }
-            let of_listener = listener_property(name);
-            if of_listener
-                .is_some_and(|base| base.name == "max.connections" && base.normalise(value).is_ok())
-            {
+            if broker_property(name).is_none() && is_used_without_row(name, value) {
                 continue;
             }
             let Some(property) = broker_property(name) else {
@@ -213,6 +220,13 @@ impl Settings {
         self.values.get(name).map(|(_, value)| value.as_str())
     }
 
+    /// The names and values that were set.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values
+            .iter()
+            .map(|(name, (_, value))| (name.as_str(), value.as_str()))
+    }
+
     /// A number that is set or has a default, of whatever type fits its bounds.
     pub(super) fn number<T: TryFrom<i64>>(&self, name: &str) -> T {
         self.number_or_null(name)
@@ -255,6 +269,17 @@ impl Settings {
     }
 }
 
+/// Whether a setting has an effect although the table does not list it: a listener's own, or the authorizer's.
+fn is_used_without_row(name: &str, value: &str) -> bool {
+    match listener_property(name) {
+        Some(base) if ["max.connections", "max.connection.creation.rate"].contains(&base.name) => {
+            base.normalise(value).is_ok()
+        }
+        Some(base) => is_security_property(name) && !matches!(base.support, Support::Later(_)),
+        None => ["super.users", "allow.everyone.if.no.acl.found"].contains(&name),
+    }
+}
+
 fn known(name: &str) -> &'static Property {
     broker_property(name).unwrap_or_else(|| panic!("{name} is not in the table"))
 }
@@ -281,6 +306,14 @@ fn entry_of(list: &'static [(&str, &str)], name: &str) -> Option<&'static str> {
 
 /// A word on a property that the table does not hold.
 fn unknown(name: &str) -> String {
+    // A line of a private key becomes a name if the line before it is not continued.
+    if name.len() >= 24
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+    {
+        return "ignoring a line of base64: end each line of a PEM value but the last with a backslash".into();
+    }
     if let Some(reason) = removed(name) {
         return format!("{name} is ignored: {reason}");
     }

@@ -5,11 +5,14 @@
 //! `millstream config` and the README all read it.
 //!
 //! [`load`] takes the text of a `server.properties` and the `--override`s and gives a [`BrokerConfig`]:
-//! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Nothing
-//! here reads a file, the environment or a clock; what the machine knows comes in as [`Machine`].
+//! plain typed fields. [`TopicConfig::resolve`] puts a topic's own settings over the broker's. Apart
+//! from `security`, nothing here reads a file, the environment or a clock;
+//! what the machine knows comes in as [`Machine`].
 
+mod authorizer;
 mod broker;
 mod cleaner;
+pub mod client;
 mod consumer_groups;
 mod describe;
 mod dynamic;
@@ -24,12 +27,16 @@ mod providers;
 mod quarantine;
 mod quorum;
 mod replication;
+mod sasl;
+mod security;
 mod throttled;
 mod topic;
+mod transactions;
 
 #[cfg(test)]
 mod tests;
 
+pub use authorizer::AuthorizerConfig;
 pub use broker::{Address, AppendMode, BrokerConfig, FetchColdMode, RetentionClock};
 pub use cleaner::CleanerConfig;
 pub use consumer_groups::ConsumerGroups;
@@ -51,6 +58,8 @@ pub use quarantine::QuarantineConfig;
 pub use quorum::Controllers;
 pub(crate) use quorum::IGNORE_UNSUPPORTED;
 pub use replication::Replication;
+pub(crate) use sasl::TokenConfig;
+pub use security::{ListenerRole, ListenerSpec};
 pub use throttled::ThrottledPartitions;
 pub use topic::{CleanupPolicy, Compression, TimestampType, TopicConfig, validate_topic};
 

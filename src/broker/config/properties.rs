@@ -17,13 +17,13 @@ use super::property::{Check, Property, boolean, class, double, int, list, long, 
 
 const STREAMS: &str = "streams groups are not served yet";
 const SHARE: &str = "share groups are not served yet";
-const TRANSACTIONS: &str = "transactions are not served yet";
+const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
 const RESERVED: &str =
     "blocks are reserved ahead of the appends, as fast as a partition is written";
 const REPLICATION: &str = "this part of replication is not served yet";
 const QUORUM: &str = "a controller of this release is the only voter of its metadata quorum";
 const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
-pub(super) const SECURITY: &str = "listeners are PLAINTEXT only in this release";
+pub(super) const SECURITY: &str = "this security feature is not supported";
 const TIERED: &str = "there is no tiered storage";
 const QUOTAS: &str = "this quota is not enforced yet";
 const METRICS: &str = "metrics are not published through Kafka's reporters";
@@ -82,7 +82,7 @@ const MAIN: &[Property] = &[
         .doc("What clients are told to connect to; by default the listeners, with the machine's name for an empty host."),
     string("listener.security.protocol.map").low().per_broker()
         .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
-        .doc("The protocol of each listener name, as NAME:PROTOCOL. A listener that is opened must be PLAINTEXT."),
+        .doc("The protocol of each listener name, as NAME:PROTOCOL."),
     string("inter.broker.listener.name")
         .doc("The listener that brokers use among themselves; by default the one named by security.inter.broker.protocol."),
     string("security.inter.broker.protocol").default("PLAINTEXT")
@@ -107,8 +107,8 @@ const MAIN: &[Property] = &[
         .doc("Samples by which the rates of client quotas are measured, the newest one included."),
     int("quota.window.size.seconds").default("1").at_least(1).low()
         .doc("The length of each of these samples."),
-    int("max.connection.creation.rate").default("2147483647").at_least(0).cluster_wide().later(QUOTAS)
-        .doc("Connections accepted in a second."),
+    int("max.connection.creation.rate").default("2147483647").at_least(0).cluster_wide()
+        .doc("Connections accepted per second; further ones wait. With a listener prefix, the limit of that listener."),
     long("connections.max.idle.ms").default("600000")
         .doc("A connection on which nothing happened for so long is closed; below 0 never."),
     long("queued.max.request.bytes").default("-1")
@@ -309,17 +309,17 @@ const MAIN: &[Property] = &[
         .doc("How long a partition remembers an idle producer's sequence."),
     int("transaction.max.timeout.ms").default("900000").at_least(1).high()
         .doc("The longest transaction a producer may ask for."),
-    int("transactional.id.expiration.ms").default("604800000").at_least(1).high().later(TRANSACTIONS)
+    int("transactional.id.expiration.ms").default("604800000").at_least(1).high()
         .doc("How long an idle transactional id is remembered."),
-    short("transaction.state.log.replication.factor").default("3").at_least(1).high().later(TRANSACTIONS)
+    short("transaction.state.log.replication.factor").default("3").at_least(1).high()
         .doc("Replicas of the transaction log."),
-    int("transaction.state.log.min.isr").default("2").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.min.isr").default("2").at_least(1).high()
         .doc("min.insync.replicas of the transaction log."),
-    int("transaction.state.log.num.partitions").default("50").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.num.partitions").default("50").at_least(1).high()
         .doc("Partitions of the transaction log."),
-    int("transaction.state.log.segment.bytes").default("104857600").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.segment.bytes").default("104857600").at_least(1).high()
         .doc("The largest segment file of the transaction log."),
-    boolean("transaction.partition.verification.enable").default("true").low().cluster_wide().later(TRANSACTIONS)
+    boolean("transaction.partition.verification.enable").default("true").low().cluster_wide()
         .doc("Whether a partition checks that a transaction includes it."),
     // -- groups
     short("offsets.topic.replication.factor").default("3").at_least(1).high()
@@ -372,8 +372,8 @@ const MAIN: &[Property] = &[
     boolean("controlled.shutdown.enable").default("true")
         .doc("Whether leadership is handed over before a stop."),
     // -- security
-    string("authorizer.class.name").default("").low().later(SECURITY)
-        .doc("The Java class that decides who may do what."),
+    string("authorizer.class.name").default("").low()
+        .doc("org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs."),
     // -- purgatories
     int("fetch.purgatory.purge.interval.requests").default("1000").not_needed(PURGATORY)
         .doc("After how many requests Kafka tidies its waiting fetches."),
@@ -464,32 +464,23 @@ const MAIN: &[Property] = &[
 /// Families of Kafka's properties that have no effect here, by prefix, with the reason. Their members
 /// are accepted with a warning.
 pub static FAMILIES: &[(&str, &str)] = &[
-    ("ssl.", SECURITY),
-    ("sasl.", SECURITY),
-    ("listener.name.", SECURITY),
-    ("delegation.token.", SECURITY),
-    ("connections.max.reauth.ms", SECURITY),
-    ("connection.failed.authentication.delay.ms", SECURITY),
-    ("principal.builder.class", SECURITY),
-    ("security.providers", SECURITY),
-    ("super.users", SECURITY),
-    ("allow.everyone.if.no.acl.found", SECURITY),
-    ("early.start.listeners", SECURITY),
+    (
+        "listener.name.",
+        "a listener has no such setting, or the value is invalid",
+    ),
     ("remote.", TIERED),
     ("rsm.config.", TIERED),
     ("rlmm.config.", TIERED),
     ("group.share.", SHARE),
     ("share.", SHARE),
     ("group.streams.", STREAMS),
-    ("transaction.", TRANSACTIONS),
-    ("add.partitions.to.txn.", TRANSACTIONS),
+    ("transaction.two.phase.", TWO_PHASE),
     ("replica.", REPLICATION),
     ("num.replica.", REPLICATION),
     ("controller.socket.timeout.ms", REPLICATION),
     ("socket.connection.setup.timeout.", REPLICATION),
     ("unclean.leader.election.interval.ms", REPLICATION),
     ("alter.log.dirs.replication.quota.", QUOTAS),
-    ("controller.quota.", QUOTAS),
     ("client.quota.", QUOTAS),
     ("metric.", METRICS),
     ("metrics.", METRICS),

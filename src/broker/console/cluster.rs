@@ -2,6 +2,7 @@
 //! that the group consumes, so lag comes from their leaders.
 
 use crate::metadata::Image;
+use crate::metrics::TransactionReport;
 use crate::sorted::SortedMap;
 use crate::types::{Offset, PartitionId, Timestamp};
 use std::ops::Range;
@@ -11,6 +12,9 @@ use std::sync::Arc;
 pub(crate) trait Cluster: Send + Sync {
     /// This broker's current metadata.
     fn image(&self) -> Option<Arc<Image>>;
+
+    /// This broker's transactions. `None` unless every shard responds, so that no counter goes back.
+    fn transactions(&self) -> Option<TransactionReport>;
 
     /// The offsets of partitions from log start to high watermark, according to their leaders.
     fn offsets(

@@ -5,6 +5,9 @@
 //! `CONNECTIONS_MAX` at once a connection is closed unread. So the worst that this port can cost is that
 //! many threads, each with one answer.
 
+use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
+use millstream_auth::BasicAuth;
+use millstream_auth::tls::TlsStream;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -34,11 +37,49 @@ pub(super) struct Answer {
     pub body: String,
 }
 
+/// What the listener demands of its clients.
+#[derive(Clone, Default)]
+pub(crate) struct Protection {
+    tls: Option<Arc<ListenerSpec>>,
+    login: Option<BasicAuth>,
+}
+
+impl Protection {
+    pub(crate) fn of(config: &BrokerConfig) -> Protection {
+        Protection {
+            tls: config.listener_with_role(ListenerRole::Metrics).cloned(),
+            login: config
+                .metrics_login()
+                .map(|(username, password)| BasicAuth::new(username, password)),
+        }
+    }
+
+    pub(super) fn scheme(&self) -> &'static str {
+        if self.tls.is_some() { "https" } else { "http" }
+    }
+
+    /// Only the first `Authorization` header counts, so that a request is one guess.
+    fn admits(&self, head: &[u8]) -> bool {
+        self.login.as_ref().is_none_or(|login| {
+            String::from_utf8_lossy(head)
+                .lines()
+                .filter_map(|line| line.split_once(':'))
+                .find(|(name, _)| name.eq_ignore_ascii_case("Authorization"))
+                .is_some_and(|(_, value)| login.accepts(value))
+        })
+    }
+}
+
 /// What there is under a path.
 type Find = dyn Fn(&str) -> Option<Answer> + Send + Sync;
 
 /// Answers until the process ends.
-pub(super) fn serve(listener: &TcpListener, clock: Clock, find: Arc<Find>) {
+pub(super) fn serve(
+    listener: &TcpListener,
+    clock: Clock,
+    find: Arc<Find>,
+    protection: &Protection,
+) {
     let open = Arc::new(AtomicUsize::new(0));
     loop {
         let Ok((stream, _)) = listener.accept() else {
@@ -49,13 +90,13 @@ pub(super) fn serve(listener: &TcpListener, clock: Clock, find: Arc<Find>) {
             continue;
         }
         open.fetch_add(1, Ordering::Relaxed);
-        let (find, left) = (find.clone(), open.clone());
+        let (find, left, protection) = (find.clone(), open.clone(), protection.clone());
         let peer = Peer::new(stream, clock);
         let spawned = std::thread::Builder::new()
             .name("metrics-answer".into())
             .spawn(move || {
                 // A client that has disconnected needs no answer.
-                let _ = converse(peer, &*find);
+                let _ = converse(peer, &*find, &protection);
                 left.fetch_sub(1, Ordering::Relaxed);
             });
         if spawned.is_err() {
@@ -106,10 +147,27 @@ impl Write for Peer {
     }
 }
 
-fn converse(mut peer: Peer, find: &Find) -> io::Result<()> {
-    let head = read_head(&mut peer)?;
+fn converse(mut peer: Peer, find: &Find, protection: &Protection) -> io::Result<()> {
+    if let Some(listener) = &protection.tls {
+        let session = listener.tls().ok_or(ErrorKind::NotConnected)?.accept()?;
+        let mut stream = TlsStream::establish(session, &mut peer)?;
+        respond(&mut stream, find, protection)?;
+        stream.close()?;
+    } else {
+        respond(&mut peer, find, protection)?;
+    }
+    peer.stream.shutdown(Shutdown::Write)
+}
+
+fn respond(peer: &mut (impl Read + Write), find: &Find, protection: &Protection) -> io::Result<()> {
+    let head = read_head(peer)?;
+    let mut challenge = "";
     let (status, answer, has_body) = match parse(&head) {
         Err(status) => (status, None, true),
+        Ok((_, has_body)) if !protection.admits(&head) => {
+            challenge = "WWW-Authenticate: Basic realm=\"Millstream\", charset=\"UTF-8\"\r\n";
+            ("401 Unauthorized", None, has_body)
+        }
         Ok((path, has_body)) => match find(path) {
             Some(answer) => ("200 OK", Some(answer), has_body),
             None => ("404 Not Found", None, has_body),
@@ -120,7 +178,7 @@ fn converse(mut peer: Peer, find: &Find) -> io::Result<()> {
         body: format!("{status}\n"),
     });
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+        "HTTP/1.1 {status}\r\n{challenge}Content-Type: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         answer.kind,
         answer.body.len()
     );
@@ -128,7 +186,7 @@ fn converse(mut peer: Peer, find: &Find) -> io::Result<()> {
     if has_body {
         peer.write_all(answer.body.as_bytes())?;
     }
-    peer.stream.shutdown(Shutdown::Write)
+    Ok(())
 }
 
 /// Reads up to the empty line behind the head, or as far as it is worth.
@@ -276,7 +334,7 @@ mod tests {
             let body = "x".repeat(64 << 20);
             Some(Answer { kind: "", body })
         };
-        let error = converse(peer, &find).unwrap_err();
+        let error = converse(peer, &find, &Protection::default()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}");
     }
 }

@@ -33,6 +33,7 @@ pub mod stats;
 mod window;
 
 pub(crate) use cluster::Cluster;
+pub(crate) use http::Protection;
 pub use retention::LogDirRoom;
 
 use crate::config::Address;
@@ -117,11 +118,16 @@ struct Memory {
 
 /// Begins to answer there. A port in use is tried again until it is free.
 pub fn start(address: &Address, watched: Watched) {
-    start_with(address, watched, None);
+    start_with(address, watched, None, Protection::default());
 }
 
 /// Like [`start`]. With `cluster`, metrics also cover partitions that other brokers lead.
-pub(crate) fn start_with(address: &Address, watched: Watched, cluster: Option<Box<dyn Cluster>>) {
+pub(crate) fn start_with(
+    address: &Address,
+    watched: Watched,
+    cluster: Option<Box<dyn Cluster>>,
+    protection: Protection,
+) {
     let console = Arc::new(Console {
         begun_us: (watched.clock)(),
         watched,
@@ -130,7 +136,7 @@ pub(crate) fn start_with(address: &Address, watched: Watched, cluster: Option<Bo
         times: Mutex::default(),
     });
     match listen(address) {
-        Ok(listener) => answer_there(listener, console),
+        Ok(listener) => answer_there(listener, console, protection),
         Err(error) => {
             tracing::warn!(
                 "no metrics at {address}: {error}; the broker serves without them and tries again \
@@ -144,7 +150,7 @@ pub(crate) fn start_with(address: &Address, watched: Watched, cluster: Option<Bo
                         break listener;
                     }
                 };
-                answer_there(listener, console);
+                answer_there(listener, console, protection);
             });
         }
     }
@@ -165,14 +171,14 @@ fn listen(address: &Address) -> io::Result<TcpListener> {
     TcpListener::bind(found.next().ok_or_else(none)?)
 }
 
-fn answer_there(listener: TcpListener, console: Arc<Console>) {
+fn answer_there(listener: TcpListener, console: Arc<Console>, protection: Protection) {
     if let Ok(bound) = listener.local_addr() {
-        tracing::info!("metrics at http://{bound}/metrics");
+        tracing::info!("metrics at {}://{bound}/metrics", protection.scheme());
     }
     let clock = console.watched.clock;
     let answer = move |path: &str| console.answer(path);
     run("metrics", move || {
-        http::serve(&listener, clock, Arc::new(answer));
+        http::serve(&listener, clock, Arc::new(answer), &protection);
     });
 }
 
@@ -191,9 +197,18 @@ impl Console {
                 let view = self.cluster_view();
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
+                let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
+                if said.iter().all(|shard| shard.answers)
+                    && let Some(report) = self
+                        .cluster
+                        .as_ref()
+                        .and_then(|cluster| cluster.transactions())
+                {
+                    body += &prometheus::transactions::text(&report, (self.watched.wall)());
+                }
                 Some(http::Answer {
                     kind: "text/plain; version=0.0.4; charset=utf-8",
-                    body: prometheus::text(&self.watched, &said, &recent, &lags, image),
+                    body,
                 })
             }
             "/stats" => {

@@ -21,6 +21,8 @@
 //! Names in `millstream_` are ours: the stages of each shard as real Prometheus histograms, and what its
 //! connections have moved. `process_` is what Prometheus' client libraries tell of a process.
 
+pub(super) mod transactions;
+
 use super::groups::{Lags, PartitionLag};
 use super::window::Recent;
 use super::{Said, Watched, retention};
@@ -315,7 +317,7 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }
     }
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 6] = [
+    let counters: [(&str, &str, Of); 10] = [
         ("connection_creation", "Connections accepted.", |it| {
             it.counters.connections_opened
         }),
@@ -330,6 +332,24 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }),
         ("request", "Requests received.", |it| it.counters.frames),
         ("response", "Responses sent.", |it| it.counters.replies),
+        (
+            "successful_authentication",
+            "Successful logins.",
+            |report| report.counters.authentications.successful,
+        ),
+        ("failed_authentication", "Failed logins.", |report| {
+            report.counters.authentications.failed
+        }),
+        (
+            "successful_reauthentication",
+            "Renewed SASL sessions.",
+            |report| report.counters.authentications.successful_reauthentications,
+        ),
+        (
+            "failed_reauthentication",
+            "Failed renewals of SASL sessions.",
+            |report| report.counters.authentications.failed_reauthentications,
+        ),
     ];
     for (name, help, of) in counters {
         let name = format!("{PREFIX}{name}_total");
@@ -339,6 +359,14 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
             text.sample(&name, &[("networkProcessor", &shard)], of(report));
         }
     }
+    let expired = reports
+        .iter()
+        .map(|report| report.counters.authentications.expired);
+    text.gauge(
+        "kafka_network_socketserver_expiredconnectionskilledcount",
+        "Connections closed because their SASL session had expired.",
+        expired.sum::<u64>(),
+    );
     if let Some(busy) = recent.busy {
         let help = "The share of their time that shards sleep or look for work.";
         for name in [
@@ -950,7 +978,7 @@ fn shards(text: &mut Text, said: &[Said]) {
         said.report.counters.worked_us as f64 / 1e6
     });
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 7] = [
+    let counters: [(&str, &str, Of); 10] = [
         ("receives", "Receives that brought something.", |it| {
             it.counters.receives
         }),
@@ -983,6 +1011,21 @@ fn shards(text: &mut Text, said: &[Said]) {
             "requests_parked",
             "Requests that waited for queued.max.request.bytes.",
             |it| it.counters.frames_parked,
+        ),
+        (
+            "shard_messages",
+            "Messages sent to other shards.",
+            |report| report.counters.shard_messages,
+        ),
+        (
+            "shard_batches",
+            "Batches of messages sent to other shards.",
+            |report| report.counters.shard_batches,
+        ),
+        (
+            "connections_migrated",
+            "Connections taken over from other shards.",
+            |report| report.counters.connections_migrated,
         ),
     ];
     for (name, help, of) in counters {

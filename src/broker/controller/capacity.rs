@@ -62,10 +62,7 @@ impl Cluster<'_> {
                 continue;
             };
             let max = files.saturating_sub(limits::files_beside_new_partitions(files));
-            let partitions = self.image.partitions();
-            let present = partitions
-                .filter(|(.., partition)| partition.replicas.contains(&node))
-                .count();
+            let present = self.image.broker_load(node).replicas as usize;
             if present + more > max {
                 return Err(Refusal::new(
                     ErrorCode::POLICY_VIOLATION,

@@ -1,46 +1,44 @@
-//! Grows `__consumer_offsets` to `offsets.topic.replication.factor` when a cluster gets enough brokers.
+//! Grows the coordinators' topics to their configured replication factor when a cluster gets enough brokers.
 //!
-//! A single node creates the topic with one replica, so that it can serve groups. Only a new broker triggers the
+//! A single node creates them with one replica, so that it can serve clients. Only a new broker triggers the
 //! reassignment: restarts do not undo an operator's own assignment.
 
 use super::{Cluster, Draft, Reassignment};
-use crate::metadata::{Decision, Image, OFFSETS_TOPIC_NAME};
+use crate::metadata::{Decision, Image};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 
 impl Cluster<'_> {
     /// Adds the reassignments to the decision on a heartbeat, if that unfences a broker without replicas.
-    pub(crate) fn grow_offsets_topic<T>(
+    pub(crate) fn grow_internal_topic<T>(
         &self,
         heartbeat: Decision<T>,
         broker: NodeId,
+        name: &str,
         factor: usize,
     ) -> Decision<T> {
         let is_fenced = |image: &Image| image.broker(broker).is_none_or(|known| known.fenced);
         if heartbeat.records.is_empty()
             || !is_fenced(self.image)
-            || self
-                .image
-                .partitions()
-                .any(|(.., partition)| partition.replicas.contains(&broker))
+            || self.image.broker_load(broker).replicas > 0
         {
             return heartbeat;
         }
         let mut draft = Draft::new(self.image);
         draft.add(heartbeat.records);
-        let plan = plan(&draft.image, factor);
+        let plan = plan(&draft.image, name, factor);
         if !is_fenced(&draft.image) && !plan.is_empty() {
             let records = draft.cluster(self.rules).reassign(&plan, true).records;
             // The broker joins even if the replicas do not fit.
             if let Err(refusal) = self.check_capacity(&records) {
                 tracing::warn!(
-                    "cannot grow {OFFSETS_TOPIC_NAME} to {factor} replicas: {}",
+                    "cannot grow {name} to {factor} replicas: {}",
                     refusal.message
                 );
                 return draft.decide(heartbeat.outcome);
             }
             tracing::info!(
-                "growing {} partitions of {OFFSETS_TOPIC_NAME} to offsets.topic.replication.factor={factor}: broker {broker} has joined",
+                "growing {} partitions of {name} to {factor} replicas: broker {broker} has joined",
                 plan.len()
             );
             draft.add(records);
@@ -50,15 +48,12 @@ impl Cluster<'_> {
 }
 
 /// Keeps all replicas, and adds active brokers: those of unused racks first, then those that were added least often.
-fn plan(image: &Image, factor: usize) -> Vec<Reassignment> {
+fn plan(image: &Image, name: &str, factor: usize) -> Vec<Reassignment> {
     let usable = image
         .brokers()
         .filter(|broker| broker.is_active() && broker.takes_partitions());
     let mut added: SortedMap<NodeId, usize> = usable.map(|broker| (broker.id, 0)).collect();
-    let Some(topic) = image
-        .topic(OFFSETS_TOPIC_NAME)
-        .filter(|_| added.len() >= factor)
-    else {
+    let Some(topic) = image.topic(name).filter(|_| added.len() >= factor) else {
         return Vec::new();
     };
     let rack = |id: NodeId| image.broker(id).and_then(|broker| broker.rack.as_deref());
@@ -86,7 +81,7 @@ fn plan(image: &Image, factor: usize) -> Vec<Reassignment> {
             replicas.push(*id);
         }
         plan.push(Reassignment {
-            topic: OFFSETS_TOPIC_NAME.into(),
+            topic: name.into(),
             index: *index,
             replicas: Some(replicas),
         });

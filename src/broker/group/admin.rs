@@ -94,6 +94,13 @@ impl Coordinator {
                 }
             }
         }
+        for (topic, index) in self.pending.of_group(id) {
+            if group.offsets.get(topic, index).is_none()
+                && !records::no_offset(id, topic, index).is_some_and(|record| draft.push(record))
+            {
+                return false;
+            }
+        }
         group.end().is_some_and(|end| draft.push_all(end))
     }
 }

@@ -11,7 +11,8 @@
 //! ```
 
 use super::partitions::Partitions;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::security::TopicFilter;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -41,6 +42,11 @@ pub enum Call {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// ConsumerGroupDescribe, for one of its groups.
     ConsumerDescribe(ConsumerDescribe),
+    /// ConsumerGroupHeartbeat of a client under ACLs. If it starts a look-up of the group's regular expressions, they
+    /// match only the topics that this client may describe.
+    RestrictedConsumerHeartbeat(ConsumerHeartbeat, Box<TopicFilter>),
+    /// TxnOffsetCommit. Answered like [`Call::Commit`].
+    TxnCommit(TxnCommit),
 }
 
 /// JoinGroup.
@@ -153,6 +159,23 @@ pub struct Commit {
     pub knows_member_epochs: bool,
     /// What to commit.
     pub topics: Vec<CommitTopic>,
+}
+
+/// TxnOffsetCommit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TxnCommit {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer_id: ProducerId,
+    pub(crate) producer_epoch: ProducerEpoch,
+    /// Whether the broker adds the group's partition to the transaction (KIP-890).
+    pub(crate) adds_partition: bool,
+    pub(crate) commit: Commit,
+}
+
+impl TxnCommit {
+    pub(crate) fn refuse(&self, error: ErrorCode) -> Reply {
+        Reply::Committed(Committed::refused(error, &self.commit.topics))
+    }
 }
 
 /// A topic of an OffsetCommit.
@@ -565,11 +588,14 @@ impl Call {
             Call::Heartbeat(call) => &call.group,
             Call::Leave(call) => &call.group,
             Call::Commit(call) => &call.group,
+            Call::TxnCommit(call) => &call.commit.group,
             Call::Fetch(call) => &call.group,
             Call::DeleteOffsets(call) => &call.group,
             Call::Describe(call) => &call.group,
             Call::Delete(call) => &call.group,
-            Call::ConsumerHeartbeat(call) => &call.group,
+            Call::ConsumerHeartbeat(call) | Call::RestrictedConsumerHeartbeat(call, _) => {
+                &call.group
+            }
             Call::ConsumerDescribe(call) => &call.group,
         }
     }
@@ -590,6 +616,7 @@ impl Call {
                 members: Vec::new(),
             }),
             Call::Commit(call) => Reply::Committed(Committed::refused(error, &call.topics)),
+            Call::TxnCommit(call) => call.refuse(error),
             Call::Fetch(_) => Reply::OffsetsFetched(OffsetsFetched {
                 error,
                 topics: Vec::new(),
@@ -600,7 +627,9 @@ impl Call {
             }),
             Call::Describe(_) => Reply::Described(Described::refused(error)),
             Call::Delete(_) => Reply::Deleted(error),
-            Call::ConsumerHeartbeat(_) => Reply::ConsumerBeat(ConsumerBeat::refused(error, None)),
+            Call::ConsumerHeartbeat(_) | Call::RestrictedConsumerHeartbeat(..) => {
+                Reply::ConsumerBeat(ConsumerBeat::refused(error, None))
+            }
             Call::ConsumerDescribe(_) => {
                 Reply::ConsumerDescribed(ConsumerDescribed::refused(error, None))
             }

@@ -23,7 +23,15 @@ impl Coordinator {
         if let Err(error) = self.check_commit(context, &commit, draft) {
             return Committed::refused(error, &commit.topics);
         }
-        let now = context.now;
+        self.write_offsets(context.now, commit, draft)
+    }
+
+    pub(in crate::group) fn write_offsets(
+        &self,
+        now: Now,
+        commit: Commit,
+        draft: &mut Draft,
+    ) -> Committed {
         let metadata_max = self.metadata_max();
         let expires = match commit.retention_ms {
             Some(retention_ms) => Timestamp(now.wall.0.saturating_add(retention_ms)),
@@ -82,6 +90,27 @@ impl Coordinator {
             None if commit.generation < 0 => Ok(()),
             None if commit.knows_member_epochs => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
+        }
+    }
+
+    /// A producer need not name a member (KIP-447). Its commit is no heartbeat, and is accepted during a rebalance.
+    pub(in crate::group) fn check_transactional_commit(
+        &self,
+        context: &Context<'_>,
+        commit: &Commit,
+    ) -> Result<(), ErrorCode> {
+        if commit.generation < 0 && commit.member.is_empty() && commit.instance.is_none() {
+            return Ok(());
+        }
+        match self.get(&commit.group).map(|group| &group.kind) {
+            Some(Kind::Consumer(consumer)) => {
+                consumer.check_commit(commit, context.image, |partition| {
+                    !is_longer(partition.metadata.as_deref(), self.metadata_max())
+                })
+            }
+            Some(Kind::Classic(classic)) => classic.check_transactional_commit(commit),
+            None if commit.generation < 0 => Ok(()),
+            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
         }
     }
 
@@ -168,7 +197,9 @@ impl Coordinator {
                 continue;
             }
             for index in partitions {
-                if group.offsets.get(topic, *index).is_none() {
+                if group.offsets.get(topic, *index).is_none()
+                    && !self.pending.contains(&group.id, topic, *index)
+                {
                     continue;
                 }
                 let record = records::no_offset(&delete.group, topic, *index);

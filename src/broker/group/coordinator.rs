@@ -15,7 +15,7 @@ use super::unreplicated::{Undo, Unreplicated};
 use crate::limits::{GROUP_TIMERS_PER_TURN, GROUP_TURN_PAUSE_US};
 use crate::metadata::Image;
 use crate::sorted::SortedMap;
-use crate::types::{Now, Offset, ReturnTo, Timestamp};
+use crate::types::{Now, Offset, PartitionIndex, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::fmt;
 use std::sync::Arc;
@@ -287,6 +287,7 @@ impl Coordinator {
                 | Call::Describe(_)
                 | Call::Delete(_)
                 | Call::ConsumerHeartbeat(_)
+                | Call::RestrictedConsumerHeartbeat(..)
         );
         if call.group().is_empty() && !may_be_without_id {
             return draft.reply(caller, call.refuse(ErrorCode::INVALID_GROUP_ID));
@@ -348,6 +349,10 @@ impl Coordinator {
                 let committed = self.commit(context, commit, draft);
                 draft.reply(caller, Reply::Committed(committed));
             }
+            Call::TxnCommit(commit) => {
+                let committed = self.commit_transactional(context, commit, draft);
+                draft.reply(caller, Reply::Committed(committed));
+            }
             Call::Fetch(fetch) => {
                 let fetched = self.fetch(fetch);
                 draft.reply(caller, Reply::OffsetsFetched(fetched));
@@ -358,7 +363,12 @@ impl Coordinator {
                 draft.reply(caller, Reply::Described(described));
             }
             Call::Delete(delete) => self.delete(now, caller, delete, draft),
-            Call::ConsumerHeartbeat(beat) => self.consumer_heartbeat(context, caller, beat, draft),
+            Call::ConsumerHeartbeat(beat) => {
+                self.consumer_heartbeat(context, caller, beat, None, draft)
+            }
+            Call::RestrictedConsumerHeartbeat(beat, filter) => {
+                self.consumer_heartbeat(context, caller, beat, Some(filter), draft)
+            }
             Call::ConsumerDescribe(describe) => {
                 let described = self.describe_consumer(context.image, &describe);
                 draft.reply(caller, Reply::ConsumerDescribed(described));
@@ -613,20 +623,30 @@ impl Coordinator {
                 ..
             } = &entry
             {
-                let previous = self
-                    .get(group)
-                    .and_then(|group| group.offsets.get(topic, *partition))
-                    .cloned();
-                self.unreplicated.push(Undo {
-                    group: group.clone(),
-                    topic: topic.clone(),
-                    partition: *partition,
-                    previous,
-                });
+                self.record_undo(group, topic, *partition);
             }
             self.pending.supersede(&entry);
             self.take_in(entry);
         }
+    }
+
+    /// Remembers a partition's offset until the change that follows is replicated.
+    pub(in crate::group) fn record_undo(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: PartitionIndex,
+    ) {
+        let previous = self
+            .get(group)
+            .and_then(|group| group.offsets.get(topic, partition))
+            .cloned();
+        self.unreplicated.push(Undo {
+            group: group.into(),
+            topic: topic.into(),
+            partition,
+            previous,
+        });
     }
 
     fn finish(&mut self, mut draft: Draft) -> Step {

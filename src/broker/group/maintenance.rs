@@ -10,6 +10,7 @@ use super::kind::{Group, Kind};
 use super::offsets::Committed;
 use super::records;
 use super::timers::GroupNumber;
+use super::transactions::PendingOffsets;
 use crate::limits::{EXPIRY_GROUPS_PER_TURN, GROUP_TURN_PAUSE_US};
 use crate::types::{Now, PartitionIndex, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
@@ -37,6 +38,7 @@ struct Doomed {
     group: GroupNumber,
     topic: Arc<str>,
     partition: PartitionIndex,
+    /// Offsets with a higher stamp were committed after the deletion.
     stamp: u64,
 }
 
@@ -97,17 +99,24 @@ impl Coordinator {
 
     /// Notes what is committed for these topics.
     pub(in crate::group) fn doom(&mut self, topics: &[String]) {
+        let stamp = self.numbers.next();
         for (number, group) in &self.groups {
             for topic in topics {
-                for partition in group.offsets.partitions(topic) {
-                    let stamp = group.offsets.stamp(topic, partition);
-                    self.maintenance.doomed.extend(stamp.map(|stamp| Doomed {
+                let pending = self.pending.of_group(&group.id).filter(|(name, index)| {
+                    name == topic && group.offsets.get(topic, *index).is_none()
+                });
+                let partitions = group
+                    .offsets
+                    .partitions(topic)
+                    .chain(pending.map(|(_, index)| index));
+                self.maintenance
+                    .doomed
+                    .extend(partitions.map(|partition| Doomed {
                         group: *number,
                         topic: topic.as_str().into(),
                         partition,
                         stamp,
                     }));
-                }
             }
         }
     }
@@ -118,7 +127,11 @@ impl Coordinator {
         while let Some(doomed) = self.maintenance.doomed.front() {
             let group = self.groups.get(&doomed.group);
             let group = group.filter(|group| {
-                group.offsets.stamp(&doomed.topic, doomed.partition) == Some(doomed.stamp)
+                let pending = self
+                    .pending
+                    .stamp(&group.id, &doomed.topic, doomed.partition);
+                let latest = pending.max(group.offsets.stamp(&doomed.topic, doomed.partition));
+                latest.is_some_and(|stamp| stamp < doomed.stamp)
             });
             if let Some(group) = group {
                 let record = records::no_offset(&group.id, &doomed.topic, doomed.partition);
@@ -143,8 +156,7 @@ impl Coordinator {
         };
         let mut left = EXPIRY_GROUPS_PER_TURN;
         for (number, group) in self.groups.range((after, Bound::Unbounded)) {
-            let is_stable = !self.pending.contains_group(&group.id);
-            if left == 0 || is_stable && !expire_group(group, now.wall, &self.config, draft) {
+            if left == 0 || !expire_group(group, &self.pending, now.wall, &self.config, draft) {
                 self.maintenance.next_expiry_us = Some(now.monotonic_us + GROUP_TURN_PAUSE_US);
                 return;
             }
@@ -158,11 +170,19 @@ impl Coordinator {
 
 /// Writes the end of a group's offsets that have expired, and of the group if it has neither offsets nor
 /// members. Returns false if only a part of it fits.
-fn expire_group(group: &Group, now: Timestamp, config: &GroupConfig, draft: &mut Draft) -> bool {
-    let mut all_expired = true;
+fn expire_group(
+    group: &Group,
+    pending: &PendingOffsets,
+    now: Timestamp,
+    config: &GroupConfig,
+    draft: &mut Draft,
+) -> bool {
+    let mut all_expired = pending.of_group(&group.id).next().is_none();
     for (topic, partitions) in group.offsets.topics() {
         for (index, committed) in partitions {
-            if !has_expired(&group.kind, topic, committed, now, config) {
+            if !has_expired(&group.kind, topic, committed, now, config)
+                || pending.contains(&group.id, topic, index)
+            {
                 all_expired = false;
                 continue;
             }

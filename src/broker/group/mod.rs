@@ -27,6 +27,7 @@
 //! | `partitions` | sets of partitions |
 //! | `kind` | what is asked of groups of either kind |
 //! | `commits`, `offsets` | OffsetCommit, OffsetFetch, OffsetDelete, and what they are about |
+//! | `transactions` | TxnOffsetCommit, and offsets that wait for their marker |
 //! | `admin` | describe, list, delete |
 //! | `standing` | everything committed, and who consumes it, for the console |
 //! | `maintenance` | expiry, deleted topics, what takes more than one batch |
@@ -93,6 +94,7 @@ mod unreplicated;
 pub use assign::Assignor;
 pub use call::*;
 pub use config::{GroupConfig, Migration};
+pub(crate) use consumer::compile_regex;
 pub use coordinator::{Context, Coordinator, Fault, Record, Step};
 pub use partitions::Partitions;
 pub use standing::{Bookmark, Owner, Standing, StandingOffset, StandingPage, Told};

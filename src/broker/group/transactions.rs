@@ -1,37 +1,65 @@
 //! Offsets that were committed in transactions whose marker is not in the log yet (KIP-447).
 //!
 //! They take effect with a commit marker. Until then OffsetFetch with `require_stable` reports
-//! UNSTABLE_OFFSET_COMMIT, and the group's offsets do not expire. The later record in the log wins, whenever a
+//! UNSTABLE_OFFSET_COMMIT, and the partition's offset does not expire. The later record in the log wins, whenever a
 //! transaction ends.
 
-use super::coordinator::{Coordinator, Fault};
+use super::call::{self, TxnCommit};
+use super::context::Draft;
+use super::coordinator::{Context, Coordinator, Fault};
 use super::offsets::Committed;
 use super::records::{self, Entry};
-use crate::sorted::SortedMap;
+use crate::mutation::{Mutation, planted};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{PartitionIndex, ProducerId};
 
 /// Group, topic and partition.
 type Key = (String, String, PartitionIndex);
 
-/// The offsets of open transactions: for each partition in log order, and never an empty list.
+#[derive(Debug)]
+struct PendingOffset {
+    producer: ProducerId,
+    committed: Option<Committed>,
+    /// Orders the record among all offset records.
+    stamp: u64,
+}
+
+/// The offsets of open transactions.
 #[derive(Default, Debug)]
-pub(super) struct PendingOffsets(SortedMap<Key, Vec<(ProducerId, Option<Committed>)>>);
+pub(super) struct PendingOffsets {
+    /// In log order, and never an empty list.
+    by_partition: SortedMap<Key, Vec<PendingOffset>>,
+    /// What each producer has written, including superseded offsets.
+    by_producer: SortedMap<ProducerId, SortedSet<Key>>,
+}
 
 impl PendingOffsets {
     pub(super) fn contains(&self, group: &str, topic: &str, partition: PartitionIndex) -> bool {
-        !self.0.is_empty()
-            && self
-                .0
-                .contains_key(&(group.into(), topic.into(), partition))
+        self.stamp(group, topic, partition).is_some()
     }
 
-    pub(super) fn contains_group(&self, group: &str) -> bool {
-        self.0.keys().any(|(pending, ..)| pending == group)
+    /// The stamp of the partition's latest pending offset.
+    pub(super) fn stamp(&self, group: &str, topic: &str, partition: PartitionIndex) -> Option<u64> {
+        if self.by_partition.is_empty() {
+            return None;
+        }
+        let pending = self
+            .by_partition
+            .get(&(group.into(), topic.into(), partition))?;
+        pending.last().map(|offset| offset.stamp)
+    }
+
+    /// The partitions for which a group has pending offsets.
+    pub(super) fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, PartitionIndex)> {
+        let first: Key = (group.into(), String::new(), PartitionIndex(i32::MIN));
+        let keys = self.by_partition.range(first..).map(|(key, _)| key);
+        keys.take_while(move |key| key.0 == group)
+            .map(|(_, topic, partition)| (topic.as_str(), *partition))
     }
 
     /// Drops the offsets that a record outside of any transaction replaces.
     pub(super) fn supersede(&mut self, entry: &Entry) {
-        if !self.0.is_empty()
+        if !self.by_partition.is_empty()
             && let Entry::Offset {
                 group,
                 topic,
@@ -39,12 +67,56 @@ impl PendingOffsets {
                 ..
             } = entry
         {
-            self.0.remove(&(group.clone(), topic.clone(), *partition));
+            self.by_partition
+                .remove(&(group.clone(), topic.clone(), *partition));
         }
+    }
+
+    /// Removes a producer's offset. A commit also removes the earlier offsets of other producers.
+    fn remove(
+        &mut self,
+        key: &Key,
+        producer: ProducerId,
+        is_commit: bool,
+    ) -> Option<PendingOffset> {
+        let pending = self.by_partition.get_mut(key)?;
+        let position = pending
+            .iter()
+            .position(|offset| offset.producer == producer)?;
+        let removed = pending.remove(position);
+        if is_commit {
+            pending.drain(..position);
+        }
+        if pending.is_empty() {
+            self.by_partition.remove(key);
+        }
+        Some(removed)
     }
 }
 
 impl Coordinator {
+    /// TxnOffsetCommit. The step must be appended as a transactional batch of the producer.
+    pub(super) fn commit_transactional(
+        &mut self,
+        context: &Context<'_>,
+        call: TxnCommit,
+        draft: &mut Draft,
+    ) -> call::Committed {
+        debug_assert!(!draft.has_records(), "the batch holds only this commit");
+        if let Err(error) = self.check_transactional_commit(context, &call.commit) {
+            return call::Committed::refused(error, &call.commit.topics);
+        }
+        let committed = self.write_offsets(context.now, call.commit, draft);
+        if planted(Mutation::OffsetsVisibleEarly) {
+            return committed;
+        }
+        for record in draft.settle() {
+            self.replay_transactional(call.producer_id, &record.key, record.value.as_deref())
+                .expect("what was written can be read");
+        }
+        committed
+    }
+
     /// Replays a record of a transactional batch.
     ///
     /// # Errors
@@ -64,46 +136,47 @@ impl Coordinator {
         else {
             return Err(Fault::Malformed("group metadata in a transaction".into()));
         };
-        let pending = self.pending.0.entry((group, topic, partition)).or_default();
-        pending.retain(|(other, _)| *other != producer);
-        pending.push((producer, committed));
+        self.find_or_make(&group);
+        let (key, stamp) = ((group, topic, partition), self.numbers.next());
+        self.pending
+            .by_producer
+            .entry(producer)
+            .or_default()
+            .insert(key.clone());
+        let pending = self.pending.by_partition.entry(key).or_default();
+        pending.retain(|offset| offset.producer != producer);
+        pending.push(PendingOffset {
+            producer,
+            committed,
+            stamp,
+        });
         Ok(())
     }
 
     /// Replays the marker that ends a producer's transaction.
     pub(crate) fn replay_marker(&mut self, producer: ProducerId, is_commit: bool) {
-        let mut entries = Vec::new();
-        for (key, pending) in self.pending.0.iter_mut() {
-            let Some(at) = pending.iter().position(|(other, _)| *other == producer) else {
+        for key in self
+            .pending
+            .by_producer
+            .remove(&producer)
+            .unwrap_or_default()
+        {
+            let Some(offset) = self
+                .pending
+                .remove(&key, producer, is_commit)
+                .filter(|_| is_commit)
+            else {
                 continue;
             };
-            let (_, committed) = pending.remove(at);
-            if is_commit {
-                pending.drain(..at);
-                let (group, topic, partition) = key.clone();
-                entries.push(Entry::Offset {
-                    group,
-                    topic,
-                    partition,
-                    committed,
-                });
+            let (group, topic, partition) = key;
+            self.record_undo(&group, &topic, partition);
+            let number = self.find_or_make(&group);
+            let offsets = &mut self.group_mut(number).offsets;
+            match offset.committed {
+                Some(committed) => offsets.set(&topic, partition, committed, offset.stamp),
+                None => offsets.remove(&topic, partition),
             }
         }
-        self.pending.0.retain(|_, pending| !pending.is_empty());
-        for entry in entries {
-            self.take_in(entry);
-        }
-    }
-
-    /// The groups that have offsets in open transactions.
-    pub(crate) fn unstable_groups(&self) -> Vec<&str> {
-        let mut groups: Vec<&str> = self
-            .pending
-            .0
-            .keys()
-            .map(|(group, ..)| group.as_str())
-            .collect();
-        groups.dedup();
-        groups
+        self.unreplicated.finish_step();
     }
 }

@@ -2,6 +2,7 @@
 //! shards. Shards themselves only append and read, through operations.
 
 use super::File;
+use super::HandshakeStep;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -110,6 +111,37 @@ pub trait Task: Send + std::fmt::Debug + 'static {
     /// Whether it looks up a host name. Lookups have threads of their own, so that a silent name server and a slow
     /// disk do not hold each other up.
     fn is_name_lookup(&self) -> bool {
+        false
+    }
+
+    /// Whether it is a step of a TLS handshake. Those have threads of their own, because anyone can cause them.
+    fn is_handshake(&self) -> bool {
+        false
+    }
+
+    /// The task that runs this step, if tasks of this type can.
+    fn tls_handshake(_step: Box<HandshakeStep>) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// The step in the outcome of such a task.
+    fn completed_tls_handshake(_outcome: Self::Outcome) -> Option<Box<HandshakeStep>>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Whether it only computes. Such tasks have a pool of the size of the machine, and never queue behind a disk.
+    fn is_cpu_bound(&self) -> bool {
+        false
+    }
+
+    /// Whether metadata changes wait for it. Such tasks never queue behind those of partitions.
+    fn is_control(&self) -> bool {
         false
     }
 

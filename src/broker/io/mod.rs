@@ -13,11 +13,15 @@
 mod address;
 mod disk;
 mod handle;
+mod handshake;
 mod operation;
 mod pieces;
+mod semaphore;
 
 pub use address::literal_address;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
 pub use handle::{Closer, File, Pipe, Socket};
+pub use handshake::HandshakeStep;
 pub use operation::{Completion, FileRange, Interest, Operation, Outcome, Patience, Token};
 pub use pieces::Pieces;
+pub(crate) use semaphore::{Loan, Semaphore};

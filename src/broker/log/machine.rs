@@ -9,6 +9,7 @@ use super::producers::{Ended, Marker, Objection, Producer, ProducerState, Produc
 use super::proven::Proven;
 use super::recent::{IndexCache, Place, Recent};
 use super::segment::{Segment, Tail};
+use super::transactions::AppendOrigin;
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
@@ -72,7 +73,7 @@ pub(super) struct StagedBatch {
     pub(super) time: Timestamp,
     /// How it ends its producer's transaction.
     pub(super) marker: Option<Marker>,
-    /// It came with sequence numbers to be judged.
+    /// It counts in `Log::producers_ahead`.
     pub(super) is_judged: bool,
     pub(super) segment: Offset,
     pub(super) position: u64,
@@ -283,7 +284,9 @@ impl Log {
     /// marker is committed, not before: another leader may not have that.
     pub fn last_stable(&self) -> Offset {
         let mut undecided = self.producers.first_open();
-        if let Some(ended) = self.ended.keys().next() {
+        if let Some(ended) = self.ended.keys().next()
+            && !planted(Mutation::StableBeforeMarkerCommitted)
+        {
             undecided = Some(undecided.map_or(*ended, |open| open.min(*ended)));
         }
         match undecided {
@@ -394,6 +397,20 @@ impl Log {
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<Staged, Refused> {
+        self.stage_from(AppendOrigin::Client, batch, size, max_timestamp, epoch, now)
+    }
+
+    /// [`Log::stage`] for any origin. Inlined, so that the produce path does not branch on it.
+    #[inline(always)]
+    pub(crate) fn stage_from(
+        &mut self,
+        origin: AppendOrigin,
+        batch: &Header,
+        size: u32,
+        max_timestamp: Timestamp,
+        epoch: LeaderEpoch,
+        now: Timestamp,
+    ) -> Result<Staged, Refused> {
         if u64::from(size) > self.config.segment_bytes {
             return Err(Refused::SegmentTooSmall);
         }
@@ -409,7 +426,12 @@ impl Log {
                 || self
                     .ahead
                     .must_roll(&self.config, size, last_offset, max_timestamp, now));
-        if let Err(objection) = self.judge(&header) {
+        let (validated, marker) = match origin {
+            AppendOrigin::Client => (self.judge(&header), None),
+            AppendOrigin::Coordinator => (self.check_producer_epoch(&header), None),
+            AppendOrigin::Marker(marker) => (Ok(()), Some(marker)),
+        };
+        if let Err(objection) = validated {
             self.roll_due = roll_first;
             return Err(objection);
         }
@@ -421,13 +443,13 @@ impl Log {
             .ahead
             .add(&self.config, size, last_offset, max_timestamp);
         if header.has_producer() {
-            self.producer_ahead(&header, now);
+            self.producer_ahead(&header, marker, now);
         }
         self.staged.push_back(StagedBatch {
             header,
             size,
             time: max_timestamp,
-            marker: None,
+            marker,
             is_judged: header.has_producer(),
             segment: self.ahead.base,
             position: added.position,
@@ -446,15 +468,30 @@ impl Log {
         })
     }
 
+    /// A producer's state after all staged batches.
+    #[inline]
+    pub(super) fn staged_producer(&self, id: ProducerId) -> Option<&Producer> {
+        match self.producers_ahead.get(&id) {
+            Some((producer, _)) => Some(producer),
+            None => self.producers.get(id),
+        }
+    }
+
+    fn check_producer_epoch(&self, header: &Header) -> Result<(), Refused> {
+        match self.producer_epoch(header.producer_id) {
+            Some(current) if current > header.producer_epoch => {
+                Err(Refused::StaleEpoch { current })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    #[inline]
     fn judge(&self, header: &Header) -> Result<(), Refused> {
         if !header.has_producer() {
             return Ok(());
         }
-        let id = header.producer_id;
-        let known = match self.producers_ahead.get(&id) {
-            Some((producer, _)) => Some(producer),
-            None => self.producers.get(id),
-        };
+        let known = self.staged_producer(header.producer_id);
         Producer::judge(known, header).map_err(|objection| match objection {
             Objection::Duplicate(batch) => Refused::Duplicate {
                 base_offset: batch.first,
@@ -470,17 +507,15 @@ impl Log {
         })
     }
 
-    fn producer_ahead(&mut self, header: &Header, now: Timestamp) {
+    fn producer_ahead(&mut self, header: &Header, marker: Option<Marker>, now: Timestamp) {
         let id = header.producer_id;
         let ahead = self.producers_ahead.get(&id);
         let known = ahead.map(|(producer, _)| producer);
-        let next = Producer::after(
-            known.or_else(|| self.producers.get(id)),
-            header,
-            header.base_offset,
-            header.max_timestamp,
-            now,
-        );
+        let known = known.or_else(|| self.producers.get(id));
+        let next = match marker {
+            None => Producer::after(known, header, header.base_offset, header.max_timestamp, now),
+            Some(marker) => Producer::after_marker(known, header, marker, now),
+        };
         let staged = ahead.map_or(0, |(_, staged)| *staged);
         self.producers_ahead.insert(id, (next, staged + 1));
     }

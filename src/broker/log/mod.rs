@@ -38,6 +38,7 @@ mod retention;
 mod scan;
 mod segment;
 mod time;
+mod transactions;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
 pub use checkpoint::{
@@ -68,6 +69,8 @@ pub(crate) use scan::Walk;
 pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
+pub use transactions::TxnMarker;
+pub(crate) use transactions::{AppendOrigin, Fenced};
 
 #[cfg(test)]
 mod tests;

@@ -39,12 +39,12 @@ pub(crate) struct Remembered {
 /// One producer, as of some batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Producer {
-    epoch: ProducerEpoch,
+    pub(super) epoch: ProducerEpoch,
     /// The newest batches of this epoch, oldest first.
     window: [Option<Remembered>; PRODUCER_WINDOW_BATCHES],
     timestamp: Timestamp,
-    coordinator_epoch: i32,
-    open_since: Option<Offset>,
+    pub(super) coordinator_epoch: i32,
+    pub(super) open_since: Option<Offset>,
     heard: Timestamp,
 }
 
@@ -150,6 +150,25 @@ impl Producer {
             producer.open_since = producer.open_since.or(Some(first));
         }
         producer
+    }
+
+    /// The producer after the control batch that holds `marker`.
+    pub(super) fn after_marker(
+        known: Option<&Producer>,
+        batch: &Header,
+        marker: Marker,
+        now: Timestamp,
+    ) -> Producer {
+        let same_epoch = known.filter(|known| known.epoch == batch.producer_epoch);
+        Producer {
+            open_since: None,
+            coordinator_epoch: marker.coordinator_epoch,
+            timestamp: batch.max_timestamp,
+            heard: now,
+            ..same_epoch
+                .copied()
+                .unwrap_or_else(|| Producer::new(batch.producer_epoch))
+        }
     }
 
     fn new(epoch: ProducerEpoch) -> Producer {
@@ -415,6 +434,12 @@ impl Producers {
         self.open.keys().next().copied()
     }
 
+    /// That transaction's producer, and the timestamp of its last batch.
+    pub(super) fn first_open_producer(&self) -> Option<(ProducerId, Timestamp)> {
+        let id = self.open.values().next()?;
+        Some((*id, self.known.get(id)?.timestamp))
+    }
+
     /// Takes in a batch that is in the log. A marker ends its producer's transaction, which is returned.
     pub(crate) fn replay(
         &mut self,
@@ -437,15 +462,8 @@ impl Producers {
             return None;
         }
         let marker = marker?;
-        let mut producer = known
-            .filter(|known| known.epoch == batch.producer_epoch)
-            .copied()
-            .unwrap_or_else(|| Producer::new(batch.producer_epoch));
+        let producer = Producer::after_marker(known, batch, marker, now);
         let open_since = known.and_then(|known| known.open_since);
-        producer.open_since = None;
-        producer.coordinator_epoch = marker.coordinator_epoch;
-        producer.timestamp = batch.max_timestamp;
-        producer.heard = now;
         if let Some(first) = open_since {
             self.open.remove(&first);
         }

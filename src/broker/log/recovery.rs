@@ -13,7 +13,7 @@ use super::derive::Derived;
 use super::epoch_recovery;
 use super::epochs::Epochs;
 use super::index::{Indexes, OFFSET_ENTRY_BYTES, OffsetIndex, TIME_ENTRY_BYTES, TimeIndex};
-use super::machine::{Active, Log, LogConfig, Mark};
+use super::machine::{Active, Log, LogConfig};
 use super::names::FileKind;
 use super::producers::{Marker, Producers};
 use super::proven::Proven;
@@ -181,6 +181,7 @@ pub(crate) fn load_replica(
         rebuilt: Vec::new(),
         snapshots: Vec::new(),
         bad_snapshots: Vec::new(),
+        rebuilt_producers: None,
         scanned: 0,
         config: Arc::new(config),
         files,
@@ -206,6 +207,8 @@ struct Loading<'a> {
     rebuilt: Vec<Rebuilt>,
     snapshots: Vec<(Offset, Vec<u8>)>,
     bad_snapshots: Vec<Offset>,
+    /// The producers after the sealed segment that was rebuilt last, so that the next one need not replay it.
+    rebuilt_producers: Option<Producers>,
     scanned: u64,
 }
 
@@ -304,11 +307,7 @@ impl Loading<'_> {
             epochs,
             (producers, aborted.into()),
         );
-        for offset in begun {
-            if let Some(mark) = self.find_batch(offset)? {
-                log.open.insert(offset, mark);
-            }
-        }
+        self.mark_transaction_starts(&mut log, &begun)?;
         let mut rebuilt = std::mem::take(&mut self.rebuilt);
         rebuilt.retain(|it| it.base != last.segment.base || !self.has(it));
         Ok(Loaded {
@@ -572,9 +571,10 @@ impl Loading<'_> {
             }
         };
         segments.push(last.segment);
-        let producers = match last.end >= log_start {
-            true => self.producers_at(last.end, log_start)?,
-            false => Producers::none(last.end),
+        // As in Kafka, a clean stop without any snapshot means that there are no producers.
+        let producers = match self.newest_snapshot(log_start, last.end) {
+            Some(_) => self.producers_at(last.end, log_start)?,
+            None => Producers::none(last.end),
         };
         Ok(Outcome {
             segments,
@@ -743,6 +743,7 @@ impl Loading<'_> {
             });
             read.segment.size = self.files.segments[at].log.length();
         }
+        self.rebuilt_producers = Some(producers);
         Ok(read)
     }
 
@@ -936,15 +937,13 @@ impl Loading<'_> {
     }
 
     /// The producers at `target`: from the newest good snapshot at or below it and above the log's
-    /// start, then batch by batch. After a clean stop without any snapshot there are none.
+    /// start, then batch by batch.
     fn producers_at(&mut self, target: Offset, log_start: Offset) -> Result<Producers, LoadError> {
         let mut producers = Producers::none(log_start);
-        let mut any = false;
         for (offset, source) in self.files.snapshots.iter().rev() {
             if *offset > target || *offset <= log_start || self.bad_snapshots.contains(offset) {
                 continue;
             }
-            any = true;
             let bytes = read_all(*source).map_err(failed(*offset, FileKind::Snapshot))?;
             match Producers::parse(*offset, &bytes, self.now) {
                 Some(read) => {
@@ -957,8 +956,11 @@ impl Loading<'_> {
                 }
             }
         }
-        if self.files.clean && !any {
-            return Ok(Producers::none(target));
+        if let Some(rebuilt) = self.rebuilt_producers.take()
+            && rebuilt.end() > producers.end()
+            && rebuilt.end() <= target
+        {
+            producers = rebuilt;
         }
         let from = producers.end();
         if from >= target {
@@ -987,30 +989,6 @@ impl Loading<'_> {
             }
         }
         Ok(producers)
-    }
-
-    /// The batch that begins with `offset`.
-    fn find_batch(&self, offset: Offset) -> Result<Option<Mark>, LoadError> {
-        let segments = &self.files.segments;
-        let after = segments.partition_point(|segment| segment.base <= offset);
-        let Some(at) = after.checked_sub(1) else {
-            return Ok(None);
-        };
-        let files = &segments[at];
-        let mut position = self.floor(at, offset)?;
-        let mut walk = Walk::headers(files.log, files.log.length());
-        let error = failed(files.base, FileKind::Log);
-        while let Some(header) = walk.header(position).map_err(&error)? {
-            if header.base_offset >= offset {
-                return Ok((header.base_offset == offset).then_some(Mark {
-                    offset,
-                    segment: files.base,
-                    position,
-                }));
-            }
-            position += header.size() as u64;
-        }
-        Ok(None)
     }
 
     /// Where to begin in a segment to find `offset`, by its index if that fits.

@@ -1,7 +1,7 @@
 //! What differs between two images of one cluster. They share the memory of what they have in common, so
 //! that is passed over without a look at it.
 
-use super::image::{Image, Resource, Topic};
+use super::image::{Image, Resource};
 use crate::sorted::SortedSet;
 use crate::types::TopicId;
 use crate::wire::RemoveTopicRecord;
@@ -34,7 +34,8 @@ impl Image {
             return None;
         }
         let mut cleared = None;
-        for topic in self.topics() {
+        let changed = self.topics.by_id.changed_keys(&newer.topics.by_id);
+        for topic in changed.into_iter().filter_map(|id| self.topic_by_id(*id)) {
             if newer.topic(&topic.name).is_some_and(|it| it.id != topic.id) {
                 let image = cleared.get_or_insert_with(|| self.clone());
                 let removal = RemoveTopicRecord { topic_id: topic.id };
@@ -52,30 +53,11 @@ impl Image {
 
     /// The topics that were made, deleted or changed since the other image, or whose settings were, by id.
     pub fn topics_changed_since(&self, before: &Image) -> Vec<TopicId> {
-        let mut changed = SortedSet::new();
-        if !Arc::ptr_eq(&self.topics, &before.topics) {
-            let is_in = |image: &Image, topic: &Arc<Topic>| {
-                let found = image.topics.by_id.get(&topic.id);
-                found.is_some_and(|other| Arc::ptr_eq(topic, other))
-            };
-            let new = self.topics().filter(|topic| !is_in(before, topic));
-            let old = before.topics().filter(|topic| !is_in(self, topic));
-            changed.extend(new.chain(old).map(|topic| topic.id));
-        }
-        if !Arc::ptr_eq(&self.configs, &before.configs) {
-            let of_topics = |image: &Image| -> Vec<Resource> {
-                let resources = image.configs.keys();
-                let topics = resources.filter(|it| it.kind == Resource::TOPIC);
-                topics.cloned().collect()
-            };
-            for resource in of_topics(self).into_iter().chain(of_topics(before)) {
-                let (now, then) = (self.config(&resource), before.config(&resource));
-                let is_shared = match (now, then) {
-                    (Some(now), Some(then)) => Arc::ptr_eq(now, then),
-                    _ => false,
-                };
-                let topic = self.topic(&resource.name);
-                changed.extend(topic.filter(|_| !is_shared).map(|topic| topic.id));
+        let topics = self.topics.by_id.changed_keys(&before.topics.by_id);
+        let mut changed: SortedSet<TopicId> = topics.into_iter().copied().collect();
+        for resource in self.configs.changed_keys(&before.configs) {
+            if resource.kind == Resource::TOPIC {
+                changed.extend(self.topic(&resource.name).map(|topic| topic.id));
             }
         }
         changed.into_iter().collect()

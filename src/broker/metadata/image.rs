@@ -5,10 +5,11 @@
 //! replay copies only the map it changes. All maps are ordered, so that two replays of one log look
 //! alike in every walk over them.
 
+use super::shared_map::SharedMap;
+use super::topic_index::{BrokerLoad, Topics};
 use super::versions::KRAFT_VERSION;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The name of the feature whose level is the version of the metadata records themselves.
@@ -28,7 +29,7 @@ pub const NO_LEADER: NodeId = NodeId(-1);
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Image {
     pub(super) topics: Arc<Topics>,
-    pub(super) configs: Arc<SortedMap<Resource, Arc<SortedMap<String, String>>>>,
+    pub(super) configs: Arc<SharedMap<Resource, Arc<SortedMap<String, String>>>>,
     pub(super) features: Arc<SortedMap<String, i16>>,
     /// The level of kraft.version, which control records of the quorum tell.
     pub(super) kraft_version: i16,
@@ -39,20 +40,14 @@ pub struct Image {
     pub(super) controllers: Arc<SortedMap<NodeId, Arc<Controller>>>,
     pub(super) producer_ids: ProducerIds,
     pub(super) scram: Arc<SortedMap<(i8, String), Scram>>,
-    pub(super) acls: Arc<SortedMap<Uuid, Acl>>,
+    pub(super) acls: Arc<super::AclIndex>,
     pub(super) quotas: Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>>,
     pub(super) tokens: Arc<SortedMap<String, DelegationToken>>,
     /// The image with the records of an open metadata transaction (KIP-868) on top: it replaces this
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
     pub(super) lineage: super::lineage::Lineage,
-}
-
-/// The topics, by id and by name.
-#[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Topics {
-    pub(super) by_id: SortedMap<TopicId, Arc<Topic>>,
-    pub(super) by_name: SortedMap<String, TopicId>,
+    pub(super) owners: super::Owners,
 }
 
 /// A topic.
@@ -316,15 +311,19 @@ impl Image {
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.topics
             .by_name
-            .values()
-            .filter_map(|id| self.topics.by_id.get(id))
+            .iter()
+            .filter_map(|(_, id)| self.topics.by_id.get(id))
     }
 
     /// The topics behind that name, by name.
     pub fn topics_after(&self, name: &str) -> impl Iterator<Item = &Arc<Topic>> {
-        let behind = (Bound::Excluded(name), Bound::Unbounded);
-        let ids = self.topics.by_name.range::<str, _>(behind);
+        let ids = self.topics.by_name.after(name);
         ids.filter_map(|(_, id)| self.topics.by_id.get(id))
+    }
+
+    /// The replicas that are assigned to a broker.
+    pub(crate) fn broker_load(&self, node: NodeId) -> BrokerLoad {
+        self.topics.load(node)
     }
 
     /// How many topics there are.
@@ -421,6 +420,11 @@ impl Image {
 
     /// Client quotas by entity.
     pub fn quotas(&self) -> &SortedMap<QuotaEntity, SortedMap<String, f64>> {
+        &self.quotas
+    }
+
+    /// The same, for caches: images share it until a quota changes.
+    pub(crate) fn shared_quotas(&self) -> &Arc<SortedMap<QuotaEntity, SortedMap<String, f64>>> {
         &self.quotas
     }
 

@@ -15,9 +15,11 @@
 //!   log that we have written is one that Apache Kafka starts on.
 //! - Everything that the log has said is kept, understood by the broker or not, and is in a snapshot.
 
+mod acls;
 mod brokers;
 mod configs;
 mod coordination;
+mod credentials;
 mod difference;
 mod features;
 mod files;
@@ -26,22 +28,28 @@ mod json;
 mod lifecycle;
 mod lineage;
 mod log;
+mod owners;
 mod partition_change;
 mod placement;
 mod quotas;
 mod replay;
+mod shared_map;
 mod snapshot;
 mod takeover;
+mod topic_index;
 mod topics;
 mod upkeep;
 pub mod versions;
 
+pub use acls::AclIndex;
 pub use brokers::{cordon_directories, unregister_broker};
 pub use configs::{
     CORDONED_LOG_DIRS, ConfigChange, ConfigEdit, ConfigRules, ConfigStep, SettingsCheck,
     alter_configs,
 };
 pub use coordination::coordinating_partition;
+pub use credentials::CredentialChange;
+pub(crate) use credentials::{alter_credentials, remove_expired_tokens};
 pub(crate) use features::update_features_for;
 pub use features::{FeatureUpdate, UpgradeType, update_features};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};
@@ -61,6 +69,7 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
+pub(crate) use owners::Owners;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
 pub use quotas::{

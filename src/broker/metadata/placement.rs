@@ -100,30 +100,21 @@ fn candidates(image: &Image) -> Vec<Candidate<'_>> {
     let brokers = image
         .brokers()
         .filter(|it| it.takes_partitions() && !it.in_controlled_shutdown);
-    let mut candidates: Vec<Candidate<'_>> = brokers
+    brokers
         .map(|broker| {
             let next = racks.len();
+            let load = image.broker_load(broker.id);
             Candidate {
                 broker,
                 rack: *racks.entry(broker.rack.as_deref()).or_insert(next),
                 placed: Load::default(),
-                before: Load::default(),
+                before: Load {
+                    leaders: load.preferred_leaders,
+                    replicas: load.replicas,
+                },
             }
         })
-        .collect();
-    if candidates.len() > 1 {
-        for (.., partition) in image.partitions() {
-            for (at, replica) in partition.replicas.iter().enumerate() {
-                // Brokers are in the order of their ids.
-                let found = candidates.binary_search_by_key(replica, |it| it.broker.id);
-                if let Ok(broker) = found {
-                    candidates[broker].before.replicas += 1;
-                    candidates[broker].before.leaders += u32::from(at == 0);
-                }
-            }
-        }
-    }
-    candidates
+        .collect()
 }
 
 #[cfg(test)]

@@ -10,7 +10,6 @@ use super::image::{
 };
 use super::partition_change::LEADER_UNCHANGED;
 use super::topics::check_topic_name;
-use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord,
@@ -295,14 +294,7 @@ impl Image {
         if self.topics.by_id.contains_key(&id) {
             return Err(error(format!("two topics have the id {id}")));
         }
-        let topic = Topic {
-            id,
-            name: name.into(),
-            partitions: SortedMap::new(),
-        };
-        let topics = Arc::make_mut(&mut self.topics);
-        topics.by_name.insert(name.to_string(), id);
-        topics.by_id.insert(id, Arc::new(topic));
+        Arc::make_mut(&mut self.topics).add(name.into(), id);
         Ok(())
     }
 
@@ -311,9 +303,7 @@ impl Image {
         let Some(topic) = self.topics.by_id.get(&id).cloned() else {
             return Err(error(format!("there is no topic with id {id}")));
         };
-        let topics = Arc::make_mut(&mut self.topics);
-        topics.by_id.remove(&id);
-        topics.by_name.remove(&*topic.name);
+        Arc::make_mut(&mut self.topics).remove(&topic);
         let resource = Resource::topic(&topic.name);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
@@ -369,28 +359,36 @@ impl Image {
             ),
             last_known_elr: nodes(record.last_known_elr.as_deref().unwrap_or_default()),
         };
-        self.change_topic(record.topic_id, |topic| {
-            topic.partitions.insert(index, partition);
-            Ok(())
-        })
+        let replaced = self.change_topic(record.topic_id, |topic| {
+            Ok(topic.partitions.insert(index, partition))
+        })?;
+        let before = replaced.map_or_else(Vec::new, |partition| partition.replicas);
+        Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(&record.replicas));
+        Ok(())
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
         let index = PartitionIndex(record.partition_id);
-        self.change_topic(record.topic_id, |topic| {
+        let before = self.change_topic(record.topic_id, |topic| {
             let name = &topic.name;
             let partition = topic
                 .partitions
                 .get_mut(&index)
                 .ok_or_else(|| error(format!("there is no partition {name}-{index}")))?;
+            let before = partition.replicas.clone();
             change(partition, record)
-                .map_err(|why| error(format!("partition {name}-{index}: {why}")))
-        })
+                .map_err(|why| error(format!("partition {name}-{index}: {why}")))?;
+            Ok(before)
+        })?;
+        if let Some(after) = &record.replicas {
+            Arc::make_mut(&mut self.topics).reassigned(&before, &nodes(after));
+        }
+        Ok(())
     }
 
     fn clear_elr(&mut self, name: &str) -> Result<(), ReplayError> {
         let ids: Vec<TopicId> = match name {
-            "" => self.topics.by_id.keys().copied().collect(),
+            "" => self.topics.by_id.iter().map(|(id, _)| *id).collect(),
             name => vec![
                 *self
                     .topics
@@ -403,7 +401,9 @@ impl Image {
             let has_any = |partition: &Partition| {
                 !partition.elr.is_empty() || !partition.last_known_elr.is_empty()
             };
-            let affected = self.topics.by_id[&id].partitions.values().any(has_any);
+            let affected = self
+                .topic_by_id(id)
+                .is_some_and(|topic| topic.partitions.values().any(has_any));
             if !affected {
                 continue;
             }
@@ -421,17 +421,13 @@ impl Image {
 
     fn set_config(&mut self, resource: Resource, key: &str, value: Option<&str>) {
         let configs = Arc::make_mut(&mut self.configs);
-        let of_resource = configs.entry(resource.clone()).or_default();
+        let mut settings = configs.remove(&resource).unwrap_or_default();
         match value {
-            Some(value) => {
-                Arc::make_mut(of_resource).insert(key.to_string(), value.to_string());
-            }
-            None => {
-                Arc::make_mut(of_resource).remove(key);
-                if of_resource.is_empty() {
-                    configs.remove(&resource);
-                }
-            }
+            Some(value) => Arc::make_mut(&mut settings).insert(key.to_string(), value.to_string()),
+            None => Arc::make_mut(&mut settings).remove(key),
+        };
+        if !settings.is_empty() {
+            configs.insert(resource, settings);
         }
     }
 }

@@ -5,9 +5,9 @@ use super::versions::{CONTROLLED_SHUTDOWN, CORDONED_DIRECTORIES, DIRECTORIES, EL
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::{
     AccessControlEntryRecord, ClientQuotaRecord, ClientQuotaRecordEntity, ConfigRecord,
-    DelegationTokenRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, RegisterControllerRecord, RegisteredEndpoint, RegisteredFeature,
-    TopicRecord, UserScramCredentialRecord,
+    FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    RegisterControllerRecord, RegisteredEndpoint, RegisteredFeature, TopicRecord,
+    UserScramCredentialRecord,
 };
 
 /// The records from which [`Image::replay`] makes this image again. An open transaction is left out.
@@ -102,15 +102,7 @@ pub fn snapshot_records(image: &Image) -> Vec<MetadataRecord<'static>> {
         ));
     }
     for (id, token) in image.tokens() {
-        records.push(MetadataRecord::DelegationToken(DelegationTokenRecord {
-            owner: token.owner.clone().into(),
-            requester: token.requester.clone().into(),
-            renewers: token.renewers.iter().cloned().map(Into::into).collect(),
-            issue_timestamp: token.issued,
-            max_timestamp: token.expires_max,
-            expiration_timestamp: token.expires,
-            token_id: id.clone().into(),
-        }));
+        records.push(token.to_record(id));
     }
     records
 }

@@ -6,6 +6,7 @@
 
 use super::image::{Image, NO_LEADER, Resource};
 use super::placement::place_replicas;
+use super::topic_index::collision_key;
 use crate::limits;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
@@ -115,11 +116,7 @@ pub fn create_topics(
     for topic in topics {
         *times.entry(topic.name.as_str()).or_insert(0) += 1;
     }
-    let mut taken: SortedMap<String, String> = image
-        .topics()
-        .filter(|topic| has_collision_character(&topic.name))
-        .map(|topic| (without_collisions(&topic.name), topic.name.to_string()))
-        .collect();
+    let mut taken: SortedMap<String, String> = SortedMap::new();
     let mut answered = SortedSet::new();
     for topic in topics {
         if !answered.insert(topic.name.as_str()) {
@@ -146,8 +143,8 @@ pub fn create_topics(
                 .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
                 .collect();
             check_config(&configs).map_err(|why| Refusal::new(ErrorCode::INVALID_CONFIG, why))?;
-            if has_collision_character(&topic.name) {
-                taken.insert(without_collisions(&topic.name), topic.name.to_string());
+            if let Some(key) = collision_key(&topic.name) {
+                taken.insert(key, topic.name.to_string());
             }
             let created = CreatedTopic {
                 id: if validate_only {
@@ -378,8 +375,11 @@ fn check_new_topic(
             format!("Topic '{name}' already exists."),
         ));
     }
-    if has_collision_character(name)
-        && let Some(other) = taken.get(&without_collisions(name))
+    if let Some(key) = collision_key(name)
+        && let Some(other) = taken
+            .get(&key)
+            .map(String::as_str)
+            .or_else(|| image.topics.colliding(&key))
     {
         return Err(Refusal::new(
             ErrorCode::INVALID_TOPIC_EXCEPTION,
@@ -592,13 +592,4 @@ fn new_id(image: &Image, random: &mut dyn FnMut() -> [u8; 16]) -> TopicId {
             return id;
         }
     }
-}
-
-/// Kafka's metric names replace "." by "_", so "a.b" and "a_b" exclude each other.
-fn has_collision_character(name: &str) -> bool {
-    name.contains(['.', '_'])
-}
-
-fn without_collisions(name: &str) -> String {
-    name.replace('.', "_")
 }

@@ -30,6 +30,7 @@ mod histogram;
 mod logs;
 mod report;
 mod requests;
+mod transactions;
 
 pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
@@ -37,4 +38,6 @@ pub use report::{
     ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
     Row, Unsynced,
 };
-pub use requests::{Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub use transactions::TransactionReport;
+pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

@@ -15,6 +15,8 @@ pub struct Counters {
     pub connections_opened: u64,
     /// Connections that are gone.
     pub connections_closed: u64,
+    /// The outcomes of logins.
+    pub authentications: Authentications,
     /// Bytes received.
     pub bytes_received: u64,
     /// Receives that brought something.
@@ -43,6 +45,28 @@ pub struct Counters {
     pub bytes_replicated_throttled: u64,
     /// Microseconds that the event loop has worked.
     pub worked_us: u64,
+    /// Messages sent to other shards.
+    pub shard_messages: u64,
+    /// The batches that carried them.
+    pub shard_batches: u64,
+    /// Connections taken over from other shards.
+    pub connections_migrated: u64,
+}
+
+/// Counts of logins by outcome.
+#[derive(Clone, Copy, Default, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Authentications {
+    /// First logins of a connection that succeeded.
+    pub successful: u64,
+    /// First logins of a connection that failed.
+    pub failed: u64,
+    /// Later logins that succeeded (KIP-368).
+    pub successful_reauthentications: u64,
+    /// Later logins that failed.
+    pub failed_reauthentications: u64,
+    /// Connections closed because they were used after their session had expired.
+    pub expired: u64,
 }
 
 /// The kinds of requests that are told apart in every stage.

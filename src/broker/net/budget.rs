@@ -8,11 +8,15 @@
 //! A produce with acks=all holds its bytes until followers have fetched, so their requests must not wait for it. They
 //! go to the front of the line and may use the headroom, which other requests leave free.
 //!
+//! With several shards, a frame that does not fit borrows its whole length from the broker's overflow budget. A shard
+//! queues there for one frame at a time, and holds no part of a loan while it waits for the rest.
+//!
 //! Invariants:
 //! - `free <= capacity + headroom`; what is not free is the sum of the [`Reservation`]s, each given back exactly
 //!   once.
 //! - A connection waits at most once.
 
+use crate::io::{Loan, Semaphore};
 use std::collections::VecDeque;
 
 /// The bytes that one shard may hold in requests.
@@ -24,16 +28,30 @@ pub struct Budget {
     /// Connections, each with the value of `free` that admits it: at most `headroom` for priority requests, more for
     /// all others.
     waiting: VecDeque<(u64, usize)>,
+    overflow: Option<Semaphore>,
+    /// Requested from `overflow` and not yet used.
+    loan: Option<Loan>,
 }
 
 /// Bytes taken from a [`Budget`], to be given back with [`Budget::release`].
 #[must_use]
 #[derive(Debug, PartialEq, Eq)]
-pub struct Reservation(usize);
+pub struct Reservation {
+    bytes: u32,
+    is_borrowed: bool,
+}
 
 impl Reservation {
     /// Of no bytes: nothing need be taken for it.
-    pub(super) const NOTHING: Reservation = Reservation(0);
+    pub(super) const NOTHING: Reservation = Reservation::own(0);
+
+    /// The length of a frame is an `i32`.
+    const fn own(bytes: usize) -> Reservation {
+        Reservation {
+            bytes: bytes as u32,
+            is_borrowed: false,
+        }
+    }
 }
 
 impl Budget {
@@ -50,14 +68,44 @@ impl Budget {
             headroom,
             free: capacity + headroom,
             waiting: VecDeque::new(),
+            overflow: None,
+            loan: None,
         }
+    }
+
+    /// Sets the budget that it borrows from.
+    pub(crate) fn with_overflow(self, overflow: Option<Semaphore>) -> Budget {
+        Budget { overflow, ..self }
+    }
+
+    /// Whether it is queued at the overflow budget. Nobody announces the grant, so the shard has to poll
+    /// [`Budget::release_unused_loan`] and [`Budget::next_admitted`].
+    pub(crate) fn awaits_loan(&self) -> bool {
+        self.loan.is_some()
+    }
+
+    /// Returns a granted loan whose frame was admitted otherwise, or is gone.
+    pub(crate) fn release_unused_loan(&mut self) {
+        let is_wanted = self
+            .waiting
+            .front()
+            .is_some_and(|(_, needed)| *needed > self.headroom);
+        self.loan.take_if(|loan| !is_wanted && loan.is_granted());
+    }
+
+    /// Whether a frame waits for memory on any shard.
+    pub(super) fn is_contended(&self) -> bool {
+        !self.waiting.is_empty() || self.overflow.as_ref().is_some_and(Semaphore::has_waiters)
     }
 
     /// The connection to be told `handle_admitted`, because its frame may go on: the first in line, if
     /// there is room for it. It stays the first in line until it is told.
     pub fn next_admitted(&self) -> Option<u64> {
         let (who, bytes) = *self.waiting.front()?;
-        (bytes <= self.free).then_some(who)
+        let may_borrow = self.overflow.is_some()
+            && bytes > self.headroom
+            && self.loan.as_ref().is_none_or(Loan::is_granted);
+        (bytes <= self.free || may_borrow).then_some(who)
     }
 
     /// Bytes in all.
@@ -81,21 +129,53 @@ impl Budget {
     }
 
     /// Takes `bytes` for connection `who`, or puts it in line.
+    #[inline]
     pub(super) fn reserve(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
-        let bytes = bytes.min(self.capacity);
-        let first = self.waiting.front().map(|(first, _)| *first);
+        if self.waiting.is_empty() && bytes + self.headroom <= self.free {
+            self.free -= bytes;
+            return Some(Reservation::own(bytes));
+        }
+        self.reserve_in_line(who, bytes)
+    }
+
+    #[cold]
+    fn reserve_in_line(&mut self, who: u64, bytes: usize) -> Option<Reservation> {
+        let bytes = bytes.min(
+            self.overflow
+                .as_ref()
+                .map_or(self.capacity, Semaphore::capacity),
+        );
         let needed = bytes + self.headroom;
-        if needed > self.free || first.is_some_and(|first| first != who) {
-            if !self.waiting.iter().any(|(waits, _)| *waits == who) {
-                self.waiting.push_back((who, needed));
-            }
-            return None;
-        }
-        if first.is_some() {
+        let reservation = if self.waiting.front().is_some_and(|(first, _)| *first != who) {
+            None
+        } else if needed <= self.free {
+            self.free -= bytes;
+            Some(Reservation::own(bytes))
+        } else {
+            self.borrow(bytes)
+        };
+        if reservation.is_some() {
             self.waiting.pop_front();
+        } else if !self.waiting.iter().any(|(waits, _)| *waits == who) {
+            self.waiting.push_back((who, needed));
         }
-        self.free -= bytes;
-        Some(Reservation(bytes))
+        reservation
+    }
+
+    fn borrow(&mut self, bytes: usize) -> Option<Reservation> {
+        let overflow = self.overflow.as_ref()?;
+        // The loan may have been requested for an earlier frame.
+        self.loan
+            .take_if(|loan| loan.units() < bytes && loan.is_granted());
+        self.loan.get_or_insert_with(|| overflow.request(bytes));
+        let loan = self
+            .loan
+            .take_if(|loan| loan.units() >= bytes && loan.is_granted())?;
+        overflow.release(loan.into_units() - bytes);
+        Some(Reservation {
+            bytes: bytes as u32,
+            is_borrowed: true,
+        })
     }
 
     /// Takes `bytes`, at most the headroom, ahead of ordinary requests, or queues `who` in front of them.
@@ -110,12 +190,17 @@ impl Budget {
             return None;
         }
         self.free -= bytes;
-        Some(Reservation(bytes))
+        Some(Reservation::own(bytes))
     }
 
     /// Gives bytes back.
     pub fn release(&mut self, reservation: Reservation) {
-        self.free += reservation.0;
+        if reservation.is_borrowed
+            && let Some(overflow) = &self.overflow
+        {
+            return overflow.release(reservation.bytes as usize);
+        }
+        self.free += reservation.bytes as usize;
         assert!(
             self.free <= self.capacity + self.headroom,
             "more given back than taken"
@@ -131,6 +216,45 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn two_shards() -> [Budget; 2] {
+        let overflow = Semaphore::new(100);
+        [(); 2].map(|()| Budget::with_headroom(10, 5).with_overflow(Some(overflow.clone())))
+    }
+
+    #[test]
+    fn shards_borrow_from_one_overflow_budget() {
+        let [mut first, mut second] = two_shards();
+        let large = first.reserve(1, 80).unwrap();
+        assert_eq!(
+            (second.reserve(1, 100), second.next_admitted()),
+            (None, None)
+        );
+        assert!(first.is_contended());
+        let _own = first.reserve(2, 10).unwrap();
+        assert_eq!(first.reserve(3, 10), None);
+        first.release(large);
+        assert_eq!(
+            (first.next_admitted(), second.next_admitted()),
+            (None, Some(1))
+        );
+        let largest = second.reserve(1, 100).unwrap();
+        second.release(largest);
+        assert_eq!(first.next_admitted(), Some(3));
+    }
+
+    #[test]
+    fn loan_of_a_closed_connection_is_returned() {
+        let [mut first, mut second] = two_shards();
+        let large = first.reserve(1, 80).unwrap();
+        assert_eq!(second.reserve(1, 80), None);
+        second.cancel(1);
+        second.release_unused_loan();
+        assert!(second.awaits_loan());
+        first.release(large);
+        second.release_unused_loan();
+        assert!(!second.awaits_loan() && first.reserve(1, 100).is_some());
+    }
 
     #[test]
     fn who_waits_is_served_in_order() {

@@ -24,6 +24,7 @@ use crate::limits::UNADMITTED_BYTES_MAX;
 use crate::metrics::{Meter, Requests};
 use crate::types::Now;
 use bytes::{Bytes, BytesMut};
+use millstream_auth::tls::TlsSession;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::io;
@@ -83,6 +84,8 @@ pub struct Caller {
     stage: Stage,
     /// There as soon as there is a socket.
     link: Option<Link>,
+    /// The TLS session, until the link takes it.
+    tls: Option<TlsSession>,
     /// Requests from before that.
     early: Vec<Reply>,
     /// Requests without an answer, the oldest first.
@@ -108,6 +111,8 @@ enum Stage {
     Opening,
     /// Waits until the connection stands.
     Connecting,
+    /// Performs the TLS handshake.
+    Handshaking,
     Standing,
     /// Over, and waits for a socket that it no longer wants.
     EndedOpening,
@@ -123,12 +128,18 @@ impl Caller {
             settings,
             stage: Stage::New,
             link: None,
+            tls: None,
             early: Vec::new(),
             asked: VecDeque::new(),
             admitted: None,
             parked: false,
             connect_by_us: now.monotonic_us + settings.connect_us,
         }
+    }
+
+    /// Uses TLS if there is a session. The connection then stands when the handshake is complete.
+    pub(crate) fn with_tls(self, tls: Option<TlsSession>) -> Caller {
+        Caller { tls, ..self }
     }
 
     /// Begins to connect.
@@ -172,9 +183,8 @@ impl Caller {
             Outcome::Connecting(result) => self.opened(result, context),
             Outcome::Ready(Interest::Writable) => {
                 let link = self.link();
-                link.sender.writable();
                 link.expect_bytes();
-                Ok(())
+                link.writable().map_err(Hangup::from)
             }
             Outcome::Ready(Interest::Readable) => {
                 self.link().readable();
@@ -183,13 +193,14 @@ impl Caller {
             Outcome::Received { buffers, result } => self.received(buffers, result, context),
             Outcome::Sent(result) => {
                 let now_us = context.now.monotonic_us;
-                let sent = self.link().sender.sent(result, context.metrics, now_us);
+                let sent = self.link().sent(result, context.metrics, now_us);
                 sent.map(|_| ()).map_err(Hangup::from)
             }
             Outcome::ShutDown => {
                 self.link().was_shut_down();
                 Ok(())
             }
+            Outcome::Done(outcome) => self.handshake_stepped(outcome, context),
             other => panic!("a caller asks for no such operation: {other:?}"),
         };
         self.go_on(result, context);
@@ -213,7 +224,7 @@ impl Caller {
     /// When `handle_timeout` is next due, in microseconds of the monotonic clock.
     pub fn poll_timeout(&self) -> Option<u64> {
         match self.stage {
-            Stage::Opening | Stage::Connecting => Some(self.connect_by_us),
+            Stage::Opening | Stage::Connecting | Stage::Handshaking => Some(self.connect_by_us),
             Stage::Standing if !self.parked => self.asked.front().map(|asked| asked.due_us),
             Stage::New | Stage::Standing | Stage::EndedOpening | Stage::Ended => None,
         }
@@ -227,6 +238,9 @@ impl Caller {
         }
         let why = match self.stage {
             Stage::Standing => Hangup::AnswerLate,
+            Stage::Handshaking => {
+                Hangup::Unreachable(io::Error::other("the TLS handshake timed out"))
+            }
             _ => Hangup::Unreachable(io::ErrorKind::TimedOut.into()),
         };
         self.end(why, context);
@@ -275,6 +289,9 @@ impl Caller {
         assert_eq!(self.stage, Stage::Opening);
         self.stage = Stage::Connecting;
         let mut link = Link::new(result.map_err(Hangup::Unreachable)?, ColdMode::default());
+        if let Some(session) = self.tls.take() {
+            link.enable_tls(session);
+        }
         for request in self.early.drain(..) {
             link.sender.push(request, Meter::default());
         }
@@ -294,6 +311,10 @@ impl Caller {
         let is_over = self.is_over();
         let link = self.link();
         let result = link.received(result);
+        if !is_over && link.uses_tls() {
+            link.feed_tls(buffers, context.pool);
+            return self.received_ciphertext(result, context);
+        }
         if !is_over {
             link.keep(&mut buffers);
         }
@@ -307,9 +328,7 @@ impl Caller {
             false => Hangup::Broken,
         })?;
         if is_first {
-            self.stage = Stage::Standing;
-            self.count_from(context.now);
-            context.heard.push((self.id, Heard::Connected));
+            self.on_connected(context);
         }
         if self.link().end_of_stream {
             return Err(Hangup::PeerClosed);
@@ -319,6 +338,58 @@ impl Caller {
             context.metrics.counters.receives += 1;
             self.cut_answers(context)?;
             self.link().frames.settle(count);
+        }
+        Ok(())
+    }
+
+    fn on_connected<T: Task>(&mut self, context: &mut CallerContext<'_, T>) {
+        self.stage = Stage::Standing;
+        self.count_from(context.now);
+        context.heard.push((self.id, Heard::Connected));
+    }
+
+    fn received_ciphertext<T: Task>(
+        &mut self,
+        result: io::Result<usize>,
+        context: &mut CallerContext<'_, T>,
+    ) -> Result<(), Hangup> {
+        if self.stage == Stage::Standing {
+            let count = result.map_err(Hangup::Broken)?;
+            context.metrics.counters.bytes_received += count as u64;
+            context.metrics.counters.receives += u64::from(count > 0);
+            return self.decrypt(context);
+        }
+        result.map_err(Hangup::Unreachable)?;
+        if self.link().end_of_stream {
+            let cause = "the peer closed the connection during the TLS handshake: does it use TLS?";
+            return Err(Hangup::Unreachable(io::Error::other(cause)));
+        }
+        self.stage = Stage::Handshaking;
+        if let Some(step) = self.link().begin_handshake_step() {
+            self.submit(step, context);
+        }
+        Ok(())
+    }
+
+    fn handshake_stepped<T: Task>(
+        &mut self,
+        outcome: T::Outcome,
+        context: &mut CallerContext<'_, T>,
+    ) -> Result<(), Hangup> {
+        self.link().end_handshake_step::<T>(outcome)?;
+        if self.is_over() || self.link().is_handshaking() {
+            return Ok(());
+        }
+        self.on_connected(context);
+        self.decrypt(context)
+    }
+
+    fn decrypt<T: Task>(&mut self, context: &mut CallerContext<'_, T>) -> Result<(), Hangup> {
+        let count = self.link().decrypt(context.pool)?;
+        self.cut_answers(context)?;
+        self.link().frames.settle(count);
+        if self.link().end_of_stream {
+            return Err(Hangup::PeerClosed);
         }
         Ok(())
     }
@@ -396,7 +467,7 @@ impl Caller {
 
     /// Sends and receives whatever can be now.
     fn proceed<T: Task>(&mut self, context: &mut CallerContext<'_, T>) {
-        let is_standing = self.stage == Stage::Standing;
+        let is_standing = matches!(self.stage, Stage::Handshaking | Stage::Standing);
         if !is_standing && self.stage != Stage::Connecting {
             return;
         }
@@ -439,9 +510,10 @@ impl Caller {
         self.parked = false;
         if let Some(link) = &mut self.link {
             link.frames.clear();
-            link.sender.clear();
-            let operation = link.shut_down();
-            self.submit(operation, context);
+            let operations = [link.stop_sending(), Some(link.shut_down())];
+            for operation in operations.into_iter().flatten() {
+                self.submit(operation, context);
+            }
         }
         context.heard.push((self.id, Heard::Ended(why)));
     }

@@ -1,6 +1,7 @@
 //! Why a connection ends, in words for the log.
 
 use crate::io::File;
+use millstream_auth::tls::TlsError;
 use std::fmt;
 use std::io;
 
@@ -78,11 +79,26 @@ impl Disconnect {
     }
 }
 
+/// Whether the four bytes that were read as a length begin a TLS handshake record.
+pub(super) fn is_tls_hello(length: i32) -> bool {
+    length >> 16 == 0x1603
+}
+
+impl From<TlsError> for Disconnect {
+    fn from(error: TlsError) -> Disconnect {
+        Disconnect::Refused(format!("TLS error: {error}"))
+    }
+}
+
 impl fmt::Display for Disconnect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Disconnect::PeerClosed => write!(f, "closed by the client"),
             Disconnect::Broken(error) => write!(f, "the connection broke: {error}"),
+            Disconnect::FrameLength { length, .. } if is_tls_hello(*length) => write!(
+                f,
+                "the client began a TLS handshake on a listener without TLS: check security.protocol"
+            ),
             Disconnect::FrameLength { length, max } => write!(
                 f,
                 "the client announced a request of {length} bytes; 1 to {max} \

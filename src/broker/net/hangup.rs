@@ -1,6 +1,7 @@
 //! Why a connection that asks ends, in words for the log.
 
 use super::disconnect::Disconnect;
+use millstream_auth::tls::TlsError;
 use std::fmt;
 use std::io;
 
@@ -42,6 +43,12 @@ impl From<Disconnect> for Hangup {
             Disconnect::Broken(error) | Disconnect::File(error) => Hangup::Broken(error),
             other => Hangup::Broken(io::Error::other(other.to_string())),
         }
+    }
+}
+
+impl From<TlsError> for Hangup {
+    fn from(error: TlsError) -> Hangup {
+        Hangup::Broken(io::Error::other(format!("TLS error: {error}")))
     }
 }
 

@@ -2,15 +2,19 @@
 //! brings, and the bytes that are to go to it. It knows neither requests nor answers, and every byte of both
 //! directions passes through it.
 //!
-//! Invariant: at most one receiving operation (a poll for something to read counts) and one sending operation
-//! are in flight.
+//! Invariant: at most one receiving operation (a poll for something to read or a handshake step counts) and one
+//! sending operation are in flight. `frames` and `sender` hold plaintext; only the link makes operations of them.
 
+use super::disconnect::Disconnect;
 use super::frames::Frames;
 use super::pool::Pool;
 use super::sender::{ColdMode, Sender};
+use super::tls::Tls;
 use crate::io::{Interest, Operation, Socket, Task};
 use crate::limits::{PIECES_PER_RECEIVE, RECEIVES_PER_TURN};
+use crate::metrics::Requests;
 use bytes::BytesMut;
+use millstream_auth::tls::{TlsError, TlsSession};
 use std::io;
 
 /// A socket and the bytes that pass through it.
@@ -20,6 +24,7 @@ pub(super) struct Link {
     pub(super) frames: Frames,
     /// What is to go.
     pub(super) sender: Sender,
+    tls: Option<Box<Tls>>,
     reading: Reading,
     /// The last receive filled its buffers, so another one will find something.
     more_to_receive: bool,
@@ -38,7 +43,11 @@ pub(super) struct Link {
 enum Reading {
     Idle,
     Polling,
-    Receiving { space: usize },
+    Receiving {
+        space: usize,
+    },
+    /// A task runs a step of the TLS handshake.
+    Handshaking,
 }
 
 impl Link {
@@ -48,6 +57,7 @@ impl Link {
             socket,
             frames: Frames::default(),
             sender: Sender::new(cold_mode),
+            tls: None,
             reading: Reading::Idle,
             more_to_receive: false,
             receives_in_a_row: 0,
@@ -66,7 +76,10 @@ impl Link {
 
     /// Whether any operation is in flight.
     pub(super) fn in_flight(&self) -> bool {
-        self.is_reading() || self.sender.in_flight() || self.shutting_down
+        self.is_reading()
+            || self.sender.in_flight()
+            || self.shutting_down
+            || self.tls.as_deref().is_some_and(Tls::in_flight)
     }
 
     /// Receives if something is there, and waits for the socket if not, or if it is the turn of others.
@@ -140,7 +153,101 @@ impl Link {
     /// What to do next so that what is to go goes.
     #[inline]
     pub(super) fn next_send<T: Task>(&mut self, pool: &mut Pool) -> Option<Operation<T>> {
-        self.sender.next_operation(&self.socket, pool)
+        match &mut self.tls {
+            None => self.sender.next_operation(&self.socket, pool),
+            Some(tls) => tls.next_operation(&mut self.sender, &self.socket, pool),
+        }
+    }
+
+    /// Completes a poll for room.
+    pub(super) fn writable(&mut self) -> Result<(), TlsError> {
+        match &mut self.tls {
+            None => self.sender.writable(),
+            Some(tls) => tls.writable(&mut self.sender)?,
+        }
+        Ok(())
+    }
+
+    /// Completes a send and returns how many bytes left.
+    #[inline(always)]
+    pub(super) fn sent(
+        &mut self,
+        result: io::Result<usize>,
+        metrics: &mut Requests,
+        now_us: u64,
+    ) -> Result<usize, Disconnect> {
+        match &mut self.tls {
+            None => self.sender.sent(result, metrics, now_us),
+            Some(tls) => tls.sent(result, &mut self.sender, metrics, now_us),
+        }
+    }
+
+    /// Encrypts everything from the first byte on.
+    pub(super) fn enable_tls(&mut self, session: TlsSession) {
+        self.sender.disable_sendfile();
+        self.tls = Some(Box::new(Tls::new(session)));
+    }
+
+    #[inline]
+    pub(super) fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Whether it uses TLS and has no established session.
+    pub(super) fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.is_established())
+    }
+
+    /// Whether TLS records have yet to leave. Those of the handshake are unknown to the sender.
+    #[inline]
+    pub(super) fn has_tls_output(&self) -> bool {
+        self.tls.as_deref().is_some_and(Tls::has_output)
+    }
+
+    /// Passes what a receive has brought to the TLS session.
+    pub(super) fn feed_tls(&mut self, mut buffers: Vec<BytesMut>, pool: &mut Pool) {
+        self.tls
+            .as_mut()
+            .expect("the link uses TLS")
+            .feed(&mut buffers);
+        pool.give_back(buffers);
+    }
+
+    /// The task for the next step of an incomplete handshake. Nothing is received while it runs.
+    pub(super) fn begin_handshake_step<T: Task>(&mut self) -> Option<Operation<T>> {
+        let task = T::tls_handshake(self.tls.as_mut()?.begin_step()?);
+        self.reading = Reading::Handshaking;
+        Some(Operation::Task(
+            task.expect("the owner of a TLS link runs handshakes"),
+        ))
+    }
+
+    /// Completes that task.
+    pub(super) fn end_handshake_step<T: Task>(
+        &mut self,
+        outcome: T::Outcome,
+    ) -> Result<(), TlsError> {
+        assert_eq!(self.reading, Reading::Handshaking);
+        self.reading = Reading::Idle;
+        let step = T::completed_tls_handshake(outcome).expect("a link starts no other task");
+        self.tls
+            .as_mut()
+            .expect("the link uses TLS")
+            .end_step(*step)
+    }
+
+    /// Adds the plaintext of all complete records to the frames, and returns its length.
+    pub(super) fn decrypt(&mut self, pool: &mut Pool) -> Result<usize, TlsError> {
+        let tls = self.tls.as_mut().expect("the link uses TLS");
+        let count = tls.decrypt(&mut self.frames, pool)?;
+        self.end_of_stream |= tls.is_closed_by_peer();
+        Ok(count)
+    }
+
+    /// Drops what is unsent, before the shutdown. Returns the send of TLS's `close_notify`, if one can leave.
+    pub(super) fn stop_sending<T: Task>(&mut self) -> Option<Operation<T>> {
+        self.sender.clear();
+        self.tls.as_mut()?.close(&mut self.sender, &self.socket)
     }
 
     /// Sends nothing until the connection stands or has failed.

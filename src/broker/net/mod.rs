@@ -54,6 +54,7 @@ mod link;
 mod pool;
 mod replies;
 mod sender;
+mod tls;
 
 pub use budget::{Budget, Reservation};
 pub use caller::{Caller, CallerContext, CallerSettings, Heard};

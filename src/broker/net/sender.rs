@@ -6,7 +6,7 @@
 //!   time) and sent, or goes through a pipe in such steps ([`ColdMode`]): sendfile is not tried again
 //!   within it, because the pages that the kernel reads ahead would look present while sendfile still
 //!   had to wait for them.
-//! - A smaller range is read into pool memory and leaves with its neighbours.
+//! - A smaller range is read into pool memory and leaves with its neighbours. Under TLS, so is every range.
 //! - MSG_MORE on whatever something follows, also the next reply; except where the next reply has to
 //!   be read first: a finished reply does not wait for the disk. So the end of a file range is only held back for
 //!   what follows it in its own reply.
@@ -43,6 +43,8 @@ pub enum ColdMode {
 #[derive(Default)]
 pub(super) struct Sender {
     cold_mode: ColdMode,
+    /// The shortest range that goes by sendfile.
+    sendfile_bytes_min: u64,
     queue: VecDeque<Item>,
     ready: usize,
     ready_bytes: usize,
@@ -77,7 +79,7 @@ enum What {
 enum Way {
     /// By sendfile.
     SendFile,
-    /// Read into memory, it being small.
+    /// Read into memory, it being small or to be encrypted.
     Gather,
     /// Read into memory, off the shard: sendfile found it cold.
     Cold,
@@ -109,8 +111,20 @@ impl Sender {
     pub(super) fn new(cold_mode: ColdMode) -> Sender {
         Sender {
             cold_mode,
+            sendfile_bytes_min: SENDFILE_BYTES_MIN as u64,
             ..Sender::default()
         }
+    }
+
+    /// Has every range read into memory, where it can be encrypted.
+    pub(super) fn disable_sendfile(&mut self) {
+        self.sendfile_bytes_min = u64::MAX;
+    }
+
+    /// Forgets the send that the TLS layer took over and will not complete.
+    pub(super) fn abandon_send(&mut self) {
+        assert!(matches!(self.flight, Flight::Sending { .. }));
+        self.flight = Flight::None;
     }
 
     /// Queues a reply; one without bytes leaves no trace.
@@ -124,7 +138,7 @@ impl Sender {
                     What::Bytes(bytes)
                 }
                 Part::File(range) => {
-                    let way = match range.length < SENDFILE_BYTES_MIN as u64 {
+                    let way = match range.length < self.sendfile_bytes_min {
                         true => Way::Gather,
                         false => Way::SendFile,
                     };
@@ -421,6 +435,7 @@ impl Sender {
     pub(super) fn clear(&mut self) {
         *self = Sender {
             cold_mode: self.cold_mode,
+            sendfile_bytes_min: self.sendfile_bytes_min,
             flight: std::mem::take(&mut self.flight),
             ..Sender::default()
         };

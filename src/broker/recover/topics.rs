@@ -5,6 +5,7 @@ use super::{RecoverError, Source};
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource};
 use crate::sorted::{SortedMap, SortedSet};
+use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 
@@ -93,7 +94,7 @@ fn add_topic(
             ("compression.type", "producer"),
             ("segment.bytes", &segment_bytes),
         ],
-        "__transaction_state" => &[("cleanup.policy", "compact")],
+        txn::TOPIC_NAME => &[("cleanup.policy", "compact")],
         _ => &[
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
@@ -138,11 +139,11 @@ fn add_partitions(
     let has_gaps = (0..last)
         .filter(is_new)
         .any(|index| !holders.contains_key(&index));
-    // Groups are hashed by the partition count. Where some partitions are lost, the last ones may be too.
-    let count = if name == OFFSETS_TOPIC_NAME && has_gaps {
-        config.offsets_topic_partitions.max(last + 1)
-    } else {
-        last + 1
+    // Coordinators are found by the partition count. Where some partitions are lost, the last ones may be too.
+    let count = match name {
+        OFFSETS_TOPIC_NAME if has_gaps => config.offsets_topic_partitions.max(last + 1),
+        txn::TOPIC_NAME if has_gaps => config.transactions().log_partitions.max(last + 1),
+        _ => last + 1,
     };
     let indexes: Vec<i32> = (0..count).filter(is_new).collect();
     for index in indexes {

@@ -148,6 +148,8 @@ pub struct Fetcher {
     session_refused: bool,
     paused_until_us: u64,
     partitions: SortedMap<PartitionId, Followed>,
+    /// Partitions that may end before their leader's high watermark: only these can be throttled.
+    lagging: SortedSet<PartitionId>,
     agenda: Agenda,
 }
 
@@ -256,6 +258,7 @@ impl Fetcher {
             session_refused: false,
             paused_until_us: 0,
             partitions: SortedMap::new(),
+            lagging: SortedSet::new(),
             agenda: Agenda::default(),
         }
     }
@@ -300,6 +303,7 @@ impl Fetcher {
     /// The partition has another leader, or is gone.
     pub fn unfollow(&mut self, id: PartitionId) {
         if let Some(mut followed) = self.partitions.remove(&id) {
+            self.lagging.remove(&id);
             self.agenda.leave_phase(id, followed.phase);
             self.agenda.forget(id, &mut followed);
         }
@@ -340,13 +344,18 @@ impl Fetcher {
         }
         self.wake_waiting(now);
         let again_us = now.monotonic_us + u64::from(self.config.backoff_ms.max(1)) * 1000;
-        for (id, followed) in self.partitions.iter_mut() {
+        self.lagging.retain(|id| {
+            let followed = self
+                .partitions
+                .get_mut(id)
+                .expect("lagging partitions are followed");
             let is_behind = followed.leader.high_watermark > followed.position.end;
             if followed.phase == Phase::Fetching && is_behind && is_throttled(*id) {
                 let phase = Phase::Waiting(until_us.min(again_us));
                 self.agenda.enter(*id, followed, phase);
             }
-        }
+            is_behind
+        });
     }
 
     /// The next request, if one is due. One is under way at a time.
@@ -476,6 +485,9 @@ impl Fetcher {
                 }
                 _ => followed.react(&answer),
             };
+            if followed.leader.high_watermark > followed.position.end {
+                self.lagging.insert(answer.id);
+            }
             let phase = match phase {
                 Next::Stay => {
                     if followed.position.log_start != log_start {
@@ -573,8 +585,8 @@ impl Fetcher {
     }
 
     /// Gives up the records of the last response, to copy the leader's log from its start, then [`Fetcher::moved`].
-    /// Returns that start, or nothing if such a copy is already under way.
-    pub(crate) fn restart_copy(&mut self, id: PartitionId) -> Option<Offset> {
+    /// Returns the leader's offsets, or nothing if such a copy is already under way.
+    pub(crate) fn restart_copy(&mut self, id: PartitionId) -> Option<Marks> {
         let followed = self.partitions.get_mut(&id)?;
         let Marks {
             log_start,
@@ -590,7 +602,7 @@ impl Fetcher {
             return None;
         }
         self.agenda.enter(id, followed, Phase::Moving);
-        Some(log_start)
+        Some(followed.leader)
     }
 
     /// The log ends in the middle of the first batch of the last answer: records were deleted up to there. If nothing
@@ -616,6 +628,7 @@ impl Fetcher {
             && matches!(followed.phase, Phase::Moving | Phase::Appending)
         {
             followed.position = position;
+            self.lagging.insert(id);
             self.agenda.enter(id, followed, Phase::Fetching);
         }
     }

@@ -8,6 +8,8 @@
 //! A follower that stands at the end of the log has caught up for as long as nothing is appended. So partitions that a
 //! fetch session leaves out need not be reported, and thousands of idle ones cost nothing. The exception is a follower
 //! that does not tell its broker epoch: only a new fetch proves what it has.
+//! Once records are appended, an idle follower's lag counts from the last request of its session ([`LastFetch`]), so
+//! one that stopped fetching long ago leaves the ISR without holding producers up for `replica.lag.time.max.ms`.
 //!
 //! A partition with one replica has no [`Followers`], and an append costs it two stores.
 
@@ -16,9 +18,13 @@ use super::membership::{ChangeAnswer, InSyncBroker, IsrChange, Progress, Reactio
 use crate::metadata::{Broker, Image, Partition};
 use crate::mutation::{Mutation, planted};
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Now, Offset, Uuid};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Microseconds until a follower that the controller has refused may be proposed again.
 const REFUSED_US: u64 = 1_000_000;
+/// Microseconds that an idle follower has at least to fetch an append: its silence may have been a pause of the leader.
+const IDLE_GRACE_US: u64 = 1_000_000;
 /// The broker epoch of a follower that does not tell it.
 const NO_BROKER_EPOCH: i64 = -1;
 /// The `acks` of a producer that waits for all replicas in sync.
@@ -56,6 +62,16 @@ pub struct FollowerFetch {
     pub offset: Offset,
     /// Where its log begins.
     pub log_start: Offset,
+}
+
+/// The time of the last request of a fetch session, which counts as a fetch of all its partitions.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LastFetch(Arc<AtomicU64>);
+
+impl LastFetch {
+    pub(crate) fn set(&self, now: Now) {
+        self.0.store(now.monotonic_us, Ordering::Relaxed);
+    }
 }
 
 /// Why a follower's fetch is refused.
@@ -173,6 +189,8 @@ struct Follower {
     caught_up_us: Option<u64>,
     /// Its last fetch, and where the leader's log ended then.
     last_fetch: Option<(u64, Offset)>,
+    /// The fetch session in which it last read the partition.
+    session: Option<LastFetch>,
     /// The controller has refused it; it is not proposed before.
     refused_until_us: u64,
 }
@@ -193,6 +211,7 @@ impl Follower {
             log_start: Offset::UNKNOWN,
             caught_up_us: None,
             last_fetch: None,
+            session: None,
             refused_until_us: 0,
         }
     }
@@ -217,6 +236,16 @@ impl Follower {
             epoch => epoch == self.registered,
         };
         self.active && (epoch_holds || planted(Mutation::InSyncWithoutEpochs))
+    }
+
+    /// The time from which its lag counts if it had all records until `now`.
+    fn idle_until_us(&self, now: Now, lag_ms_max: u32) -> u64 {
+        let Some(session) = &self.session else {
+            return now.monotonic_us;
+        };
+        let silence_us_max = (u64::from(lag_ms_max) * 1000).saturating_sub(IDLE_GRACE_US);
+        let earliest_us = now.monotonic_us.saturating_sub(silence_us_max);
+        session.0.load(Ordering::Relaxed).max(earliest_us)
     }
 
     /// When it will have been behind for too long; nothing while it is not behind.
@@ -332,7 +361,8 @@ impl Leadership {
         };
         for follower in &mut followers.all {
             if follower.end >= self.end {
-                follower.caught_up_us = Some(now.monotonic_us);
+                let until_us = follower.idle_until_us(now, self.config.lag_ms_max);
+                follower.caught_up_us = follower.caught_up_us.max(Some(until_us));
             }
         }
         self.end = own_end;
@@ -366,6 +396,23 @@ impl Leadership {
         follower.end = fetch.offset;
         follower.log_start = fetch.log_start;
         Ok(self.raise(now))
+    }
+
+    /// The follower, whose fetch with this broker epoch was accepted, has the partition in a fetch session.
+    pub(crate) fn track_session(&mut self, (id, broker_epoch): (NodeId, i64), session: &LastFetch) {
+        let mut followers = self
+            .followers
+            .iter_mut()
+            .flat_map(|followers| &mut followers.all);
+        if let Some(follower) = followers.find(|follower| follower.id == id)
+            && follower.broker_epoch == Some(broker_epoch)
+            && follower
+                .session
+                .as_ref()
+                .is_none_or(|known| !Arc::ptr_eq(&known.0, &session.0))
+        {
+            follower.session = Some(session.clone());
+        }
     }
 
     /// Raises the high watermark to what the in-sync set has, an open change's members and those about to join

@@ -27,6 +27,7 @@ pub use fetcher::{
     FetchPartition, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, Marks, PartitionAnswer,
     Position, Step,
 };
+pub(crate) use leadership::LastFetch;
 pub use leadership::{
     Acknowledgement, Brokers, FetchRefusal, FollowerFetch, FollowerState, Leadership,
     LeadershipConfig, MinInSync, NotEnoughReplicas,

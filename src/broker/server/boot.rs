@@ -4,7 +4,7 @@
 //! no metadata say what the partitions are, the start is refused. The broker then starts like any other
 //! ([`super::member`]).
 
-use super::member::Node;
+use super::member::{Node, Prepared};
 use super::metadata_log::{MetadataLog, has_segments};
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig};
@@ -55,6 +55,17 @@ pub fn boot(
     now: Now,
     _progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
+    prepare(config, disk, listeners, seed, now).map(Prepared::build)
+}
+
+/// Like [`boot`], but leaves building the workers to their threads.
+pub(super) fn prepare(
+    config: &Arc<BrokerConfig>,
+    disk: &dyn Disk,
+    listeners: Vec<Listening>,
+    seed: u64,
+    now: Now,
+) -> Result<Prepared, StartError> {
     let mut traces = Traces::default();
     let is_unreachable =
         !config.controller_listeners.is_empty() && listeners.len() == config.listeners.len();
@@ -477,7 +488,7 @@ fn read_checkpoint(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, Sta
 pub(super) fn endpoints(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<metadata::Endpoint> {
     let named = config.listeners.iter().zip(advertised);
     named
-        .map(|(listener, at)| endpoint(&listener.name, &at.host, at.port))
+        .map(|(listener, at)| endpoint(config, &listener.name, &at.host, at.port))
         .collect()
 }
 
@@ -492,23 +503,29 @@ pub(super) fn controller_endpoints(
     let mut all: Vec<_> = named
         .enumerate()
         .map(|(at, told)| match opened.clone().nth(at) {
-            Some(open) => endpoint(&told.name, &open.host, open.port),
-            None => endpoint(&told.name, &told.host, told.port),
+            Some(open) => endpoint(config, &told.name, &open.host, open.port),
+            None => endpoint(config, &told.name, &told.host, told.port),
         })
         .collect();
     if all.is_empty() {
-        all.push(endpoint("CONTROLLER", "localhost", 9093));
+        all.push(endpoint(config, "CONTROLLER", "localhost", 9093));
     }
     all
 }
 
-fn endpoint(name: &str, host: &str, port: u16) -> metadata::Endpoint {
-    const PLAINTEXT: i16 = 0;
+fn endpoint(config: &BrokerConfig, name: &str, host: &str, port: u16) -> metadata::Endpoint {
+    let listener = config
+        .listener_specs()
+        .iter()
+        .find(|listener| listener.name == name);
     metadata::Endpoint {
         name: name.into(),
         host: host.into(),
         port,
-        security_protocol: PLAINTEXT,
+        security_protocol: listener
+            .map(|listener| listener.protocol)
+            .unwrap_or_default()
+            .id(),
     }
 }
 

@@ -3,15 +3,15 @@
 
 use super::boot::StartError;
 use super::member::Seat;
-use crate::config::{Address, BrokerConfig, Controllers};
+use super::outbound::Outbound;
+use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSpec};
 use crate::limits;
 use crate::metadata::MetaProperties;
 use crate::sys;
 use crate::wire::{
     DescribeClusterRequest, DescribeClusterResponse, ErrorCode, decode_response, encode_request,
 };
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
 use std::time::Duration;
 
 /// The first version that controllers answer, and the only kind of endpoint that they have.
@@ -19,7 +19,7 @@ const VERSION: i16 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// How long one controller may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ATTEMPT_US: u64 = 4_000_000;
 /// The pause before all are asked again.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -30,13 +30,16 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
         return Ok(None);
     };
     let until_us = sys::monotonic_us() + config.replication.registration_timeout_ms * 1000;
+    let listener = config
+        .listener_with_role(ListenerRole::Controller)
+        .expect("a broker has a listener for its controllers");
     let own_id = stored_cluster_id(config);
     let mut has_complained = false;
     loop {
         let mut failures = Vec::new();
         let mut foreign = 0;
         for server in servers {
-            match ask(server) {
+            match ask(server, listener) {
                 Ok(cluster_id) if own_id.as_ref().is_some_and(|own| *own != cluster_id) => {
                     foreign += 1;
                     failures.push(format!(
@@ -89,35 +92,22 @@ fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
 }
 
 /// Asks one controller.
-fn ask(server: &Address) -> io::Result<String> {
-    let addresses = (server.host.as_str(), server.port).to_socket_addrs()?;
-    let mut failure = io::Error::from(io::ErrorKind::NotFound);
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, PATIENCE) {
-            Ok(stream) => return converse(stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
-fn converse(mut stream: TcpStream) -> io::Result<String> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<String> {
+    let mut connection = Outbound::open(
+        server,
+        listener,
+        "millstream",
+        sys::monotonic_us() + ATTEMPT_US,
+    )?;
     let request = DescribeClusterRequest {
         endpoint_type: CONTROLLERS,
         ..Default::default()
     };
     let frame = encode_request(VERSION, 0, Some("millstream"), &request);
-    stream.write_all(&frame.expect("the version has all of it").bytes)?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > limits::DESCRIPTION_BYTES_MAX {
-        return Err(io::Error::other("the answer is no controller's"));
-    }
-    let mut answer = vec![0; length];
-    stream.read_exact(&mut answer)?;
+    let answer = connection.call(
+        &frame.expect("the version has all of it").bytes,
+        limits::DESCRIPTION_BYTES_MAX,
+    )?;
     let decoded = decode_response::<DescribeClusterResponse<'_>>([&answer[..]], VERSION);
     let (_, response) = decoded.map_err(|error| io::Error::other(error.to_string()))?;
     match response.error_code {

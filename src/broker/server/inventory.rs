@@ -6,21 +6,22 @@ use super::boot::{
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind};
 use crate::metadata;
-use crate::shard::{FoundDirectory, Shard, owner_of};
+use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedMap;
 use crate::store::files;
-use crate::store::quarantine::EntryName;
+use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::types::{Offset, PartitionId, Uuid};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Tells the shards which partitions have a directory.
+/// Tells shard 0 which partitions have a directory. Returns whether every log with a checkpointed recovery point
+/// still has its records and its topic id, without which it may be quarantined.
 pub(super) fn remember_partitions(
     disk: &dyn Disk,
     directories: &[Directory],
-    shards: &mut [Shard],
-) -> Result<(), StartError> {
-    let count = shards.len() as u16;
+    shard: &mut Shard,
+) -> Result<bool, StartError> {
+    let mut is_intact = true;
     let mut known: SortedMap<(PartitionId, String), PathBuf> = SortedMap::new();
     let mut copies = Vec::new();
     for (log_dir, directory) in directories.iter().enumerate() {
@@ -28,15 +29,26 @@ pub(super) fn remember_partitions(
             continue;
         }
         let path = &directory.path;
+        let mut intact_logs = 0;
         for entry in disk.list(path).map_err(|error| at(path, &error))? {
             if !entry.is_directory || entry.name == metadata::DIRECTORY {
                 continue;
             }
-            if EntryName::parse(&entry.name).is_some() {
-                shards[0].note_quarantine_entry();
+            let path = path.join(&entry.name);
+            if let Some(name) = EntryName::parse(&entry.name) {
+                shard.note_quarantine_entry();
+                if let Some((since, Reason::Outdated)) = name.admitted
+                    && let Ok(Some(topic)) = files::topic_of(disk, &path)
+                    && let Some(log) = OutdatedLog::read(disk, path, since)
+                {
+                    let id = PartitionId {
+                        topic,
+                        index: name.partition,
+                    };
+                    shard.note_outdated_log(id, &log);
+                }
                 continue;
             }
-            let path = path.join(&entry.name);
             if let Some((name, index)) = parse_future_directory(&entry.name) {
                 let topic = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
                 copies.push((topic, name.to_owned(), index, log_dir, path));
@@ -61,7 +73,7 @@ pub(super) fn remember_partitions(
                     let renamed = name_of_twin(disk, id, kept, &path)?;
                     disk.rename(&path, &renamed)
                         .map_err(|error| at(&path, &error))?;
-                    shards[0].note_quarantine_entry();
+                    shard.note_quarantine_entry();
                     continue;
                 }
                 known.insert(key, path.clone());
@@ -73,15 +85,14 @@ pub(super) fn remember_partitions(
             };
             // Opening the partition reports a directory that cannot be read.
             if is_wiped(disk, &path, found.remembered.recovery_point).unwrap_or(false) {
-                shards[0].note_wiped_log(id);
+                shard.note_wiped_log(id);
+            } else if stored.is_some() && found.remembered.recovery_point > Offset(0) {
+                intact_logs += 1;
             }
-            // Without a topic id any shard may turn out to be the owner.
-            for shard in &mut *shards {
-                if stored.is_none() || shard.id().0 == 0 || shard.id() == owner_of(id, count) {
-                    shard.remember(id, found.clone());
-                }
-            }
+            shard.remember(id, found);
         }
+        let recovery_points = directory.checkpoints[RECOVERY_POINTS].values();
+        is_intact &= intact_logs == recovery_points.filter(|offset| offset.0 > 0).count();
     }
     // Partitions that were moving to another log directory go on.
     for (topic, name, index, log_dir, copy) in copies {
@@ -90,10 +101,10 @@ pub(super) fn remember_partitions(
             id.index == index && *known_name == name && topic.is_none_or(|topic| topic == id.topic)
         });
         if let Some(&(id, _)) = source {
-            shards[owner_of(id, count).0 as usize].resume_move(id, log_dir, Some(copy));
+            shard.note_interrupted_move(id, log_dir, copy);
         }
     }
-    Ok(())
+    Ok(is_intact)
 }
 
 /// `<topic>-<partition>.<hex>-delete`, as brokers name it. An operator's `do-not-delete` is not.

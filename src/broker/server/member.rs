@@ -9,6 +9,7 @@ use super::boot::{
 };
 use super::inventory::remember_partitions;
 use super::metadata_log::MetadataLog;
+use super::shared::Shared;
 use crate::api::{Endpoint, Identity};
 use crate::cluster::{Joining, StoredMetadata};
 use crate::config::{Address, BrokerConfig};
@@ -17,10 +18,9 @@ use crate::metadata::{self, CleanShutdown, Image};
 use crate::server::Worker;
 use crate::shard::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, Placement,
-    RECOVERY_POINTS, Random, Shard,
+    RECOVERY_POINTS, Random, Shard, effective,
 };
 use crate::sorted::SortedSet;
-use crate::store::files;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,6 +44,34 @@ pub fn boot_member(
     listeners: Vec<Listening>,
     seed: u64,
 ) -> Result<Vec<Worker>, StartError> {
+    prepare_member(config, disk, seat, listeners, seed).map(Prepared::build)
+}
+
+/// Builds a shard's worker on the thread that calls it.
+pub(super) type WorkerBuilder = Box<dyn FnOnce() -> Worker + Send>;
+
+/// A node whose start has checked and locked its directories.
+pub(super) struct Prepared {
+    pub(super) workers: Vec<WorkerBuilder>,
+    pub(super) cluster_id: Arc<str>,
+    /// `num.recovery.threads.per.data.dir` of all directories, as the stored metadata has it.
+    pub(super) recovery_threads: usize,
+}
+
+impl Prepared {
+    pub(super) fn build(self) -> Vec<Worker> {
+        self.workers.into_iter().map(|build| build()).collect()
+    }
+}
+
+/// Like [`boot_member`], but leaves building the workers to their threads.
+pub(super) fn prepare_member(
+    config: &Arc<BrokerConfig>,
+    disk: &dyn Disk,
+    seat: Seat,
+    listeners: Vec<Listening>,
+    seed: u64,
+) -> Result<Prepared, StartError> {
     let mut traces = Traces::default();
     let node = Node::survey(
         config,
@@ -111,7 +139,7 @@ impl Node {
         disk: &dyn Disk,
         servers: Vec<Address>,
         metadata: Option<MetadataLog>,
-    ) -> Result<Vec<Worker>, StartError> {
+    ) -> Result<Prepared, StartError> {
         // The directories say which cluster this is, whatever answered at the controllers' address.
         let cluster_id = self.directories[0].cluster_id.clone();
         let controller_epoch = metadata
@@ -121,49 +149,63 @@ impl Node {
             .is_none()
             .then(|| StoredMetadata::read(config, disk));
         let markers = take_markers(disk, &mut self.directories)?;
-        let previous_epoch = clean_shutdown_epoch(disk, &self.directories, &markers).unwrap_or(-1);
-        let shards = self
-            .make_shards(config, disk, metadata)
+        let (first, are_logs_intact) = self
+            .make_first_shard(config, disk, metadata)
             .inspect_err(|_| put_back(disk, &markers))?;
+        let previous_epoch = clean_shutdown_epoch(&self.directories, &markers)
+            .filter(|_| are_logs_intact)
+            .unwrap_or(-1);
         let identity = Arc::new(Identity {
             node: config.node_id,
             cluster_id: Arc::from(cluster_id.as_str()),
             advertised: self.advertised,
             controller_epoch,
         });
-        let mut workers: Vec<Worker> = shards
-            .into_iter()
-            .map(|shard| {
-                let sockets = std::mem::take(&mut self.sockets);
-                Worker::new(
-                    shard,
-                    config.clone(),
-                    identity.clone(),
-                    sockets,
-                    self.random.draw(),
-                )
-            })
-            .collect();
-        if config.is_broker() {
-            workers[0].join_from(
-                Joining {
-                    servers,
-                    cluster_id,
-                    identity: self.identity,
-                    previous_epoch,
-                },
-                stored,
-            );
+        let image = stored
+            .as_ref()
+            .map_or(first.committed_image(), StoredMetadata::image);
+        let mut prepared = Prepared {
+            workers: Vec::new(),
+            cluster_id: identity.cluster_id.clone(),
+            recovery_threads: effective(config, image).recovery_threads_per_dir as usize
+                * config.log_dirs.len(),
+        };
+        let joining = config.is_broker().then_some(Joining {
+            servers,
+            cluster_id,
+            identity: self.identity,
+            previous_epoch,
+        });
+        let (shared, shards, config) = (Shared::new(config), config.shards, config.clone());
+        let make_worker = move |shard, sockets, seed| {
+            Worker::with_shared(shared, shard, config, identity, sockets, seed)
+        };
+        for id in 1..shards {
+            let make_shard = first.sibling(ShardId(id), self.random.draw());
+            let (make_worker, seed) = (make_worker.clone(), self.random.draw());
+            prepared.workers.push(Box::new(move || {
+                make_worker(make_shard(), Vec::new(), seed)
+            }));
         }
-        Ok(workers)
+        let (sockets, seed) = (self.sockets, self.random.draw());
+        let make_first = move || {
+            let mut worker = make_worker(first, sockets, seed);
+            if let Some(joining) = joining {
+                worker.join_from(joining, stored);
+            }
+            worker
+        };
+        prepared.workers.insert(0, Box::new(make_first));
+        Ok(prepared)
     }
 
-    fn make_shards(
+    /// Also returns whether the logs are as the last shutdown left them.
+    fn make_first_shard(
         &mut self,
         config: &Arc<BrokerConfig>,
         disk: &dyn Disk,
         metadata: Option<MetadataLog>,
-    ) -> Result<Vec<Shard>, StartError> {
+    ) -> Result<(Shard, bool), StartError> {
         let directories = &self.directories;
         let placement = Placement {
             log_dirs: directories
@@ -175,52 +217,32 @@ impl Node {
             .filter(|index| directories[*index].is_failed)
             .collect();
         let image = Arc::new(Image::new());
-        let mut checkpoints = Some(checkpoints(directories));
-        let mut shards: Vec<Shard> = (0..config.shards)
-            .map(|id| {
-                let mut shard = Shard::new(
-                    ShardId(id),
-                    config.clone(),
-                    (image.clone(), Offset(-1)),
-                    placement.clone(),
-                    None,
-                    checkpoints.take().unwrap_or_default(),
-                    self.random.draw(),
-                );
-                shard.set_start_conditions(disk.open_files_max(), failed.clone());
-                shard
-            })
-            .collect();
-        remember_partitions(disk, directories, &mut shards)?;
+        let mut shard = Shard::new(
+            ShardId(0),
+            config.clone(),
+            (image, Offset(-1)),
+            placement,
+            None,
+            checkpoints(directories),
+            self.random.draw(),
+        );
+        shard.set_start_conditions(disk.open_files_max(), failed);
+        let are_logs_intact = remember_partitions(disk, directories, &mut shard)?;
         write_identities(config, disk, directories, &self.home)?;
         if let Some(metadata) = metadata {
             let mut controller =
                 metadata.open(config, disk, &directories[0].cluster_id, self.random.draw())?;
             controller.admit_own_broker(self.identity.incarnation);
-            shards[0].host_controller(controller);
+            shard.host_controller(controller);
         }
-        Ok(shards)
+        Ok((shard, are_logs_intact))
     }
 }
 
-/// The broker epoch of the last shutdown, if the logs are as it left them: every log directory has a marker with that
-/// epoch, and every partition that it has checkpointed. A log without its topic id may be quarantined, so it counts as
-/// missing.
-fn clean_shutdown_epoch(
-    disk: &dyn Disk,
-    directories: &[Directory],
-    markers: &[(PathBuf, Vec<u8>)],
-) -> Option<i64> {
-    for directory in directories {
-        if !directory.clean {
-            return None;
-        }
-        for ((topic, index), recovery_point) in &directory.checkpoints[RECOVERY_POINTS] {
-            let log = directory.path.join(format!("{topic}-{index}"));
-            if recovery_point.0 > 0 && !matches!(files::topic_of(disk, &log), Ok(Some(_))) {
-                return None;
-            }
-        }
+/// The broker epoch of the last shutdown, if every log directory has a marker with that epoch.
+fn clean_shutdown_epoch(directories: &[Directory], markers: &[(PathBuf, Vec<u8>)]) -> Option<i64> {
+    if !directories.iter().all(|directory| directory.clean) {
+        return None;
     }
     let mut epochs = markers
         .iter()

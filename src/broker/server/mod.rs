@@ -7,18 +7,23 @@
 mod boot;
 mod complaints;
 mod discover;
-mod entrance;
+mod event_loop;
 mod inventory;
 mod load_estimate;
 mod member;
 mod metadata_log;
 pub mod notify;
+mod outbound;
 mod post;
 mod preflight;
 mod progress;
 mod recent_metadata;
+mod security;
 mod serve;
+mod shared;
 mod signals;
+mod threads;
+mod utilization;
 mod watch;
 mod worker;
 

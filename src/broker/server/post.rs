@@ -1,19 +1,31 @@
 //! Mail to other shards, and the credit that produces cost.
 //!
+//! Messages gather in one batch per target, which costs one channel operation and at most one wake-up. The receiver
+//! reuses the emptied batch for its own messages.
+//!
 //! A connection may have many produces in flight, so they are paid for with credit ([`limits::MAIL_CREDIT`] per
 //! shard, given back by their answers). What cannot be paid waits here, in order. All other mail passes: a connection
 //! has one such request at a time, and produces with acks=all hold their credit until the fetches of followers have
 //! come through.
 
 use crate::limits;
+use crate::metrics::Counters;
 use crate::shard::{Ask, Mail, Outbox};
 use crate::types::ShardId;
 use std::collections::VecDeque;
 
+/// A batch that has grown beyond this many messages is not reused.
+const SPARE_BATCH_CAPACITY_MAX: usize = 256;
+
 /// One shard's way to the others.
 pub(super) struct Post {
-    /// Mail that can leave.
-    ready: Vec<(ShardId, Mail)>,
+    /// By shard: mail that can leave.
+    batches: Vec<Vec<Mail>>,
+    /// The shards whose batch is not empty.
+    targets: Vec<ShardId>,
+    spares: Vec<Vec<Mail>>,
+    /// The event loop takes whole batches. Otherwise it finds the messages in the outbox.
+    pub(super) is_batching: bool,
     /// By shard: how many more produces it takes.
     credit: Vec<usize>,
     /// By shard: produces that wait for credit.
@@ -23,26 +35,71 @@ pub(super) struct Post {
 impl Post {
     pub(super) fn new(shards: u16) -> Post {
         Post {
-            ready: Vec::new(),
+            batches: (0..shards).map(|_| Vec::new()).collect(),
+            targets: Vec::new(),
+            spares: Vec::new(),
+            is_batching: false,
             credit: vec![limits::MAIL_CREDIT; shards.into()],
             unpaid: (0..shards).map(|_| VecDeque::new()).collect(),
         }
     }
 
-    /// Whether nothing can leave.
+    /// Whether [`Post::hand_over`] has nothing to do.
     pub(super) fn is_empty(&self) -> bool {
-        self.ready.is_empty()
+        self.is_batching || self.targets.is_empty()
+    }
+
+    #[inline]
+    fn push(&mut self, to: ShardId, mail: Mail) {
+        let batch = &mut self.batches[usize::from(to.0)];
+        if batch.is_empty() {
+            self.targets.push(to);
+            if batch.capacity() == 0
+                && let Some(spare) = self.spares.pop()
+            {
+                *batch = spare;
+            }
+        }
+        batch.push(mail);
+    }
+
+    /// Passes each target's batch to `send`.
+    #[inline]
+    pub(super) fn flush(
+        &mut self,
+        counters: &mut Counters,
+        mut send: impl FnMut(ShardId, Vec<Mail>),
+    ) {
+        for &to in &self.targets {
+            let batch = std::mem::take(&mut self.batches[usize::from(to.0)]);
+            counters.shard_messages += batch.len() as u64;
+            counters.shard_batches += 1;
+            send(to, batch);
+        }
+        self.targets.clear();
+    }
+
+    pub(super) fn recycle(&mut self, mut batch: Vec<Mail>) {
+        if self.spares.len() < 2 * self.batches.len()
+            && batch.capacity() <= SPARE_BATCH_CAPACITY_MAX
+        {
+            batch.clear();
+            self.spares.push(batch);
+        }
     }
 
     /// Takes mail that was routed before.
     pub(super) fn keep(&mut self, out: &mut Outbox) {
-        self.ready.extend(out.mail.drain(..));
+        while let Some((to, mail)) = out.mail.pop_front() {
+            self.push(to, mail);
+        }
     }
 
     /// Mail to another shard. A produce is paid for, or waits until it can be.
+    #[inline]
     pub(super) fn route(&mut self, to: ShardId, mail: Mail) {
         if let Mail::Ask {
-            ask: Ask::Produce(_),
+            ask: Ask::Produce(_) | Ask::TransactionalProduce(..),
             ..
         } = &mail
         {
@@ -51,13 +108,13 @@ impl Post {
                 credit => *credit -= 1,
             }
         }
-        self.ready.push((to, mail));
+        self.push(to, mail);
     }
 
     /// That shard has answered a produce: the next one can be sent.
     pub(super) fn give_credit_back(&mut self, from: ShardId) {
         match self.unpaid[from.0 as usize].pop_front() {
-            Some(mail) => self.ready.push((from, mail)),
+            Some(mail) => self.push(from, mail),
             None => self.credit[from.0 as usize] += 1,
         }
     }
@@ -67,10 +124,18 @@ impl Post {
         self.unpaid.iter_mut().for_each(VecDeque::clear);
     }
 
-    /// Gives all that can leave to the event loop.
+    /// Moves all mail that can leave into the outbox, unless the event loop takes batches.
+    #[inline]
     pub(super) fn hand_over(&mut self, out: &mut Outbox) {
-        if !self.ready.is_empty() {
-            out.mail.extend(self.ready.drain(..));
+        if self.is_empty() {
+            return;
+        }
+        for to in self.targets.drain(..) {
+            out.mail.extend(
+                self.batches[usize::from(to.0)]
+                    .drain(..)
+                    .map(|mail| (to, mail)),
+            );
         }
     }
 }

@@ -1,14 +1,12 @@
 //! Checks of a node's configuration against its surroundings, before it opens a listener or a directory.
 
 use super::StartError;
-use crate::cluster::FeatureGate;
 use crate::config::{Address, BrokerConfig};
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 
 /// # Errors
 /// Why the node must not start.
 pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
-    FeatureGate::check_config(config).map_err(StartError)?;
     check_bootstrap_server(config)
 }
 

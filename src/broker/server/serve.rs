@@ -3,34 +3,25 @@
 
 use super::boot::{self, Listening, StartError};
 use super::discover::find_cluster;
-use super::member::boot_member;
-use super::notify;
+use super::event_loop::{self, Channels};
+use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::progress::Progress;
 use super::signals::{Demand, Signals};
+use super::threads::Threads;
 use super::watch;
-use super::worker::{Event, Worker};
+use super::worker::Event;
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
-use crate::io::{Completion, Outcome, Socket};
-use crate::limits;
-use crate::shard::{Outbox, effective};
-use crate::store::{Task, TaskOutcome};
+use crate::io::Socket;
+use crate::store::Task;
 use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
-use crate::types::{Now, ShardId};
+use crate::types::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Threads of each kind for what blocks. Renames, syncs and scans wait for the disk, not for a core.
-const TASK_THREADS: usize = 4;
-/// The most that `num.recovery.threads.per.data.dir` raises this to.
-const TASK_THREADS_MAX: usize = 256;
-
-type Inbox = Receiver<(ShardId, Event)>;
-type Senders = Vec<Sender<(ShardId, Event)>>;
 
 /// Runs a broker until SIGTERM or SIGINT has stopped it cleanly.
 ///
@@ -39,6 +30,7 @@ type Senders = Vec<Sender<(ShardId, Event)>>;
 /// without which it cannot go on.
 pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
     super::preflight::check(&config)?;
+    super::security::load(&config)?;
     let seat = find_cluster(&config)?;
     sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
     raise_descriptors();
@@ -54,73 +46,66 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
     let config = Arc::new(config);
     let files = Arc::new(Files);
     let seed = u64::from_ne_bytes(sys::random_bytes());
-    let start_threads = |count: usize| {
-        TaskThreads::start(count, files.clone())
-            .map_err(|error| StartError(format!("cannot start threads: {error}")))
-    };
-    let mut tasks = start_threads(TASK_THREADS)?;
+    let probe = TaskThreads::start(1, files.clone())
+        .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
     // A kernel that cannot be had is said before the data directory is touched: a start that fails
     // later has eaten the marker of the last clean stop.
-    let _: Kernel<Task> = Kernel::new(kernel_config(&config, true), &tasks)
+    let _: Kernel<Task> = Kernel::new(kernel_config(&config, true), &probe)
         .map_err(|error| StartError(error.to_string()))?;
+    drop(probe);
     tell_residency();
     let progress = Progress::default();
-    let workers = progress.tell_during(|| {
+    let node = progress.tell_during(|| {
         let now = sys::clock();
         match seat {
-            Some(seat) => boot_member(&config, &*files, seat, listeners, seed),
-            None => boot::boot(
-                &config,
-                &*files,
-                usize::MAX,
-                listeners,
-                seed,
-                now,
-                &progress,
-            ),
+            Some(seat) => prepare_member(&config, &*files, seat, listeners, seed),
+            None => boot::prepare(&config, &*files, listeners, seed, now),
         }
     })?;
-    let per_directory = effective(&config, workers[0].stored_image()).recovery_threads_per_dir;
-    let threads =
-        (per_directory as usize * config.log_dirs.len()).clamp(TASK_THREADS, TASK_THREADS_MAX);
-    if threads > TASK_THREADS {
-        tasks = start_threads(threads)?;
-    }
-    tracing::info!(threads, "loading the logs");
-    run(&config, workers, &tasks)
+    let threads = Threads::start(&config, node.recovery_threads)?;
+    run(&config, node, &threads)
 }
 
 /// What a shard's thread needs to start.
 struct Start {
     core: usize,
     kernel: KernelConfig,
-    senders: Senders,
-    inbox: Inbox,
+    channels: Channels,
     ready: Sender<(ShardId, Result<Waker, KernelError>)>,
     go: Receiver<Arc<Vec<Waker>>>,
 }
 
-fn run(
-    config: &BrokerConfig,
-    workers: Vec<Worker>,
-    tasks: &TaskThreads<Task>,
-) -> Result<(), StartError> {
-    let cores = sys::cpu::allowed_cores();
+fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(), StartError> {
+    let Prepared {
+        workers,
+        cluster_id,
+        ..
+    } = node;
     let shards = workers.len();
-    let cluster_id = workers[0].cluster_id();
-    let crowded = shards > cores.len();
-    let (senders, inboxes): (Senders, Vec<Inbox>) = workers.iter().map(|_| unbounded()).unzip();
+    let topology = &placement.topology;
+    let crowded = shards > topology.cpu_count();
+    let (senders, events): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
+    let (mail_senders, inboxes): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
     let (ready, readiness) = bounded(shards);
     let (go, wait) = bounded(shards);
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
-        for (worker, inbox) in workers.into_iter().zip(inboxes) {
-            let shard = worker.shard();
+        for (shard, ((worker, events), inbox)) in
+            workers.into_iter().zip(events).zip(inboxes).enumerate()
+        {
+            let cpu = topology.cpu_of_shard(shard);
+            let tasks = placement.tasks_of_node(cpu.node);
             let start = Start {
-                core: cores[shard.0 as usize % cores.len()],
-                kernel: kernel_config(config, crowded),
-                senders: senders.clone(),
-                inbox,
+                core: cpu.id,
+                kernel: KernelConfig {
+                    worker_cores: topology.affinity_of_node(cpu.node),
+                    ..kernel_config(config, crowded)
+                },
+                channels: Channels {
+                    events,
+                    inbox,
+                    senders: mail_senders.clone(),
+                },
                 ready: ready.clone(),
                 go: wait.clone(),
             };
@@ -139,6 +124,10 @@ fn run(
         let wakers = collect_wakers(shards, &readiness);
         let started = wakers.and_then(|wakers| {
             listen_for_signals(senders[0].clone(), wakers[0].clone())?;
+            let (senders, to_wake) = (senders.clone(), wakers.clone());
+            super::security::start_reloading(config, move || {
+                watch::ask_one(&senders, &to_wake, ShardId(0), Event::Image)
+            })?;
             Ok(wakers)
         });
         match started {
@@ -179,8 +168,10 @@ fn collect_wakers(
 
 impl Start {
     /// Runs the shard until it has stopped; says why, if that was by itself.
-    fn run(self, mut worker: Worker, tasks: &TaskThreads<Task>) -> Option<String> {
+    fn run(self, build: WorkerBuilder, tasks: &TaskThreads<Task>) -> Option<String> {
         sys::cpu::pin(self.core);
+        // Built after pinning, so that its memory is on this CPU's NUMA node.
+        let mut worker = build();
         worker.measure_with(sys::monotonic_ns);
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
@@ -197,157 +188,7 @@ impl Start {
         let Ok(wakers) = self.go.recv() else {
             return None;
         };
-        let mut completions = Vec::new();
-        let mut began = sys::clock();
-        let mut round = Round {
-            worker,
-            kernel,
-            now: began,
-            out: Outbox::default(),
-            done: Vec::new(),
-            taken: 0,
-            received_bytes: limits::TOGETHER_BYTES,
-            shard,
-            senders: self.senders,
-            wakers,
-        };
-        round.worker.start(began, &mut round.out);
-        let mut is_starting = shard == ShardId(0);
-        loop {
-            round.end_round();
-            if is_starting && round.worker.is_ready() {
-                is_starting = false;
-                tracing::info!(shards = round.senders.len(), "the broker is ready");
-                notify::ready();
-            }
-            if round.worker.is_stopped() {
-                return round.worker.failure().map(str::to_owned);
-            }
-            let deadline = round.worker.poll_timeout();
-            round
-                .worker
-                .worked(sys::monotonic_us() - began.monotonic_us);
-            let mut has_mail = || !self.inbox.is_empty();
-            round.kernel.poll(deadline, &mut has_mail, &mut completions);
-            began = sys::clock();
-            round.now = began;
-            round.worker.begin_round(began);
-            let mut events = completions.drain(..);
-            loop {
-                for completion in events.by_ref().take(limits::EVENTS_BETWEEN_MAIL) {
-                    round.take(Event::Completion(completion));
-                }
-                for (_, event) in self.inbox.try_iter().take(limits::MAIL_AT_ONCE) {
-                    round.take(event);
-                }
-                if events.len() == 0 {
-                    break;
-                }
-            }
-            if deadline.is_some_and(|at| at <= began.monotonic_us) {
-                round.take(Event::Timeout);
-            }
-            round.perform_taken();
-        }
-    }
-}
-
-/// A shard's worker and its kernel, between two polls.
-///
-/// What a few events ask for is submitted before the next events are looked at, and what that brings at
-/// once is dealt with, too: so requests are parsed and checked while their bytes are in the cache, and
-/// where many come at once only few of their buffers are under way. Appends wait for the end of the round,
-/// or until they are worth a write of their own.
-///
-/// Up to [`limits::TOGETHER_EVENTS_MAX`] events are taken together: one by one, small requests take more
-/// processor time. Large record sets gain nothing by it, and fill the cache. So fewer of those are taken
-/// together ([`limits::TOGETHER_BYTES`]).
-struct Round {
-    worker: Worker,
-    kernel: Kernel<Task>,
-    /// As of the last operation that was done at once.
-    now: Now,
-    out: Outbox,
-    /// What was done at once, on its way to the worker.
-    done: Vec<Completion<TaskOutcome>>,
-    /// Events whose operations have not been submitted.
-    taken: usize,
-    /// What a receive brings of late, smoothed: an eighth of the newest.
-    received_bytes: usize,
-    shard: ShardId,
-    senders: Senders,
-    wakers: Arc<Vec<Waker>>,
-}
-
-impl Round {
-    /// Takes an event. With enough of them does all that they lead to and that need not wait.
-    fn take(&mut self, event: Event) {
-        self.worker.handle(self.now, event, &mut self.out);
-        self.taken += 1;
-        let enough = limits::TOGETHER_BYTES / self.received_bytes.max(1);
-        if self.taken >= enough.min(limits::TOGETHER_EVENTS_MAX) {
-            self.perform_taken();
-        }
-    }
-
-    /// Does what events lead to that were taken before.
-    fn perform_taken(&mut self) {
-        self.taken = 0;
-        self.perform();
-        if self.worker.is_worth_a_write() {
-            self.drive();
-        }
-    }
-
-    /// Begins the appends that have gathered, and does all that they lead to.
-    fn drive(&mut self) {
-        self.worker.drive(self.now, &mut self.out);
-        self.perform();
-    }
-
-    fn end_round(&mut self) {
-        self.now = sys::clock();
-        self.worker.end_round(self.now, &mut self.out);
-        self.perform();
-        while self.worker.wants_drive() {
-            self.drive();
-        }
-    }
-
-    fn perform(&mut self) {
-        for _ in 0..limits::STEPS_AT_ONCE_MAX {
-            self.submit();
-            self.kernel.take_done(&mut self.done);
-            if self.done.is_empty() {
-                return;
-            }
-            self.now.monotonic_us = sys::monotonic_us();
-            for completion in self.done.drain(..) {
-                if let Outcome::Received {
-                    result: Ok(count), ..
-                } = &completion.outcome
-                {
-                    self.received_bytes = (self.received_bytes * 7 + count) / 8;
-                }
-                let event = Event::Completion(completion);
-                self.worker.handle(self.now, event, &mut self.out);
-            }
-        }
-        // There is always more: it comes with the next poll, among the others.
-        self.submit();
-    }
-
-    fn submit(&mut self) {
-        self.worker.send_answers(self.now, &mut self.out);
-        for (to, mail) in self.out.mail.drain(..) {
-            // Only a shard that has ended after a clean stop no longer takes mail.
-            let event = Event::Mail(self.shard, mail);
-            let _ = self.senders[to.0 as usize].send((self.shard, event));
-            self.kernel.wake(&self.wakers[to.0 as usize]);
-        }
-        for (token, operation) in self.out.operations.drain(..) {
-            self.kernel.submit(token, operation);
-        }
+        event_loop::run(worker, kernel, self.channels, wakers)
     }
 }
 
@@ -430,7 +271,11 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
             Ok(listening) => open.push(listening),
             Err(why) if !config.is_broker() => return Err(why),
             // A broker alone needs nobody to reach it as a controller.
-            Err(why) => tracing::warn!("other brokers cannot join this one: {why}"),
+            Err(why) => {
+                tracing::warn!("other brokers cannot join this one: {why}");
+                // A listener's index selects its security, so none may move up.
+                break;
+            }
         }
     }
     Ok(open)

@@ -1,15 +1,23 @@
 //! What is asked of the shard that owns the metadata log, and what it answers.
 
+mod audit;
+mod client_changes;
+
+pub(super) use client_changes::MutationBuckets;
+
 use super::Outbox;
 use super::mail::{Ask, Mail};
 use super::quorum::{BrokerAnswer, BrokerAsk};
 use crate::controller::{Elected, ElectionKind, Reassignment};
 use crate::metadata::{
-    ConfigChange, CreatedTopic, FeatureUpdate, Image, MorePartitions, NewTopic, QuotaChange,
-    Refusal, Resource,
+    Acl, ConfigChange, CreatedTopic, CredentialChange, FeatureUpdate, Image, MorePartitions,
+    NewTopic, QuotaChange, Refusal, Resource,
 };
+use crate::security::{AclFilter, Requester};
 use crate::types::{NodeId, Offset, PartitionIndex, ProducerId, ReturnTo, ShardId, TopicId, Uuid};
 use crate::wire::ErrorCode;
+use bytes::Bytes;
+use client_changes::{ClientChange, ClientResult};
 use std::sync::Arc;
 
 /// A change of the cluster's metadata, or a question that changes it.
@@ -54,6 +62,17 @@ pub enum AdminAsk {
     ProducerId,
     /// What another broker asks of its controller.
     Broker(BrokerAsk),
+    /// Delete the ACLs that match these filters.
+    DeleteAcls(Vec<AclFilter>),
+    /// One of the others, attributed to a client.
+    ForClient(Box<ClientChange>),
+    /// Forward a request to a remote controller, in an Envelope.
+    Forward {
+        /// The request with its header, without its size.
+        frame: Bytes,
+        /// Who sent it.
+        requester: Box<Requester>,
+    },
 }
 
 /// A change whose items are answered by success or a refusal alone.
@@ -66,6 +85,8 @@ pub enum Alteration {
         /// Say only what would happen.
         validate_only: bool,
     },
+    /// Change SCRAM credentials or delegation tokens: one result for each change.
+    Credentials(Vec<CredentialChange>),
     /// Forget a broker.
     Unregister(NodeId),
     /// Move partitions to other brokers, or call that off.
@@ -82,6 +103,8 @@ pub enum Alteration {
         /// Say only what would happen.
         validate_only: bool,
     },
+    /// Create ACLs: one answer for each.
+    CreateAcls(Vec<Acl>),
 }
 
 impl Alteration {
@@ -89,8 +112,10 @@ impl Alteration {
     pub fn items(&self) -> usize {
         match self {
             Alteration::Features { .. } | Alteration::Unregister(_) => 1,
+            Alteration::Credentials(changes) => changes.len(),
             Alteration::Quotas { changes, .. } => changes.len(),
             Alteration::Reassign { moves, .. } => moves.len(),
+            Alteration::CreateAcls(acls) => acls.len(),
         }
     }
 }
@@ -133,6 +158,10 @@ pub enum AdminAnswer {
     Broker(BrokerAnswer),
     /// The id.
     ProducerId(Result<ProducerId, ErrorCode>),
+    /// The deleted ACLs, per filter.
+    AclsDeleted(Vec<Result<Vec<Acl>, Refusal>>),
+    /// One of the others, with a throttle time.
+    ForClient(Box<ClientResult>),
 }
 
 impl AdminAnswer {

@@ -209,10 +209,8 @@ impl Partitions {
         let replica_end = partition.store.log().replica_end();
         let committed = partition.leadership.high_watermark(now, replica_end);
         partition.store.set_high_watermark(committed);
-        if partition.leadership.is_shared() && self.high_watermarks_due_us.is_none() {
-            let interval_ms = self.config.high_watermark_checkpoint_ms.unsigned_abs();
-            let due_us = now.monotonic_us.saturating_add(interval_ms * 1000);
-            self.high_watermarks_due_us = Some(due_us);
+        if partition.leadership.is_shared() {
+            self.schedule_replica_timers(now, slot);
         }
         self.group_steps_committed(slot, out);
         loop {
@@ -229,6 +227,19 @@ impl Partitions {
             self.produced(ack.place, produced, out);
         }
         self.wake_readers(slot, out);
+    }
+
+    /// Every event of a replicated partition ends in a commit, so the timers need to visit no other partitions.
+    fn schedule_replica_timers(&mut self, now: Now, slot: u32) {
+        self.uncheckpointed.insert(slot);
+        if self.high_watermarks_due_us.is_none() {
+            let interval_ms = self.config.high_watermark_checkpoint_ms.unsigned_abs();
+            let due_us = now.monotonic_us.saturating_add(interval_ms * 1000);
+            self.high_watermarks_due_us = Some(due_us);
+        }
+        if self.slot(slot).leadership.waits_for_others() {
+            self.schedule_isr_check(now, slot);
+        }
     }
 
     /// Has a produce wait that its partition has queued.
@@ -295,7 +306,8 @@ impl Partitions {
             return;
         }
         self.high_watermarks_due_us = None;
-        let partitions = self.slots.iter().flatten();
+        let slots = self.uncheckpointed.take().into_iter();
+        let partitions = slots.filter_map(|slot| self.slots.get(slot as usize)?.as_ref());
         let partitions =
             partitions.filter(|it| it.leadership.is_shared() && !it.has_lowered_checkpoints());
         let marks = partitions.map(|partition| HighWatermark {

@@ -1,6 +1,6 @@
 //! Compaction: which log comes next, and how fast it goes. The rules are the log's, the files' work is the
 //! store's; one log of a shard is compacted at a time, the dirtiest first. What the broker may take for it
-//! (memory, bytes in a second) is shared out among the shards.
+//! (memory, bytes in a second) is divided among a few concurrent passes, for which shards queue.
 //!
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
@@ -11,8 +11,9 @@
 
 use super::commit::Leadership;
 use super::moves::Moves;
-use super::{ControlMessage, Life, Outbox, Partition, Partitions};
+use super::{ControlMessage, Life, Outbox, Partition, Partitions, data_shards};
 use crate::config::TopicConfig;
+use crate::io::{Loan, Semaphore};
 use crate::limits::{
     COMPACTION_BUFFER_BYTES_MIN, COMPACTION_RETRY_US, COMPACTION_STEP_BYTES_MAX,
     COMPACTION_STEP_BYTES_MIN,
@@ -23,8 +24,10 @@ use crate::store::CompactionMeans;
 use crate::types::{Now, Offset, PartitionId};
 
 /// The pass that is under way on a shard, and when to go on with it, or to look for the next.
-#[derive(Default)]
 pub(super) struct Cleaner {
+    resources: Semaphore,
+    /// This shard's part of them, or its place in the queue.
+    loan: Option<Loan>,
     of: Option<PartitionId>,
     due_us: u64,
     /// When its last step began.
@@ -34,7 +37,33 @@ pub(super) struct Cleaner {
 /// A step is in flight: its end says when the next is due.
 const AWAITED_US: u64 = u64::MAX;
 
+/// Stands for all of the cleaner's memory and bandwidth, whose settings are dynamic.
+pub(super) const RESOURCE_UNITS: usize = 1 << 20;
+
+/// `log.cleaner.dedupe.buffer.size` is not divided into smaller parts than this.
+const DEDUPE_BYTES_PER_PASS_MIN: u64 = 32 << 20;
+
+impl Default for Cleaner {
+    fn default() -> Cleaner {
+        Cleaner::new(Semaphore::new(RESOURCE_UNITS))
+    }
+}
+
 impl Cleaner {
+    pub(super) fn new(resources: Semaphore) -> Cleaner {
+        Cleaner {
+            resources,
+            loan: None,
+            of: None,
+            due_us: 0,
+            begun_us: 0,
+        }
+    }
+
+    fn end_pass(&mut self, next_us: u64) {
+        (self.of, self.loan, self.due_us) = (None, None, next_us);
+    }
+
     /// When compaction wants to hear that time has passed.
     pub(super) fn compaction_due_us(&self, partitions: &Partitions) -> Option<u64> {
         let is_on = partitions.config.cleaner.is_enabled && !partitions.is_stopping();
@@ -69,6 +98,11 @@ impl Cleaner {
         now: Now,
         out: &mut Outbox,
     ) {
+        let retry_us = now.monotonic_us + COMPACTION_RETRY_US;
+        if self.loan.as_ref().is_some_and(|loan| !loan.is_granted()) {
+            self.due_us = retry_us;
+            return;
+        }
         self.due_us = now
             .monotonic_us
             .saturating_add(partitions.cleaner_backoff_us());
@@ -88,25 +122,31 @@ impl Cleaner {
             ))
         });
         let Some((_, id, slot)) = dirty.max_by(|a, b| a.0.total_cmp(&b.0)) else {
+            self.loan = None;
             return;
         };
+        let passes = partitions.cleaner_passes();
+        if !self
+            .loan
+            .get_or_insert_with(|| self.resources.request(RESOURCE_UNITS / usize::from(passes)))
+            .is_granted()
+        {
+            self.due_us = retry_us;
+            return;
+        }
         let cleaner = &partitions.config.cleaner;
         let means = CompactionMeans {
-            map_bytes_max: cleaner.dedupe_bytes / u64::from(partitions.shards),
+            map_bytes_max: cleaner.dedupe_bytes / u64::from(passes),
             map_load: cleaner.load_factor,
             // One half to read into, one to write from.
-            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(partitions.shards) / 2)
+            buffer_bytes: (cleaner.io_buffer_bytes as usize / usize::from(passes) / 2)
                 .max(COMPACTION_BUFFER_BYTES_MIN),
             // Four steps a second at least.
             step_bytes: ((partitions.cleaner_bytes_per_second() / 4.0) as u64)
                 .clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX),
             seed: partitions.random.draw(),
         };
-        *self = Cleaner {
-            of: Some(id),
-            due_us: AWAITED_US,
-            begun_us: now.monotonic_us,
-        };
+        (self.of, self.due_us, self.begun_us) = (Some(id), AWAITED_US, now.monotonic_us);
         let assigned = partitions.newest_image().partition(id.topic, id.index);
         let is_isr_complete =
             assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
@@ -129,7 +169,7 @@ impl Cleaner {
     ) {
         let Some((slot, partition)) = partitions.find(id) else {
             // The topic is gone, and its files with it.
-            return *self = Cleaner::default();
+            return self.end_pass(0);
         };
         let may_swap = !is_loading(partition);
         if !may_be_compacted(partition) {
@@ -191,10 +231,7 @@ impl Cleaner {
             out.send_control(mail);
         }
         if self.of == Some(id) {
-            *self = Cleaner {
-                due_us: now.monotonic_us.saturating_add(pause_us),
-                ..Cleaner::default()
-            };
+            self.end_pass(now.monotonic_us.saturating_add(pause_us));
         }
     }
 
@@ -209,15 +246,21 @@ impl Cleaner {
         partition.store.give_compaction_up(&mut out.operations);
         let id = partition.id;
         if self.of == Some(id) {
-            *self = Cleaner::default();
+            self.end_pass(0);
         }
     }
 }
 
 impl Partitions {
-    /// This shard's share.
+    /// How many shards may compact at once.
+    fn cleaner_passes(&self) -> u16 {
+        (self.config.cleaner.dedupe_bytes / DEDUPE_BYTES_PER_PASS_MIN)
+            .clamp(1, data_shards(self.shards).len() as u64) as u16
+    }
+
+    /// The share of one pass.
     fn cleaner_bytes_per_second(&self) -> f64 {
-        self.config.cleaner.io_bytes_per_second / f64::from(self.shards)
+        self.config.cleaner.io_bytes_per_second / f64::from(self.cleaner_passes())
     }
 
     fn cleaner_backoff_us(&self) -> u64 {

@@ -1,9 +1,11 @@
-//! The state that exists once per broker: the controller, checkpoint files, quota ledgers, the quarantine's sweeper
-//! and the progress of the shutdown. Shard 0 runs it; every shard reaches it by a [`ControlMessage`].
+//! The state that exists once per broker: the acceptor, the controller, checkpoint files, the
+//! quarantine's sweeper and the progress of the shutdown. Shard 0 runs it; every shard reaches it by a
+//! [`ControlMessage`].
 
+use super::acceptor::Acceptor;
 use super::{
     Checkpoints, ClosedLog, Controller, CutLog, HighWatermark, Mail, Outbox, Partitions,
-    checkpoints, quarantine, quotas, stop,
+    checkpoints, quarantine, stop,
 };
 use crate::config::BrokerConfig;
 use crate::metadata::LogPosition;
@@ -12,14 +14,13 @@ use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use std::sync::Arc;
 
 pub(super) struct ControlPlane {
+    pub(super) acceptor: Acceptor,
     /// On shard 0 of a broker that is its own controller.
     pub(super) controller: Option<Controller>,
     /// The broker epoch for the clean-shutdown marker.
     pub(super) broker_epoch: i64,
     pub(super) checkpoints: Checkpoints,
     pub(super) sweeper: quarantine::Sweeper,
-    /// What the owners of quotas have used (shard 0).
-    pub(super) ledgers: quotas::Ledgers,
     pub(super) stop_reports: stop::StopReports,
     /// Why the broker cannot go on (shard 0).
     pub(super) failure: Option<String>,
@@ -56,6 +57,8 @@ pub enum ControlMessage {
     Place { from: ShardId, log: Box<ClosedLog> },
     /// Checkpoint the high watermarks of replicated partitions.
     HighWatermarks(Vec<HighWatermark>),
+    /// A connection has migrated between shards.
+    ConnectionMigrated { from: ShardId, to: ShardId },
     /// Sweep the quarantine.
     Quarantine(super::QuarantineEvent),
     /// Write the log starts of a directory now. The response is `LogStartWritten`.
@@ -85,6 +88,10 @@ pub(super) enum ControlTask {
 }
 
 impl Outbox {
+    pub(crate) fn connection_migrated(&mut self, from: ShardId, to: ShardId) {
+        self.send_control(ControlMessage::ConnectionMigrated { from, to });
+    }
+
     pub(super) fn send_control(&mut self, message: ControlMessage) {
         self.mail.push_back((ShardId(0), Mail::Control(message)));
     }
@@ -97,11 +104,11 @@ impl ControlPlane {
         checkpoints: Checkpoints,
     ) -> ControlPlane {
         ControlPlane {
+            acceptor: Acceptor::new(config.shards),
             controller,
             broker_epoch: -1,
             checkpoints,
             sweeper: quarantine::Sweeper::default(),
-            ledgers: quotas::Ledgers::new(config),
             stop_reports: stop::StopReports::default(),
             failure: None,
         }
@@ -149,6 +156,7 @@ impl ControlPlane {
                 let kept = (log_start > first_segment).then_some(log_start);
                 self.note_log_start(partitions, now, log_dir, topic, partition, kept);
             }
+            ControlMessage::ConnectionMigrated { from, to } => self.acceptor.migrated(from, to),
             ControlMessage::Quarantine(event) => self.sweeper.handle_event(event),
             ControlMessage::WriteLogStart {
                 from,

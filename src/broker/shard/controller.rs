@@ -7,6 +7,7 @@
 //! A failed append changes nothing, sessions included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync
 //! every request does, because what the disk holds is unknown until the next start.
 
+use super::admin::MutationBuckets;
 use super::admin::{AdminAnswer, AdminAsk, Alteration, TopicDeleted, TopicName};
 use super::mail::Answer;
 use super::published::Published;
@@ -23,6 +24,7 @@ use crate::controller::{self, Cluster, Sessions};
 use crate::io::{Outcome, Pieces};
 use crate::limits;
 use crate::metadata::{self, Image, Refusal, Snapshots, State, TopicDefaults, VoterNode};
+use crate::security;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Event, Store, Task, TaskOutcome};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
@@ -78,6 +80,8 @@ pub struct Controller {
     /// When first replicas are made leaders again, microseconds.
     pub(super) balance_due_us: u64,
     pub(super) balance_interval_us: u64,
+    /// When expired delegation tokens are next removed, in microseconds.
+    token_sweep_us: u64,
     /// Partitions without a leader may have become free to take any replica for one.
     pub(super) may_elect_uncleanly: bool,
     pub(super) store: Store,
@@ -100,6 +104,7 @@ pub struct Controller {
     /// Brokers with an expired session whose fence is being appended.
     pub(super) fencing: Vec<NodeId>,
     pub(super) reserve: Reserve,
+    pub(super) mutation_buckets: MutationBuckets,
     pub(super) unclean_elections: u64,
     /// Failed appends and snapshots.
     pub(super) write_errors: u64,
@@ -145,6 +150,7 @@ impl Controller {
             rules: seed.rules,
             balance_due_us: seed.now.monotonic_us.saturating_add(interval_us),
             balance_interval_us: interval_us,
+            token_sweep_us: 0,
             may_elect_uncleanly: false,
             store: seed.store,
             state: seed.state,
@@ -160,6 +166,7 @@ impl Controller {
             sessions_before: None,
             fencing: Vec::new(),
             reserve: Reserve::default(),
+            mutation_buckets: MutationBuckets::default(),
             unclean_elections: 0,
             write_errors: 0,
         }
@@ -180,6 +187,7 @@ impl Controller {
     }
 
     fn respond(&mut self, to: ReturnTo, response: AdminAnswer, out: &mut Outbox) {
+        let response = response.audited();
         let offset = self.committed_offset();
         if offset <= self.applied || matches!(response, AdminAnswer::Broker(_)) {
             out.answer(to, Answer::Admin(response));
@@ -209,7 +217,7 @@ impl Controller {
     }
 
     /// Decides what an ask changes: records, and what follows them.
-    fn decide(
+    pub(super) fn decide(
         &mut self,
         now: Now,
         config: &Arc<BrokerConfig>,
@@ -268,12 +276,40 @@ impl Controller {
                 let answer = AdminAnswer::Elected(Ok(decision.outcome));
                 (decision.records, Then::Answer(from, answer))
             }
+            AdminAsk::DeleteAcls(filters) => {
+                let decision = security::delete_acls(&self.state.image, &filters);
+                (
+                    decision.records,
+                    Then::Answer(from, AdminAnswer::AclsDeleted(decision.outcome)),
+                )
+            }
+            AdminAsk::ForClient(change) => self.decide_for_client(now, config, from, *change),
+            AdminAsk::Forward { .. } => {
+                unreachable!("a node with its own controller forwards nothing")
+            }
             // Brokers hand out single ids from their blocks.
             AdminAsk::ProducerId => {
                 let response = AdminAnswer::ProducerId(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
                 (Vec::new(), Then::Answer(from, response))
             }
         }
+    }
+
+    fn token_sweep_due_us(&self) -> Option<u64> {
+        (!self.failed && !self.state.image.tokens().is_empty()).then_some(self.token_sweep_us)
+    }
+
+    /// Removes expired delegation tokens, at most once per check interval.
+    fn sweep_tokens(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
+        if self
+            .token_sweep_due_us()
+            .is_none_or(|due_us| now.monotonic_us < due_us)
+        {
+            return Vec::new();
+        }
+        let interval_us = config.token_expiry_check_interval_ms().saturating_mul(1000);
+        self.token_sweep_us = now.monotonic_us.saturating_add(interval_us);
+        metadata::remove_expired_tokens(&self.state.image, now.wall)
     }
 
     /// Refuses replicas that their brokers could not open.
@@ -312,6 +348,15 @@ impl Controller {
             } => {
                 let image = &self.state.image;
                 let decision = metadata::alter_client_quotas(image, &changes, validate_only);
+                return (decision.records, decision.outcome);
+            }
+            Alteration::CreateAcls(acls) => {
+                let decision =
+                    security::create_acls(&self.state.image, &acls, &mut || self.random.bytes());
+                return (decision.records, decision.outcome);
+            }
+            Alteration::Credentials(changes) => {
+                let decision = metadata::alter_credentials(&self.state.image, changes);
                 return (decision.records, decision.outcome);
             }
             Alteration::Unregister(broker) => {
@@ -411,6 +456,9 @@ impl ControlPlane {
             false => {
                 let timed = controller
                     .poll_timeout()
+                    .into_iter()
+                    .chain(controller.token_sweep_due_us())
+                    .min()
                     .map(|due_us| due_us.max(controller.paused_until_us));
                 timed
                     .into_iter()
@@ -454,7 +502,11 @@ impl ControlPlane {
             let is_paused = now.monotonic_us < controller.paused_until_us;
             let due = match controller.failed || is_leaving || is_paused {
                 true => Vec::new(),
-                false => controller.decide_by_time(now),
+                false => {
+                    let mut records = controller.decide_by_time(now);
+                    records.extend(controller.sweep_tokens(now, &config));
+                    records
+                }
             };
             if !due.is_empty() {
                 return self.change(partitions, now, due, Then::Nothing, out);
@@ -800,6 +852,11 @@ fn storage_failed(ask: &AdminAsk) -> AdminAnswer {
                 .map(|change| (change.resource.clone(), Err(storage_failure())))
                 .collect(),
         ),
+        AdminAsk::DeleteAcls(filters) => {
+            AdminAnswer::AclsDeleted(vec![Err(storage_failure()); filters.len()])
+        }
+        AdminAsk::ForClient(change) => storage_failed(&change.ask),
+        AdminAsk::Forward { .. } => unreachable!("a node with its own controller forwards nothing"),
         AdminAsk::ElectLeaders { .. } => AdminAnswer::Elected(Err(storage_failure())),
         AdminAsk::ProducerId => AdminAnswer::ProducerId(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
         AdminAsk::Broker(ask) => AdminAnswer::Broker(ask.refuse(ErrorCode::KAFKA_STORAGE_ERROR)),
@@ -842,6 +899,10 @@ fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
                 .map(|(resource, result)| (resource, result.and_then(|()| Err(why.clone()))))
                 .collect(),
         ),
+        AdminAnswer::AclsDeleted(results) => {
+            AdminAnswer::AclsDeleted(vec![Err(why.clone()); results.len()])
+        }
+        AdminAnswer::ForClient(result) => all_refused(result.answer, why),
         AdminAnswer::Elected(_) => AdminAnswer::Elected(Err(why.clone())),
         AdminAnswer::ProducerId(_) => AdminAnswer::ProducerId(Err(why.code)),
         AdminAnswer::Broker(answer) => AdminAnswer::Broker(answer.failed(why.code)),

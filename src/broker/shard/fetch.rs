@@ -436,8 +436,11 @@ impl Partitions {
         }
     }
 
-    /// Wakes the long polls that have waited for what can be read now.
+    /// Wakes the long polls that have waited for what can be read now, and publishes the change to fetch sessions.
     pub(super) fn wake_readers(&mut self, slot: u32, out: &mut Outbox) {
+        if self.has_subscriptions(slot) {
+            self.publish_changes(slot, out);
+        }
         let partition = self.slots[slot as usize].as_mut();
         let partition = partition.expect("a slot in use");
         if partition.watchers.is_empty() {
@@ -466,8 +469,9 @@ impl Partitions {
         }
     }
 
-    /// Wakes every long poll on a partition that goes away.
+    /// Wakes every long poll and fetch session on a partition that goes away or changes its leader epoch.
     pub(super) fn wake_watchers(&mut self, slot: u32, out: &mut Outbox) {
+        self.invalidate_subscriptions(slot, out);
         for watcher in std::mem::take(&mut self.slot(slot).watchers) {
             // One that names the partition twice is woken once.
             if self.watches.contains_key(&watcher.from) {
@@ -485,7 +489,7 @@ pub(crate) fn replication_progress(log_end: Offset, high_watermark: Offset) -> O
 }
 
 /// There is more to read.
-fn wake(from: ReturnTo, out: &mut Outbox) {
+pub(super) fn wake(from: ReturnTo, out: &mut Outbox) {
     let ticket = from.ticket;
     out.mail.push_back((from.shard, Mail::Moved { ticket }));
 }
@@ -495,7 +499,7 @@ fn is_deleted(partition: &Partition, lookup: &LookUp) -> bool {
     lookup.want.offset < partition.store.log().log_start()
 }
 
-fn read(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
+pub(super) fn read(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
     let log = partition.store.log();
     let end = slice.range.position + slice.range.length;
     ReadResult {

@@ -1,7 +1,7 @@
 //! Questions about partitions that change nothing: how large they are, where an epoch ended, who
 //! produces. Shard 0 is also asked what room the log directories have.
 
-use super::{Answer, Ask, Mail, Outbox, Partitions, ReaderProgress, ReturnTo, Shard, Waiting};
+use super::{Answer, Outbox, Partitions, ReaderProgress, ReturnTo, Shard, Waiting};
 use crate::controller::Observer;
 use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
@@ -178,11 +178,7 @@ impl Shard {
             InspectAsk::Sizes => Inspected::Sizes(self.sizes()),
             InspectAsk::LogEnds => Inspected::LogEnds(self.partitions.log_ends()),
             InspectAsk::CommittedMetadata => {
-                // The worker passes it to the observer of the metadata log.
-                let ask = Ask::Inspect(ask);
-                return out
-                    .mail
-                    .push_back((self.partitions.id, Mail::Ask { from, ask }));
+                unreachable!("the worker routes it to the observer of the metadata log")
             }
             InspectAsk::Space => {
                 let directories = self.partitions.placement.log_dirs.iter();

@@ -95,6 +95,10 @@ impl Partitions {
     /// How many partitions of this shard lie in each log directory, or are being made there.
     fn partitions_by_log_dir(&self) -> Vec<usize> {
         let mut counts = vec![0; self.placement.log_dirs.len()];
+        if counts.len() == 1 {
+            // There is nothing to balance.
+            return counts;
+        }
         for partition in self.slots.iter().flatten() {
             counts[partition.log_dir] += 1;
         }
@@ -287,6 +291,7 @@ impl Shard {
         out: &mut Outbox,
     ) -> usize {
         let config = self.topic_config(image, &topic.name);
+        let before = self.partitions.image.topic_by_id(topic.id).cloned();
         let mut missing = 0;
         for (index, assigned) in &topic.partitions {
             let id = PartitionId {
@@ -301,8 +306,17 @@ impl Shard {
                 continue;
             }
             if let Some(slot) = self.partitions.roster.get(id) {
-                self.configure(slot, &config);
-                self.take_role(now, slot, assigned, image, out);
+                let partition = self.partitions.slot(slot);
+                let is_current = partition.epoch == assigned.leader_epoch
+                    && Arc::ptr_eq(&partition.config, &config)
+                    && before
+                        .as_ref()
+                        .and_then(|topic| topic.partitions.get(index))
+                        == Some(assigned);
+                if !is_current {
+                    self.configure(slot, &config);
+                    self.take_role(now, slot, assigned, image, out);
+                }
                 continue;
             }
             if self.missing.has(id) {

@@ -17,11 +17,13 @@ use crate::log::{Aborted, Isolation};
 use crate::metadata::LogPosition;
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::store::Remembered;
+use crate::txn;
 use crate::types::{
     Desk, Few, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Timestamp, Uuid,
 };
 use crate::wire::ErrorCode;
 use bytes::Bytes;
+use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -74,6 +76,8 @@ pub enum Mail {
         /// The listener that it came in by.
         listener: usize,
     },
+    /// A connection with its session, from one worker to another. Its type is private to them.
+    Migrate(Box<dyn Any + Send>),
     /// A connection has ended, sent to shard 0.
     LeftListener {
         /// The index of the listener that accepted it.
@@ -220,6 +224,10 @@ pub struct ClosedLog {
 pub enum Ask {
     /// Append record sets.
     Produce(ProduceAsk),
+    /// Append the record sets of the producer with this transactional id. The answer is [`Answer::Produce`].
+    TransactionalProduce(Arc<str>, Box<ProduceAsk>),
+    /// Append transaction markers.
+    WriteMarkers(Vec<super::MarkerPart>),
     /// Find what a fetch may read.
     Read {
         /// One per partition.
@@ -236,6 +244,8 @@ pub enum Ask {
         /// One per partition.
         parts: Few<ReplicaPart>,
     },
+    /// The same for a fetch session, which stays subscribed to the partitions. Answered by [`Answer::Read`].
+    ReadSession(super::SessionRead),
     /// Find offsets by time or by name.
     Offsets {
         /// One per partition.
@@ -254,9 +264,18 @@ pub enum Ask {
         /// What.
         call: Box<Call>,
     },
-    /// Count what a request has used of its client's quotas (shard 0).
+    /// Ask the coordinator of a transactional id.
+    Transaction {
+        /// The partition of `__transaction_state` that the id hashes to.
+        partition: PartitionId,
+        /// The request.
+        call: Box<txn::Call>,
+    },
+    /// List the shard's transactional ids. Answered by [`Answer::Transaction`].
+    ListTransactions(Arc<txn::ListFilter>),
+    /// Count what a request has used of its client's quotas (any shard).
     Charge(Vec<Debit>),
-    /// Count bytes of throttled partitions that went to followers, or came from leaders (shard 0).
+    /// Count bytes of throttled partitions that went to followers, or came from leaders (any shard).
     ChargeReplicas {
         /// Which way they went.
         way: Way,
@@ -307,6 +326,8 @@ pub enum Ask {
 pub enum Answer {
     /// By the parts' index.
     Produce(Few<(u32, Produced)>),
+    /// By the parts' index: `NONE` once the marker is committed.
+    MarkersWritten(Vec<(u32, ErrorCode)>),
     /// By the parts' index.
     Read(Few<(u32, ReadResult)>),
     /// By the parts' index.
@@ -317,6 +338,8 @@ pub enum Answer {
     ReplicasMove(Vec<(u32, ErrorCode)>),
     /// The coordinator's reply.
     Group(Box<Reply>),
+    /// The transaction coordinator's reply.
+    Transaction(Box<txn::Reply>),
     /// It is counted.
     Charged {
         /// For how long the client is to be held back, or replicas are, in ms.

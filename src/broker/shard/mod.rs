@@ -7,7 +7,9 @@
 //! The shard never waits. An ask whose answer needs the disk leaves a [`Gather`], which collects the
 //! parts of the answer as completions bring them.
 
+mod acceptor;
 mod admin;
+mod assignment;
 mod checkpoints;
 mod commit;
 mod compaction;
@@ -18,13 +20,15 @@ mod delete_records;
 mod deprecated;
 mod directories;
 mod failure;
+mod feed;
 mod fetch;
 mod flush;
-mod group_load;
 mod groups;
 mod inspect;
 mod install;
+mod leader_channel;
 mod mail;
+mod markers;
 mod missing;
 mod moves;
 mod offsets;
@@ -41,14 +45,22 @@ mod report;
 mod reserve;
 mod retention;
 mod roster;
+mod runtime;
 mod settings;
+mod shared_limits;
+mod slot_set;
 mod snapshots;
 mod standings;
 mod stop;
 mod strays;
+mod subscriptions;
 mod timers;
+mod transactions;
+mod txn_offsets;
+mod verification;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
+pub(crate) use assignment::{ShardAssigner, TopicOwners, data_shards};
 pub use checkpoints::{
     CLEANED, Checkpoint, Checkpoints, CutLog, HIGH_WATERMARKS, HighWatermark, Known, LOG_STARTS,
     RECOVERY_POINTS,
@@ -56,26 +68,33 @@ pub use checkpoints::{
 pub use controller::{Controller, ControllerSeed};
 pub use delete_records::DeletePart;
 pub use directories::by_directory;
+pub(crate) use feed::{FetchParams, PartitionChange, SessionFeed};
 pub(crate) use fetch::replication_progress;
 pub use inspect::{EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, QuorumState, TimePart};
 pub use install::{FoundPartition, Placement, emptiest, log_config, topic_config};
+pub(crate) use leader_channel::{LeaderRequest, Payload, RequestKind};
 pub use mail::{
     Answer, Ask, ClosedLog, Elsewhere, Mail, OffsetPart, OffsetResult, ProduceAsk, ProducePart,
     Produced, ReadPart, ReadResult, ReplicaPart, Replicas, StopStep, WhyRefused,
 };
+pub use markers::MarkerPart;
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
 pub(crate) use published::HISTORY_REJECTED;
 pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
 pub use quarantine::QuarantineEvent;
+pub(crate) use quorum::alteration_result;
 pub use quorum::{BrokerAnswer, BrokerAsk, alteration, alteration_answered};
 pub use quotas::{Debit, Resource, Way};
 pub use random::Random;
 pub use replication::{ReplicaNews, address_of};
 pub(crate) use reserve::Reserve;
 pub use settings::{effective, judge};
+pub(crate) use shared_limits::SharedLimits;
 pub use stop::LOCK;
 pub use strays::FoundDirectory;
+pub(crate) use subscriptions::SessionRead;
+pub(crate) use verification::transactional_header;
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 
@@ -90,8 +109,8 @@ use crate::sorted::SortedMap;
 use crate::store::{self, Store, Submissions, TaskOutcome};
 use crate::types::{Few, LeaderEpoch, Now, Offset, PartitionId, Prefetch, ShardId, Timestamp};
 use control::{ControlMessage, ControlPlane, ControlTask};
-use groups::Coordinators;
 use partitions::Partitions;
+use runtime::Coordinators;
 use settings::Common;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -138,8 +157,8 @@ pub(crate) struct Partition {
     is_to_drive: bool,
     /// What it has taken and given since the start.
     traffic: Traffic,
-    /// If it is one of `__consumer_offsets`.
-    groups: Option<Box<groups::Groups>>,
+    /// While this broker leads a partition of `__consumer_offsets` or `__transaction_state`.
+    groups: Option<Box<runtime::Runtime>>,
     life: Life,
     /// A task has its files to itself: its log is being opened anew.
     is_being_opened: bool,
@@ -193,6 +212,7 @@ enum Waiting {
 pub struct Shard {
     partitions: Partitions,
     control: ControlPlane,
+    quotas: quotas::Quotas,
     coordinators: Coordinators,
     retention: retention::Retention,
     cleaner: compaction::Cleaner,
@@ -218,6 +238,7 @@ struct Gather {
 
 enum Parts {
     Produce(Few<(u32, Produced)>),
+    Markers(Vec<(u32, crate::wire::ErrorCode)>),
     Read(Few<(u32, ReadResult)>),
     Offsets(Few<(u32, OffsetResult)>),
     Times(Vec<(u32, Option<Timestamp>)>),
@@ -236,6 +257,7 @@ impl Shard {
         seed: u64,
     ) -> Shard {
         Shard {
+            quotas: quotas::Quotas::new(&config),
             control: ControlPlane::new(&config, controller, checkpoints),
             partitions: Partitions::new(id, config, (image, image_offset), placement, seed),
             coordinators: Coordinators::default(),
@@ -282,79 +304,93 @@ impl Shard {
         self.partitions.owner(partition)
     }
 
+    /// Handles a request from any shard.
+    pub(crate) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        match ask {
+            Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
+            Ask::TransactionalProduce(id, ask) => self
+                .partitions
+                .produce_transactional(now, from, &id, *ask, out),
+            Ask::WriteMarkers(parts) => self.partitions.write_markers(now, from, &parts, out),
+            Ask::Read {
+                parts,
+                isolation,
+                replicas,
+            } => self.partitions.read(from, parts, isolation, &replicas, out),
+            Ask::Replicate { follower, parts } => {
+                self.partitions
+                    .read_replica(now, from, follower, parts, out);
+            }
+            Ask::ReadSession(read) => self.partitions.read_session(now, from, read, out),
+            Ask::Offsets { parts, isolation } => {
+                self.partitions.offsets(from, parts, isolation, out)
+            }
+            Ask::DeleteRecords(parts, timeout_ms) => {
+                self.deletions.delete_records(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    parts,
+                    timeout_ms,
+                    out,
+                );
+            }
+            Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
+            Ask::Transaction { partition, call } => {
+                self.coordinators.transaction_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::ListTransactions(filter) => {
+                out.answer(from, self.partitions.list_transactions(&filter))
+            }
+            Ask::Group { partition, call } => {
+                self.coordinators.group_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::Charge(debits) => {
+                let held_ms = self.quotas.charge(now, debits);
+                out.answer(from, Answer::Charged { held_ms });
+            }
+            Ask::ChargeReplicas { way, bytes, bound } => {
+                let held_ms = self.quotas.charge_replicas(now, way, bytes, bound);
+                out.answer(from, Answer::Charged { held_ms });
+            }
+            Ask::Inspect(ask) => self.inspect(from, ask, out),
+            Ask::MetadataLog(ask) => self.control.read_metadata_log(now, from, ask, None, out),
+            Ask::ObserveMetadataLog(ask, reader) => {
+                self.control
+                    .read_metadata_log(now, from, ask, Some(*reader), out)
+            }
+            Ask::MetadataSnapshot(id, position) => {
+                self.control.read_metadata_snapshot(from, id, position, out);
+            }
+            Ask::Forward { .. } | Ask::ChangeInSyncSet { .. } | Ask::NoteDirectory { .. } => {
+                unreachable!("the worker routes requests for the controller to the cluster")
+            }
+            Ask::Admin(ask) => self
+                .control
+                .admin(&mut self.partitions, now, from, ask, out),
+            Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
+            Ask::Install(change) => self.install(now, from, change, out),
+        }
+    }
+
     /// Takes one message.
     pub fn handle_mail(&mut self, now: Now, mail: Mail, out: &mut Outbox) {
         match mail {
-            Mail::Ask { from, ask } => match ask {
-                Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
-                Ask::Read {
-                    parts,
-                    isolation,
-                    replicas,
-                } => self.partitions.read(from, parts, isolation, &replicas, out),
-                Ask::Replicate { follower, parts } => {
-                    self.partitions
-                        .read_replica(now, from, follower, parts, out);
-                }
-                Ask::Offsets { parts, isolation } => {
-                    self.partitions.offsets(from, parts, isolation, out)
-                }
-                Ask::DeleteRecords(parts, timeout_ms) => {
-                    self.deletions.delete_records(
-                        &mut self.partitions,
-                        now,
-                        from,
-                        parts,
-                        timeout_ms,
-                        out,
-                    );
-                }
-                Ask::MoveReplicas(parts) => self.move_replicas(now, from, &parts, out),
-                Ask::Group { partition, call } => {
-                    self.coordinators.group_call(
-                        &mut self.partitions,
-                        now,
-                        from,
-                        partition,
-                        *call,
-                        out,
-                    );
-                }
-                Ask::Charge(debits) => {
-                    self.control
-                        .charge(&self.partitions, now, from, &debits, out)
-                }
-                Ask::ChargeReplicas { way, bytes, bound } => {
-                    self.control
-                        .charge_replicas(now, from, way, (bytes, bound), out);
-                }
-                Ask::Inspect(ask) => self.inspect(from, ask, out),
-                // The worker has the conversation with controllers: an ask that it did not look at comes back to it.
-                Ask::MetadataLog(ask) => self.control.read_metadata_log(now, from, ask, None, out),
-                Ask::ObserveMetadataLog(ask, reader) => {
-                    self.control
-                        .read_metadata_log(now, from, ask, Some(*reader), out)
-                }
-                Ask::MetadataSnapshot(id, position) => {
-                    self.control.read_metadata_snapshot(from, id, position, out);
-                }
-                ask @ (Ask::Forward { .. }
-                | Ask::Admin(AdminAsk::ProducerId)
-                | Ask::ChangeInSyncSet { .. }
-                | Ask::NoteDirectory { .. }) => {
-                    out.mail
-                        .push_back((self.partitions.id, Mail::Ask { from, ask }));
-                }
-                ask @ Ask::Admin(_) if self.control.controller.is_none() => {
-                    out.mail
-                        .push_back((self.partitions.id, Mail::Ask { from, ask }));
-                }
-                Ask::Admin(ask) => self
-                    .control
-                    .admin(&mut self.partitions, now, from, ask, out),
-                Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
-                Ask::Install(change) => self.install(now, from, change, out),
-            },
+            Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
             Mail::Watch {
                 from,
                 isolation,
@@ -366,6 +402,11 @@ impl Shard {
                     .handle_message(&self.partitions, now, message, out)
             }
             Mail::Unwatch { from } => self.partitions.unwatch(from),
+            Mail::Answer {
+                desk: crate::types::Desk::Leaders,
+                ticket,
+                answer,
+            } => self.on_local_leader_response(now, ticket, answer, out),
             Mail::LogDirFailed { log_dir, why } => self.log_dir_failed(log_dir, &why, out),
             Mail::Stop(step) => self.stop_step(now, step, out),
             Mail::Checkpoint(mail) => self.handle_checkpoint_mail(now, *mail, out),
@@ -377,7 +418,7 @@ impl Shard {
             } => self
                 .moves
                 .place_noted(&mut self.partitions, partition, is_written, out),
-            // The worker passes it to the installer of images.
+            // The worker routes it to the cluster; a shard that runs without one has nobody to notify.
             Mail::Missing { .. } => {}
             mail => {
                 let message = mail.into_control().expect("connections are the worker's");
@@ -553,6 +594,7 @@ impl From<Parts> for Answer {
     fn from(parts: Parts) -> Answer {
         match parts {
             Parts::Produce(parts) => Answer::Produce(parts),
+            Parts::Markers(parts) => Answer::MarkersWritten(parts),
             Parts::Read(parts) => Answer::Read(parts),
             Parts::Offsets(parts) => Answer::Offsets(parts),
             Parts::Times(parts) => Answer::Inspected(Inspected::Times(parts)),
@@ -574,9 +616,8 @@ impl Outbox {
     }
 }
 
-/// The shard that owns a partition: `(hash(topic id) + partition) % shards` (DESIGN.md 4). The topic
-/// id is random, so a few of its bits are hash enough; consecutive partitions lie on different
-/// shards.
+/// The shard that answers for a partition without a replica on this broker: `(hash(topic id) + partition) % shards`.
+/// [`Shard::owner`] knows the owners of the replicas.
 pub fn owner_of(partition: PartitionId, shards: u16) -> ShardId {
     let id = partition.topic.0;
     let hash = u32::from_be_bytes([id[12], id[13], id[14], id[15]]);

@@ -1,6 +1,6 @@
 //! Opening the logs of the first image: which of them stay offline, and how far the others have come.
 
-use super::Shard;
+use super::{Checkpoints, Shard};
 use crate::limits;
 use crate::metadata::Image;
 use crate::sorted::SortedSet;
@@ -40,12 +40,41 @@ impl Shard {
         self.partitions.failed_dirs = failed_dirs;
     }
 
+    /// Returns a constructor of another shard that knows what the start has told this one.
+    pub(crate) fn sibling(&self, id: ShardId, seed: u64) -> impl FnOnce() -> Shard + Send + use<> {
+        let own = &self.partitions;
+        let (config, placement) = (own.config.clone(), own.placement.clone());
+        let image = (own.image.clone(), own.image_offset);
+        let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
+        let (found, outdated) = (self.found.clone(), own.recopies.outdated.clone());
+        move || {
+            let mut shard = Shard::new(
+                id,
+                config,
+                image,
+                placement,
+                None,
+                Checkpoints::default(),
+                seed,
+            );
+            shard.set_start_conditions(files_max, failed_dirs);
+            shard.found = found;
+            shard.partitions.recopies.outdated = outdated;
+            shard
+        }
+    }
+
     pub(crate) fn open_files_max(&self) -> usize {
         self.opening.files_max.unwrap_or(usize::MAX)
     }
 
     /// Chooses the replicas to open. All shards make the same choice.
     pub(super) fn plan_opening(&mut self, now: Now, image: &Image) {
+        for (id, log_dir, copy) in std::mem::take(&mut self.found.moves) {
+            if self.owner(id) == self.id() {
+                self.resume_move(id, log_dir, Some(copy));
+            }
+        }
         let mut replicas: Vec<(bool, PartitionId)> = image
             .partitions()
             .filter(|(.., partition)| partition.replicas.contains(&self.partitions.config.node_id))

@@ -1,10 +1,14 @@
 //! A shard's data plane: its partitions, the metadata that they are served under, and the requests and tasks that
 //! wait for them. Appends, reads and commits are in the files of those names.
 
+use super::leader_channel::LeaderChannel;
 use super::roster::Roster;
+use super::slot_set::SlotSet;
+use super::subscriptions::Subscription;
+use super::verification::Verifications;
 use super::{
-    Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, Waiting, fetch,
-    owner_of, stop,
+    Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, TopicOwners,
+    Waiting, fetch, stop,
 };
 use crate::config::BrokerConfig;
 use crate::io::Token;
@@ -32,14 +36,21 @@ pub(super) struct Partitions {
     pub(super) slots: Vec<Option<Partition>>,
     pub(super) free_slots: Vec<u32>,
     pub(super) placement: Placement,
+    pub(super) recopies: super::cut::Recopies,
     /// What has become of partitions with several replicas.
     pub(super) replica_news: Vec<ReplicaNews>,
     /// When followers that may have fallen behind are looked for, microseconds.
     pub(super) followers_due_us: u64,
+    /// Led partitions that have changed since the last ISR check, or had a deadline then.
+    pub(super) isr_checks: SlotSet,
     pub(super) waiting: SortedMap<u64, Waiting>,
     pub(super) tickets: u64,
+    pub(super) leader_channel: LeaderChannel,
+    pub(super) verifications: Verifications,
     pub(super) gathers: Places<Gather>,
     pub(super) watches: SortedMap<ReturnTo, fetch::Watch>,
+    /// The fetch sessions of each slot.
+    pub(super) subscriptions: Vec<Vec<Subscription>>,
     /// When producers that have not been heard of are forgotten next.
     pub(super) expire_us: u64,
     /// Partitions whose store has something to begin at the end of the round.
@@ -52,6 +63,8 @@ pub(super) struct Partitions {
     pub(super) late_acks: SortedSet<(u64, u32)>,
     /// When shard 0 is to hear how far partitions with several replicas are committed.
     pub(super) high_watermarks_due_us: Option<u64>,
+    /// Replicated partitions whose high watermark may differ from the checkpoint's.
+    pub(super) uncheckpointed: SlotSet,
     pub(super) stopping: stop::Stopping,
     /// Log directories whose disk has failed, by index.
     pub(super) failed_dirs: SortedSet<usize>,
@@ -85,12 +98,18 @@ impl Partitions {
             slots: Vec::new(),
             free_slots: Vec::new(),
             placement,
+            recopies: Default::default(),
             replica_news: Vec::new(),
             followers_due_us: u64::MAX,
             waiting: SortedMap::new(),
             tickets: 0,
+            leader_channel: LeaderChannel::default(),
+            verifications: Verifications::default(),
             gathers: Places::default(),
             watches: SortedMap::new(),
+            subscriptions: Vec::new(),
+            isr_checks: SlotSet::default(),
+            uncheckpointed: SlotSet::default(),
             expire_us: 0,
             to_drive: Vec::new(),
             gathered_bytes: 0,
@@ -109,7 +128,7 @@ impl Partitions {
 
     /// The shard that owns a partition.
     pub(super) fn owner(&self, partition: PartitionId) -> ShardId {
-        owner_of(partition, self.shards)
+        TopicOwners::new(&self.newest_image, partition.topic, self.shards).get(partition.index)
     }
 
     /// Begins the appends that have gathered.
@@ -135,6 +154,8 @@ impl Partitions {
     /// Forgets producers that have been silent for too long.
     pub(super) fn expire_producers(&mut self, now: Now) {
         self.expire_us = now.monotonic_us + self.config.producer_id_expiration_check_ms * 1000;
+        self.verifications
+            .expire(now, self.config.producer_id_expiration_ms.unsigned_abs());
         for partition in self.slots.iter_mut().flatten() {
             partition.store.expire_producers(now);
         }

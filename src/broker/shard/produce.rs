@@ -2,15 +2,16 @@
 
 use super::commit::Acks;
 use super::mail::{Answer, ProduceAsk, ProducePart, Produced, WhyRefused};
+use super::verification::error_after;
 use super::{Outbox, Partition, Partitions, Parts, ReturnTo, Shard, Waiting};
 use crate::batch::{self, Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
 use crate::limits::INFLATED_BYTES_MAX;
-use crate::log::Refused;
+use crate::log::{Refused, TxnMarker};
 use crate::mutation::{Mutation, planted};
 use crate::store::{Admitted, Conversion, Rejected, Task, TaskOutcome};
-use crate::types::{Few, Now, Offset, Timestamp};
+use crate::types::{Few, Now, Offset, ProducerEpoch, ProducerId, Timestamp};
 use crate::wire::ErrorCode;
 
 /// A produce that waits for its batch to be written, or committed.
@@ -50,6 +51,41 @@ pub(super) struct Converting {
     acks: Acks,
     /// `None` while it is being converted.
     ready: Option<Result<(Checked, Pieces), Fault>>,
+    /// The producer of a transactional batch.
+    transaction: Option<(ProducerId, ProducerEpoch)>,
+    /// The error that it gets because its transaction has ended meanwhile.
+    overtaken: Option<ErrorCode>,
+}
+
+impl Converting {
+    fn new(number: u64, (place, acks): (Place, Acks), checked: &Checked) -> Converting {
+        let header = &checked.header;
+        Converting {
+            number,
+            place,
+            acks,
+            ready: None,
+            transaction: header
+                .is_transactional()
+                .then_some((header.producer_id, header.producer_epoch)),
+            overtaken: None,
+        }
+    }
+
+    /// Whether it is a transactional batch of this producer.
+    pub(super) fn is_of(&self, producer: ProducerId) -> bool {
+        self.transaction.is_some_and(|(id, _)| id == producer)
+    }
+
+    /// Markers do not wait for conversions, so one may end the transaction before the batch is appended.
+    pub(super) fn on_marker(&mut self, marker: &TxnMarker) {
+        if let Some((id, epoch)) = self.transaction
+            && id == marker.producer_id
+            && marker.may_end(epoch)
+        {
+            self.overtaken = Some(error_after(marker, epoch));
+        }
+    }
 }
 
 impl Partitions {
@@ -74,7 +110,23 @@ impl Partitions {
         }
     }
 
+    /// Appends one record set of a transactional request. It is verified, or needs no verification.
+    #[inline(never)]
+    pub(super) fn produce_part(
+        &mut self,
+        now: Now,
+        (place, acks): (Place, Acks),
+        part: ProducePart,
+        version: i16,
+        out: &mut Outbox,
+    ) {
+        if let Err(refused) = self.take(now, (place, acks), part, version, out) {
+            self.produced(place, refused, out);
+        }
+    }
+
     /// Checks a record set and sends it on its way into the log.
+    #[inline(always)]
     fn take(
         &mut self,
         now: Now,
@@ -122,10 +174,6 @@ impl Partitions {
         let checked = batch::check(records.chunks(), length, &rules)
             .map_err(|fault| refuse_in(partition, &fault, length))?;
         self.metrics.checked(timing);
-        if checked.header.is_transactional() {
-            // Transactions need a coordinator; FindCoordinator says that there is none.
-            return Err(Produced::refused(ErrorCode::INVALID_TXN_STATE));
-        }
         if length > checked.size {
             records = records.split_to(checked.size);
         }
@@ -148,10 +196,8 @@ impl Partitions {
             self.append(now, slot, (place, acks), checked, records, out);
         } else {
             self.slot(slot).converting.push_back(Converting {
-                number: 0,
-                place,
-                acks,
                 ready: Some(Ok((checked, records))),
+                ..Converting::new(0, (place, acks), &checked)
             });
         }
         Ok(())
@@ -165,12 +211,8 @@ impl Partitions {
         out: &mut Outbox,
     ) {
         let number = self.tickets;
-        self.slot(slot).converting.push_back(Converting {
-            number,
-            place,
-            acks,
-            ready: None,
-        });
+        let converting = Converting::new(number, (place, acks), &conversion.checked);
+        self.slot(slot).converting.push_back(converting);
         let waiting = Waiting::Converted { slot, number };
         self.submit_task(waiting, Task::Convert(Box::new(conversion)), out);
     }
@@ -202,6 +244,10 @@ impl Partitions {
                 return;
             }
             let first = converting.pop_front().expect("just seen");
+            if let Some(error) = first.overtaken {
+                self.produced(first.place, Produced::refused(error), out);
+                continue;
+            }
             match first.ready.expect("just seen") {
                 Ok((checked, pieces)) => {
                     let client = (first.place, first.acks);
@@ -305,6 +351,7 @@ impl Partitions {
             }
             Place::Gathered { gather, index } => self.gather(gather, out, |parts| match parts {
                 Parts::Produce(parts) => parts.push((index, produced)),
+                Parts::Markers(parts) => parts.push((index, produced.error)),
                 _ => unreachable!("a produce gathers produces"),
             }),
         }

@@ -12,7 +12,7 @@ use crate::replica::{ChangeAnswer, IsrChange};
 use crate::types::{LeaderEpoch, NodeId, Now, PartitionId, Uuid};
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionChange,
-    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic,
+    AlterPartitionRequest, AlterPartitionResponse, AlterPartitionResult, AlterPartitionTopic,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode, InSyncReplica,
 };
@@ -137,8 +137,23 @@ impl Controller {
             BrokerAsk::Beat(beat) => {
                 let mut decision = cluster.heartbeat(sessions, now, end, beat);
                 if config.is_broker() {
-                    let factor = config.offsets_topic_replication_factor as usize;
-                    decision = cluster.grow_offsets_topic(decision, NodeId(beat.broker_id), factor);
+                    for (name, factor) in [
+                        (
+                            crate::metadata::OFFSETS_TOPIC_NAME,
+                            config.offsets_topic_replication_factor,
+                        ),
+                        (
+                            crate::txn::TOPIC_NAME,
+                            config.transactions().log_replication_factor,
+                        ),
+                    ] {
+                        decision = cluster.grow_internal_topic(
+                            decision,
+                            NodeId(beat.broker_id),
+                            name,
+                            factor as usize,
+                        );
+                    }
                 }
                 settle(ask, decision, BrokerAnswer::Beaten)
             }
@@ -283,7 +298,12 @@ pub fn alteration_answered(id: PartitionId, response: &AlterPartitionResponse) -
     let mut partitions = topics
         .filter(|topic| topic.topic_id == id.topic)
         .flat_map(|topic| &topic.partitions);
-    match partitions.find(|it| it.partition_index == id.index.0) {
+    alteration_result(partitions.find(|it| it.partition_index == id.index.0))
+}
+
+/// The outcome of an ISR change by its entry in the response, if it has one.
+pub(crate) fn alteration_result(result: Option<&AlterPartitionResult>) -> ChangeAnswer {
+    match result {
         None => ChangeAnswer::Lost,
         Some(it) if it.error_code != ErrorCode::NONE => ChangeAnswer::Refused(it.error_code.0),
         Some(it) => ChangeAnswer::Changed {

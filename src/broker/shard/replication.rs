@@ -74,6 +74,8 @@ pub enum ReplicaNews {
     },
     /// On the shard of the controller: a change is committed, which may have changed the brokers.
     Brokers,
+    /// Transaction markers or verifications are queued for other brokers.
+    LeaderRequests,
 }
 
 /// A role that a partition takes up when nothing is on its way into its log. It has all that the image said which
@@ -104,6 +106,8 @@ impl Partitions {
             leadership.install(now, assigned, image);
             let changes = leadership.take_changes();
             self.metrics.in_sync_sets_changed(changes);
+            // A follower may have been removed or registered again, and a consumer may have a nearer replica.
+            self.invalidate_subscriptions(slot, out);
             self.commit(now, slot, out);
             self.want_change(now, slot);
         }
@@ -184,6 +188,10 @@ impl Partitions {
         let (epoch, end) = log.epochs().end_offset_for(last_epoch, log.log_end());
         match replica::compare(last_epoch, part.offset, EpochEnd { epoch, end }) {
             Comparison::Agree => {}
+            // Truncating cannot help a follower that ends before the log start offset.
+            Comparison::Diverging(_) if part.offset < log.log_start() => {
+                return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+            }
             Comparison::Diverging(known) => {
                 return Err(Box::new(ReadResult {
                     elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
@@ -235,30 +243,36 @@ impl Partitions {
         }
     }
 
+    /// Includes a led partition in the next ISR check.
+    pub(super) fn schedule_isr_check(&mut self, now: Now, slot: u32) {
+        self.isr_checks.insert(slot);
+        self.followers_due_us = self
+            .followers_due_us
+            .min(now.monotonic_us + FOLLOWERS_LOOK_US);
+    }
+
     /// Followers may have fallen behind, or a change may have to be asked for again.
     pub(super) fn look_after_followers(&mut self, now: Now, out: &mut Outbox) {
-        let (mut next_us, mut leads) = (u64::MAX, false);
-        for slot in 0..self.slots.len() as u32 {
-            let Some(partition) = &mut self.slots[slot as usize] else {
+        self.followers_due_us = u64::MAX;
+        for slot in self.isr_checks.take() {
+            let Some(Some(partition)) = self.slots.get_mut(slot as usize) else {
                 continue;
             };
             let Leadership::Leading(leadership) = &mut partition.leadership else {
                 continue;
             };
-            leads = true;
-            let due_us = leadership.poll_timeout();
-            if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
+            let Some(due_us) = leadership.poll_timeout() else {
+                continue;
+            };
+            if due_us <= now.monotonic_us {
                 leadership.handle_timeout(now);
                 self.commit(now, slot, out);
                 self.want_change(now, slot);
             }
-            next_us = next_us.min(due_us.unwrap_or(u64::MAX));
+            self.schedule_isr_check(now, slot);
+            let next_us = due_us.max(now.monotonic_us + FOLLOWERS_PAUSE_US);
+            self.followers_due_us = self.followers_due_us.min(next_us);
         }
-        let latest_us = now.monotonic_us + FOLLOWERS_LOOK_US;
-        self.followers_due_us = match leads {
-            true => next_us.clamp(now.monotonic_us + FOLLOWERS_PAUSE_US, latest_us),
-            false => u64::MAX,
-        };
     }
 
     /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
@@ -350,6 +364,8 @@ impl Shard {
         self.partitions.replica_news.push(ReplicaNews::Unfollow(id));
         if assigned.leader != me {
             self.step_down(slot, out);
+        } else {
+            self.partitions.wake_watchers(slot, out);
         }
         self.take_turn(now, slot, image, out);
     }
@@ -402,6 +418,12 @@ impl Shard {
         if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
             return;
         }
+        let is_unclean =
+            matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
+        if is_unclean && self.restore_outdated_log(slot, out) {
+            return;
+        }
+        let partition = self.partitions.slot(slot);
         let (id, epoch) = (partition.id, partition.epoch);
         match partition.turn.take().expect("just seen") {
             // Nothing can be appended until the next start.
@@ -428,10 +450,6 @@ impl Shard {
                         )))
                     }
                 };
-                self.partitions.followers_due_us = self
-                    .partitions
-                    .followers_due_us
-                    .min(now.monotonic_us + FOLLOWERS_LOOK_US);
                 self.coordinators.coordinate(&mut self.partitions, slot);
                 self.partitions.commit(now, slot, out);
             }
@@ -506,25 +524,6 @@ impl Shard {
                 self.partitions.replica_news.push(ReplicaNews::Failed(id));
             }
         }
-    }
-
-    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
-    /// the leader has already removed. Never with unclean elections enabled: a replica that discarded its log could
-    /// be elected in the middle of the copy.
-    pub(crate) fn may_miss_tombstones(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        records: &Pieces,
-    ) -> bool {
-        self.partitions.serving(id).is_ok_and(|(_, partition)| {
-            let retention_ms = partition.config.delete_retention_ms;
-            partition.config.cleanup_policy.compact
-                && !partition.config.unclean_leader_election
-                && partition
-                    .store
-                    .may_miss_tombstones(records, retention_ms, now)
-        })
     }
 
     /// Whether this broker fetches only so much a second of that partition and others.

@@ -3,8 +3,15 @@
 use super::retention::rules;
 use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
-use crate::metrics::{ClusterReport, LogReport, MemberReport, Report, Row, Unsynced};
+use crate::metrics::{
+    ClusterReport, LogReport, MemberReport, OpenTransaction, PartitionTransactions, Report, Row,
+    TransactionReport, Unsynced,
+};
+use crate::txn;
 use crate::types::{Now, ShardId};
+
+/// As in Kafka, a transaction counts as late this long after the maximum timeout.
+const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 
 impl Partitions {
     fn served(&self) -> impl Iterator<Item = &Partition> {
@@ -92,6 +99,59 @@ impl Shard {
                 .reports(&self.partitions.image, self.partitions.config.node_id),
         );
         logs
+    }
+
+    /// The transactions of its partitions and coordinators.
+    pub(crate) fn transaction_report(&self, now: Now) -> TransactionReport {
+        let partitions = &self.partitions;
+        let late_before = now.wall.0
+            - i64::from(partitions.config.transaction_timeout_ms_max)
+            - LATE_TRANSACTION_MARGIN_MS;
+        let mut report = TransactionReport {
+            pending_markers: partitions.leader_channel.pending_markers(),
+            verification_failures: partitions.verifications.failures,
+            ..TransactionReport::default()
+        };
+        let prepared: Vec<_> = self
+            .coordinators
+            .prepared
+            .values()
+            .map(|prepared| prepared.transactional_id.clone())
+            .collect();
+        for partition in partitions.served() {
+            let log = partition.store.log();
+            report.producer_ids += log.producers();
+            if partition.leadership.leads() {
+                let blocker = log.blocking_producer();
+                report.partitions.push(PartitionTransactions {
+                    topic: partition.topic.clone(),
+                    partition: partition.id.index.0,
+                    last_stable_lag: log.high_watermark().0 - log.last_stable().0,
+                    blocker,
+                    is_late: blocker.is_some_and(|(_, last)| (1..late_before).contains(&last.0)),
+                });
+            }
+            let Some(Ok(coordinator)) = partition
+                .groups
+                .as_ref()
+                .map(|runtime| runtime.machine::<txn::Coordinator>())
+            else {
+                continue;
+            };
+            report.transactional_ids += coordinator.id_count();
+            for (id, described) in coordinator.open_transactions(&prepared) {
+                report.open += 1;
+                let open = OpenTransaction {
+                    started: described.started,
+                    transactional_id: id.clone(),
+                    producer_id: described.producer.id,
+                };
+                for (topic, _) in &described.partitions {
+                    report.add_open(topic, &open);
+                }
+            }
+        }
+        report
     }
 
     fn member_report(&self) -> MemberReport {

@@ -157,6 +157,7 @@ impl Retention {
         if partition.store.is_to_trim() {
             self.look_again(slot);
         }
+        partitions.wake_readers(slot, out);
     }
 
     /// The files of segments have the names of deleted ones. Only now may the checkpoint forget the log's

@@ -1,14 +1,21 @@
 //! Where a shard keeps which partition. Every part of every request looks one up, so a look-up among many
 //! partitions touches a few lines of memory and not the path through a tree of all ids.
 
+use super::data_shards;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
+use std::cell::Cell;
 
 /// The slots of a shard's partitions, in the order of the partitions.
 pub(super) struct Roster {
     /// Each topic's, by index. Topics have no gaps and their partitions go from shard to shard, so
     /// one stands where its index says; where it does not, it is searched for.
-    topics: SortedMap<TopicId, Vec<(PartitionIndex, u32)>>,
+    lists: Vec<Vec<(PartitionIndex, u32)>>,
+    free_lists: Vec<usize>,
+    topics: SortedMap<TopicId, usize>,
+    /// The entry of `topics` that was used last: a request names a topic's partitions in a row.
+    recent: Cell<Option<(TopicId, usize)>>,
+    /// Those that own partitions.
     shards: u16,
 }
 
@@ -16,14 +23,29 @@ impl Roster {
     /// That of one of so many shards, without partitions.
     pub(super) fn new(shards: u16) -> Roster {
         Roster {
+            lists: Vec::new(),
+            free_lists: Vec::new(),
             topics: SortedMap::new(),
-            shards,
+            recent: Cell::new(None),
+            shards: data_shards(shards).len() as u16,
         }
+    }
+
+    #[inline]
+    fn list_of(&self, topic: TopicId) -> Option<usize> {
+        if let Some((recent, list)) = self.recent.get()
+            && recent == topic
+        {
+            return Some(list);
+        }
+        let list = *self.topics.get(&topic)?;
+        self.recent.set(Some((topic, list)));
+        Some(list)
     }
 
     /// The partition's slot.
     pub(super) fn get(&self, id: PartitionId) -> Option<u32> {
-        let of_topic = self.topics.get(&id.topic)?;
+        let of_topic = &self.lists[self.list_of(id.topic)?];
         let likely = id.index.0 as usize / usize::from(self.shards);
         match of_topic.get(likely) {
             Some((index, slot)) if *index == id.index => Some(*slot),
@@ -36,7 +58,13 @@ impl Roster {
 
     /// Takes in a partition, in the place of what may have been there.
     pub(super) fn insert(&mut self, id: PartitionId, slot: u32) {
-        let of_topic = self.topics.entry(id.topic).or_default();
+        let list = *self.topics.entry(id.topic).or_insert_with(|| {
+            self.free_lists.pop().unwrap_or_else(|| {
+                self.lists.push(Vec::new());
+                self.lists.len() - 1
+            })
+        });
+        let of_topic = &mut self.lists[list];
         match search(of_topic, id.index) {
             Ok(at) => of_topic[at].1 = slot,
             Err(at) => of_topic.insert(at, (id.index, slot)),
@@ -45,7 +73,7 @@ impl Roster {
 
     /// Strikes off one partition.
     pub(super) fn remove_one(&mut self, id: PartitionId) {
-        if let Some(of_topic) = self.topics.get_mut(&id.topic)
+        if let Some(of_topic) = self.list_of(id.topic).map(|list| &mut self.lists[list])
             && let Ok(at) = search(of_topic, id.index)
         {
             of_topic.remove(at);
@@ -54,18 +82,26 @@ impl Roster {
 
     /// Strikes off a topic; returns the slots of its partitions.
     pub(super) fn remove(&mut self, topic: TopicId) -> Vec<u32> {
-        let gone = self.topics.remove(&topic).unwrap_or_default();
+        let Some(list) = self.topics.remove(&topic) else {
+            return Vec::new();
+        };
+        self.recent.set(None);
+        self.free_lists.push(list);
+        let gone = std::mem::take(&mut self.lists[list]);
         gone.into_iter().map(|(_, slot)| slot).collect()
     }
 
     /// Strikes off everything.
     pub(super) fn clear(&mut self) {
-        self.topics.clear();
+        self.lists.iter_mut().for_each(Vec::clear);
     }
 
     /// All slots.
     pub(super) fn slots(&self) -> impl Iterator<Item = u32> {
-        self.topics.values().flatten().map(|(_, slot)| *slot)
+        self.topics
+            .values()
+            .flat_map(|list| &self.lists[*list])
+            .map(|(_, slot)| *slot)
     }
 
     /// A topic's partitions from this one on.
@@ -74,7 +110,9 @@ impl Roster {
         topic: TopicId,
         first: PartitionIndex,
     ) -> impl Iterator<Item = (PartitionIndex, u32)> {
-        let all = self.topics.get(&topic).map_or(&[][..], |it| &it[..]);
+        let all = self
+            .list_of(topic)
+            .map_or(&[][..], |list| &self.lists[list]);
         let from = all.partition_point(|(index, _)| *index < first);
         all[from..].iter().copied()
     }

@@ -102,14 +102,11 @@ impl Shard {
         let mut room = GROUP_STANDINGS_PER_PAGE;
         for (index, slot) in self.partitions.roster.of_topic(topic.id, first) {
             let told = told.take().filter(|_| index == first);
-            let partition = self.partitions.slots[slot as usize].as_ref();
-            let groups = partition.and_then(|it| it.groups.as_ref());
-            let Some(groups) = groups.filter(|groups| groups.loading.is_none()) else {
+            let Some(coordinator) = self.partitions.group_coordinator(slot) else {
                 continue;
             };
             let mut stopped = None;
             if room > 0 {
-                let coordinator = &groups.coordinator;
                 let (standings, left) =
                     coordinator.standings(&self.partitions.image, told.as_ref(), &mut room);
                 page.standings.extend(standings);

@@ -143,6 +143,7 @@ impl Shard {
         self.coordinators
             .give_all_groups_up(&mut self.partitions, out);
         self.partitions.give_shared_acks_up(out);
+        self.partitions.reject_held_batches(out);
     }
 
     /// This shard has no connection left.
@@ -249,8 +250,8 @@ impl Shard {
             }
         });
         // Before the first image no log was opened: the files go on saying what they said.
-        let found = std::mem::take(&mut self.found);
-        let found = found.into_iter().map(|(id, found)| ClosedLog {
+        let found = (self.partitions.id == ShardId(0)).then(|| std::mem::take(&mut self.found));
+        let found = found.into_iter().flatten().map(|(id, found)| ClosedLog {
             log_dir: found.log_dir,
             topic: found.topic,
             partition: id,

@@ -12,6 +12,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::Reason;
 use crate::store::{Remembered, Task, TaskOutcome};
 use crate::types::{NodeId, Now, PartitionId, PartitionIndex, Uuid};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A partition's directory.
@@ -28,10 +29,12 @@ pub struct FoundDirectory {
 /// The directories of one name, at most one in each log directory. A missing topic id is [`Uuid::ZERO`].
 type Candidates = Vec<(PartitionId, FoundDirectory)>;
 
-/// The directories that may be this shard's. Shard 0 knows all.
-#[derive(Default)]
+/// All directories. The shards share them, because only the first image says who owns which.
+#[derive(Clone, Default)]
 pub(super) struct Inventory {
-    by_name: SortedMap<(Arc<str>, PartitionIndex), Candidates>,
+    by_name: Arc<SortedMap<(Arc<str>, PartitionIndex), Candidates>>,
+    /// Interrupted moves, each with its target log directory and its partial copy.
+    pub(super) moves: Vec<(PartitionId, usize, PathBuf)>,
     /// Replicas whose directory has lost all its records.
     wiped: SortedSet<PartitionId>,
 }
@@ -59,10 +62,7 @@ impl IntoIterator for Inventory {
     type IntoIter = std::vec::IntoIter<Self::Item>;
 
     fn into_iter(self) -> Self::IntoIter {
-        let all = self
-            .by_name
-            .into_iter()
-            .flat_map(|(_, candidates)| candidates);
+        let all = self.by_name.values().flatten().cloned();
         all.collect::<Vec<_>>().into_iter()
     }
 }
@@ -77,11 +77,15 @@ impl Shard {
     /// The start has found a partition's directory. Its topic id is [`Uuid::ZERO`] if it has none.
     pub fn remember(&mut self, id: PartitionId, found: FoundDirectory) {
         let name = (found.topic.clone(), id.index);
-        self.found
-            .by_name
+        Arc::make_mut(&mut self.found.by_name)
             .entry(name)
             .or_default()
             .push((id, found));
+    }
+
+    /// Registers a move between log directories, which the replica's owner resumes with the first image.
+    pub(crate) fn note_interrupted_move(&mut self, id: PartitionId, log_dir: usize, copy: PathBuf) {
+        self.found.moves.push((id, log_dir, copy));
     }
 
     /// The start has found a partition's directory without the records that it had (shard 0).

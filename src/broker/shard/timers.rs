@@ -21,6 +21,8 @@ macro_rules! timers {
 }
 
 timers!(
+    Accept,
+    QuotaLeases,
     Checkpoints,
     ProducerExpiry,
     Flush,
@@ -32,6 +34,7 @@ timers!(
     HighWatermarks,
     Groups,
     GroupLoad,
+    LeaderRequests,
     Retention,
     OfflineReplicas,
     Moves,
@@ -60,6 +63,8 @@ impl Shard {
     #[inline(always)]
     fn deadline_us(&self, timer: Timer) -> Option<u64> {
         match timer {
+            Timer::QuotaLeases => self.quotas.poll_timeout(),
+            Timer::Accept => self.control.acceptor.poll_timeout(),
             Timer::Checkpoints => self.control.checkpoints.poll_timeout(),
             Timer::ProducerExpiry => Some(self.partitions.expire_us),
             Timer::Flush => self.partitions.flushes.first().map(|(due_us, _)| *due_us),
@@ -78,6 +83,7 @@ impl Shard {
                 .coordinators
                 .has_ready_loads(&self.partitions)
                 .then_some(0),
+            Timer::LeaderRequests => self.partitions.leader_channel.poll_timeout(),
             Timer::Retention => self.retention.poll_timeout(),
             Timer::OfflineReplicas => self.missing.poll_timeout(),
             Timer::Moves => self.moves.poll_timeout(),
@@ -88,6 +94,8 @@ impl Shard {
 
     fn fire(&mut self, timer: Timer, now: Now, out: &mut Outbox) {
         match timer {
+            Timer::QuotaLeases => self.quotas.expire_leases(now),
+            Timer::Accept => self.control.acceptor.handle_timeout(now, out),
             Timer::Checkpoints => self
                 .control
                 .write_checkpoints(&mut self.partitions, now, out),
@@ -112,6 +120,7 @@ impl Shard {
                 self.coordinators
                     .go_on_loading_groups(&mut self.partitions, now, out)
             }
+            Timer::LeaderRequests => self.route_leader_requests(now, out),
             Timer::Retention => self.retention.retain(&mut self.partitions, now, out),
             Timer::OfflineReplicas => self.try_missing(now, out),
             Timer::Moves => {

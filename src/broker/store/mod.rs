@@ -24,6 +24,7 @@
 //! - What need not be in order (sealing a closed segment, reserving blocks, opening an old segment)
 //!   runs beside the lane, each under an operation number of its own.
 
+mod append;
 mod cleaning;
 mod compaction;
 mod epochs;
@@ -53,13 +54,13 @@ pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_
 pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;
 
-use crate::batch::{Checked, HEADER_BYTES, TimestampType};
+use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};
 use crate::limits;
 use crate::log::{self, Isolation, Located, Log, Refused, ScanStep};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, Now, Offset, Timestamp};
+use crate::types::{Now, Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
 use cleaning::{Cleaning, Transit};
 use std::collections::VecDeque;
@@ -462,50 +463,6 @@ impl Store {
     /// Whether nothing is queued or in flight.
     pub fn is_quiet(&self) -> bool {
         matches!(self.lane, Lane::Idle) && self.queue.is_empty() && self.background.is_empty()
-    }
-
-    /// Accepts one checked batch: gives it offsets, stamps them in, queues it for [`Store::drive`].
-    pub fn append(
-        &mut self,
-        checked: &Checked,
-        mut pieces: Pieces,
-        epoch: LeaderEpoch,
-        now: Now,
-    ) -> Result<Admitted, Rejected> {
-        if self.is_shut {
-            return Err(match self.offline {
-                true => Rejected::Offline,
-                false => Rejected::Closing,
-            });
-        }
-        let size = checked.size as u32;
-        let staged = self
-            .log
-            .stage(
-                &checked.header,
-                size,
-                checked.max_timestamp,
-                epoch,
-                now.wall,
-            )
-            .map_err(Rejected::Refused)?;
-        let base = match self.queue.back() {
-            Some(before) if planted(Mutation::WrongOffsetPatched) => before.staged.base_offset,
-            _ => staged.base_offset,
-        };
-        let stamp = checked.stamp(base, epoch);
-        pieces.patch_at(0, stamp.bytes());
-        let append_time = match checked.timestamp_type {
-            TimestampType::CreateTime => Timestamp::NONE,
-            TimestampType::LogAppendTime => checked.max_timestamp,
-        };
-        self.queue.push_back(Queued { staged, pieces });
-        self.touched = true;
-        Ok(Admitted {
-            base: staged.base_offset,
-            last: staged.last_offset,
-            append_time,
-        })
     }
 
     /// Takes a completion of this partition. [`Store::drive`] comes next.

@@ -26,6 +26,8 @@ use std::sync::Arc;
 pub enum Task {
     /// Makes or opens a partition's log, or cuts it first. -> `Loaded`.
     Load(Box<LogToLoad>),
+    /// Exchanges a log with a quarantine entry, then opens it. -> `Loaded`.
+    SwapAndLoad(Box<quarantine::SwapAndLoad>),
     /// Makes the file of the next segment. -> `Opened`. Appends wait for this one, so it does
     /// nothing else.
     OpenNext {
@@ -168,6 +170,8 @@ pub enum Task {
         /// Which.
         directories: Vec<PathBuf>,
     },
+    /// Runs a step of a TLS handshake. Touches no file. -> `TlsHandshake`.
+    TlsHandshake(Box<io::HandshakeStep>),
     /// Asks where a host may be reached; [`io::literal_address`] spares it for an address. -> `Resolved`.
     Resolve {
         /// Its name.
@@ -252,6 +256,8 @@ pub enum TaskOutcome {
     Finished(Result<()>),
     /// The room of each directory, in their order.
     Space(Vec<Result<io::Space>>),
+    /// The session after the step.
+    TlsHandshake(Box<io::HandshakeStep>),
     /// Where a host may be reached, the best address first.
     Resolved(Result<Vec<SocketAddr>>),
     /// What a stretch has for a reader.
@@ -278,9 +284,18 @@ const _: () = assert!(size_of::<io::Completion<TaskOutcome>>() <= 96);
 impl io::Task for Task {
     type Outcome = TaskOutcome;
 
+    fn is_cpu_bound(&self) -> bool {
+        matches!(self, Task::Convert(_))
+    }
+
+    fn is_control(&self) -> bool {
+        matches!(self, Task::Sync { .. } | Task::WriteMetadataCopy(_))
+    }
+
     fn is_awaited(&self) -> bool {
         match self {
             Task::Load(load) => load.is_likely_new(),
+            Task::SwapAndLoad(_) => false,
             Task::OpenNext { .. }
             | Task::OpenSegment { .. }
             | Task::Sync { .. }
@@ -310,6 +325,7 @@ impl io::Task for Task {
             | Task::CopyLog(_)
             | Task::MeasureSpace { .. }
             | Task::Resolve { .. }
+            | Task::TlsHandshake(_)
             | Task::TellTime { .. }
             | Task::LookUpTime { .. } => false,
         }
@@ -319,10 +335,26 @@ impl io::Task for Task {
         matches!(self, Task::Resolve { .. })
     }
 
+    fn is_handshake(&self) -> bool {
+        matches!(self, Task::TlsHandshake(_))
+    }
+
+    fn tls_handshake(step: Box<io::HandshakeStep>) -> Option<Task> {
+        Some(Task::TlsHandshake(step))
+    }
+
+    fn completed_tls_handshake(outcome: TaskOutcome) -> Option<Box<io::HandshakeStep>> {
+        match outcome {
+            TaskOutcome::TlsHandshake(step) => Some(step),
+            _ => None,
+        }
+    }
+
     fn run(self, disk: &dyn Disk) -> TaskOutcome {
         use TaskOutcome::*;
         match self {
             Task::Load(load) => Loaded(Box::new(load.run(disk))),
+            Task::SwapAndLoad(swap) => Loaded(Box::new(swap.run(disk))),
             Task::OpenNext { directory, base } => Opened(files::open_next(disk, &directory, base)),
             Task::Seal(seal) => Finished(files::seal(
                 disk,
@@ -398,6 +430,7 @@ impl io::Task for Task {
             Task::MeasureSpace { directories } => {
                 Space(directories.iter().map(|path| disk.space(path)).collect())
             }
+            Task::TlsHandshake(step) => TlsHandshake(step.run()),
             Task::Resolve { host, port } => Resolved(disk.resolve(&host, port)),
             Task::Convert(conversion) => Converted(Box::new(conversion.run())),
             Task::Sift(range) => Sifted(files::sift(disk, &range)),

@@ -32,6 +32,12 @@ pub fn pin(core: usize) -> bool {
     core_affinity::set_for_current(core_affinity::CoreId { id: core })
 }
 
+/// Gives the calling thread about a tenth of a core that a shard also wants.
+pub(super) fn lower_priority() {
+    // SAFETY: takes no pointer. On Linux it affects only the calling thread, and raising the value cannot fail.
+    unsafe { libc::nice(10) };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

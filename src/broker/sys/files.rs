@@ -281,6 +281,10 @@ fn reaper() -> Arc<Reaper> {
             let started = std::thread::Builder::new()
                 .name("reaper".into())
                 .spawn(move || {
+                    // It can start before the broker blocks these, and one that it received would kill the process.
+                    super::signals::stop_signals()
+                        .thread_block()
+                        .expect("the signals are valid");
                     for closing in queue {
                         match closing {
                             Closing::Descriptor(number) => close_descriptor(number),

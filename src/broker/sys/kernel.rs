@@ -372,6 +372,13 @@ impl<T: Task> Kernel<T> {
         );
     }
 
+    /// Submits what waits for the next [`Kernel::poll`], so that woken shards work while this one does.
+    pub(crate) fn flush(&mut self) {
+        if !self.ring.submission().is_empty() {
+            self.enter(0, None);
+        }
+    }
+
     /// Operations whose completion has not been reaped yet, tasks not counted; the kernel's own
     /// included.
     pub fn in_flight(&self) -> usize {

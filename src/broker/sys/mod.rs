@@ -41,6 +41,8 @@ pub mod signals;
 mod socket;
 mod socket_poll;
 mod tasks;
+mod tls;
+pub(crate) mod topology;
 mod waker;
 
 pub use append::AppendMode;
@@ -52,7 +54,10 @@ pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;
 pub use socket::{connect_with_default_buffers as connect, listen, local_address};
+pub(crate) use tasks::PoolSizes;
 pub use tasks::TaskThreads;
+pub(crate) use tls::schedule_key_update;
+pub use topology::shard_cpu_order;
 pub use waker::Waker;
 
 #[cfg(test)]

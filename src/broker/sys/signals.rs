@@ -39,7 +39,7 @@ pub fn on_stop(mut stop: impl FnMut(&'static str) + Send + 'static) -> Result<()
     Ok(())
 }
 
-fn stop_signals() -> SigSet {
+pub(super) fn stop_signals() -> SigSet {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGTERM);
     signals.add(Signal::SIGINT);

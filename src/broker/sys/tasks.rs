@@ -3,6 +3,7 @@
 //! A task's result goes into the submitting kernel's queue, and its waker wakes that kernel. The queues have no
 //! bound of their own: a shard has one task in flight per thing it waits for.
 
+use super::topology::restrict_to;
 use super::waker::Waker;
 use crate::io::{Disk, Task, Token};
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -11,6 +12,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+/// The name of the threads for TLS handshakes, which yield the processor to the shards.
+const HANDSHAKES: &str = "tls";
+
 /// A few named threads that run tasks for all kernels. Dropping it finishes what was submitted and
 /// joins them; what is submitted later never completes.
 pub struct TaskThreads<T: Task> {
@@ -18,12 +22,32 @@ pub struct TaskThreads<T: Task> {
     threads: Vec<JoinHandle<()>>,
 }
 
+/// The threads of each pool.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PoolSizes {
+    /// Compression and validation.
+    pub(crate) cpu: usize,
+    /// Disk work that requests wait for.
+    pub(crate) disk: usize,
+    /// Disk work in the background.
+    pub(crate) bulk: usize,
+    /// The metadata log.
+    pub(crate) control: usize,
+    /// Host names.
+    pub(crate) lookup: usize,
+    /// TLS handshakes.
+    pub(crate) handshake: usize,
+}
+
 /// Where kernels put tasks. Those that appends or answers wait for have threads of their own, because a sync
 /// of a whole segment takes as long as the disk needs.
 pub(super) struct Queues<T: Task> {
+    cpu: Sender<Job<T>>,
+    control: Sender<Job<T>>,
     awaited: Sender<Job<T>>,
     other: Sender<Job<T>>,
     lookups: Sender<Job<T>>,
+    handshakes: Sender<Job<T>>,
 }
 
 impl<T: Task> Queues<T> {
@@ -31,8 +55,11 @@ impl<T: Task> Queues<T> {
     /// process ends; nobody waits for it then.
     pub(super) fn send(&self, job: Job<T>) {
         let queue = match &job {
+            Job::Run { task, .. } if task.is_cpu_bound() => &self.cpu,
+            Job::Run { task, .. } if task.is_control() => &self.control,
             Job::Run { task, .. } if task.is_awaited() => &self.awaited,
             Job::Run { task, .. } if task.is_name_lookup() => &self.lookups,
+            Job::Run { task, .. } if task.is_handshake() => &self.handshakes,
             _ => &self.other,
         };
         let _ = queue.send(job);
@@ -42,9 +69,12 @@ impl<T: Task> Queues<T> {
 impl<T: Task> Clone for Queues<T> {
     fn clone(&self) -> Queues<T> {
         Queues {
+            cpu: self.cpu.clone(),
+            control: self.control.clone(),
             awaited: self.awaited.clone(),
             other: self.other.clone(),
             lookups: self.lookups.clone(),
+            handshakes: self.handshakes.clone(),
         }
     }
 }
@@ -66,28 +96,61 @@ pub(super) enum Job<T: Task> {
 impl<T: Task> TaskThreads<T> {
     /// Starts `count` threads (at least one) of each kind that run tasks on `disk`.
     pub fn start(count: usize, disk: Arc<dyn Disk>) -> Result<TaskThreads<T>> {
+        let sizes = PoolSizes {
+            cpu: count,
+            disk: count,
+            bulk: count,
+            control: count,
+            lookup: count,
+            handshake: count,
+        };
+        TaskThreads::with_sizes(sizes, &[], &disk)
+    }
+
+    /// Starts pools of at least one thread each, on `cpus` unless that is empty.
+    pub(crate) fn with_sizes(
+        sizes: PoolSizes,
+        cpus: &[usize],
+        disk: &Arc<dyn Disk>,
+    ) -> Result<TaskThreads<T>> {
+        let (cpu, cpu_queue) = unbounded();
+        let (control, control_queue) = unbounded();
         let (awaited, awaited_queue) = unbounded();
         let (other, other_queue) = unbounded();
         let (lookups, lookup_queue) = unbounded();
+        let (handshakes, handshake_queue) = unbounded();
         let mut all = TaskThreads {
             queues: Queues {
+                cpu,
+                control,
                 awaited,
                 other,
                 lookups,
+                handshakes,
             },
             threads: Vec::new(),
         };
-        for (kind, queue) in [
-            ("task", awaited_queue),
-            ("bulk", other_queue),
-            ("lookup", lookup_queue),
+        for (kind, count, queue) in [
+            ("cpu", sizes.cpu, cpu_queue),
+            ("control", sizes.control, control_queue),
+            ("task", sizes.disk, awaited_queue),
+            ("bulk", sizes.bulk, other_queue),
+            ("lookup", sizes.lookup, lookup_queue),
+            (HANDSHAKES, sizes.handshake, handshake_queue),
         ] {
             for number in 0..count.max(1) {
                 let queue = queue.clone();
                 let disk = disk.clone();
+                let cpus = cpus.to_vec();
                 let thread = std::thread::Builder::new()
                     .name(format!("{kind}-{number}"))
-                    .spawn(move || work(&queue, &*disk))?;
+                    .spawn(move || {
+                        restrict_to(&cpus);
+                        if kind == HANDSHAKES {
+                            super::cpu::lower_priority();
+                        }
+                        work(&queue, &*disk);
+                    })?;
                 all.threads.push(thread);
             }
         }
@@ -104,9 +167,12 @@ impl<T: Task> Drop for TaskThreads<T> {
         for _ in &self.threads {
             // One for each thread of each kind, and some that nobody takes. Fails only if all threads
             // are gone already.
+            let _ = self.queues.cpu.send(Job::Stop);
+            let _ = self.queues.control.send(Job::Stop);
             let _ = self.queues.awaited.send(Job::Stop);
             let _ = self.queues.other.send(Job::Stop);
             let _ = self.queues.lookups.send(Job::Stop);
+            let _ = self.queues.handshakes.send(Job::Stop);
         }
         for thread in self.threads.drain(..) {
             let _ = thread.join();

@@ -1,11 +1,11 @@
 //! Requests to one address, for commands that cannot rely on the cluster's metadata.
 
-use super::connection::Connection;
 use super::{Connect, Reply};
 use crate::failure::Failure;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use millstream::wire::Body;
+use millstream_client::blocking::Connection;
 
 /// `--bootstrap-server` without its default, where some unrelated broker may listen.
 pub(crate) struct NamedServers(pub(crate) Vec<String>);
@@ -41,7 +41,7 @@ pub(crate) struct Direct(Connection);
 
 impl Direct {
     pub(crate) fn open(options: &Connect, address: &str) -> Result<Direct, Failure> {
-        Connection::open(address, &options.client_id, options.timeout).map(Direct)
+        Ok(Direct(Connection::open(&options.config()?, address)?))
     }
 
     pub(crate) fn call<'a, Q: Body<'a>>(
@@ -50,6 +50,6 @@ impl Direct {
         request: &Q,
     ) -> Result<Reply, Failure> {
         self.0.send_as(version, request)?;
-        self.0.receive(Q::KEY, version)
+        Ok(Reply(self.0.receive()?))
     }
 }

@@ -7,27 +7,30 @@ mod connection;
 mod direct;
 pub(super) mod groups;
 mod offsets;
+mod properties;
 mod times;
 mod topics;
 
 pub(super) use connection::{Deadline, Reply};
 pub(super) use direct::{Direct, NamedServers};
 pub(super) use groups::{Committer, Group, GroupMember, Part, Parts, unknown_group};
+pub(super) use millstream_client::NEWEST;
 pub(super) use offsets::{At, OffsetAt, is_stale};
 pub(super) use topics::{TopicState, unknown};
 
 use super::failure::Failure;
 use clap::Args;
-use connection::Connection;
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
 use millstream::wire::{
     ApiKey, Body, DescribeClusterRequest, DescribeClusterResponse, MetadataResponse,
 };
+use millstream_client::blocking::Connection;
+use millstream_client::{Config, Error};
+use properties::CommandConfig;
 use std::time::Duration;
 
-/// No bound on a version beyond what both sides have.
-pub(super) const NEWEST: i16 = i16::MAX;
+const DEFAULT_CLIENT_ID: &str = "millstream";
 
 /// How the cluster is found, and how results are shown.
 #[derive(Args, Clone, Debug)]
@@ -49,13 +52,37 @@ pub(super) struct Connect {
     #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = seconds, global = true)]
     pub(super) timeout: Duration,
 
-    /// What to call ourselves, for the broker's logs and quotas.
-    #[arg(long, default_value = "millstream", value_name = "NAME", global = true)]
-    client_id: String,
+    /// What to call ourselves, for the broker's logs and quotas [default: client.id of --command-config, or millstream].
+    #[arg(long, value_name = "NAME", global = true)]
+    pub(super) client_id: Option<String>,
+
+    /// A Kafka client's properties file, for TLS and SASL: security.protocol, ssl.* and sasl.*.
+    #[arg(long, env = "MILLSTREAM_COMMAND_CONFIG", value_name = "FILE", value_parser = CommandConfig::read, global = true)]
+    pub(super) command_config: Option<CommandConfig>,
 
     /// Print JSON, for programs.
     #[arg(long, global = true)]
     pub(super) json: bool,
+}
+
+impl Connect {
+    /// A property of `--command-config`.
+    pub(super) fn property(&self, name: &str) -> Option<String> {
+        self.command_config.as_ref()?.properties.get(name).cloned()
+    }
+
+    fn config(&self) -> Result<Config, Failure> {
+        let client_id = self
+            .client_id
+            .clone()
+            .or_else(|| self.property("client.id"));
+        let security = self.command_config.as_ref().map(CommandConfig::security);
+        Ok(Config {
+            client_id: client_id.unwrap_or_else(|| DEFAULT_CLIENT_ID.to_owned()),
+            timeout: self.timeout,
+            security: security.transpose()?.unwrap_or_default(),
+        })
+    }
 }
 
 /// Which broker a request goes to.
@@ -84,8 +111,6 @@ pub(super) struct Client {
 /// A request that was sent, and whose answer is awaited.
 pub(super) struct Sent {
     address: String,
-    key: ApiKey,
-    version: i16,
 }
 
 impl Client {
@@ -107,6 +132,11 @@ impl Client {
             controller: self.controller,
             ..Client::new(&self.options)
         }
+    }
+
+    /// The options that it was created with.
+    pub(super) fn options(&self) -> &Connect {
+        &self.options
     }
 
     /// How long a request may take.
@@ -135,12 +165,8 @@ impl Client {
         let address = self.reach(to)?;
         let connection = self.connections.get_mut(&address).expect("just reached");
         match connection.send(request, cap) {
-            Ok(version) => Ok(Sent {
-                address,
-                key: Q::KEY,
-                version,
-            }),
-            Err(failure) => Err(self.drop_broken(&address, failure)),
+            Ok(()) => Ok(Sent { address }),
+            Err(error) => Err(self.drop_broken(&address, error)),
         }
     }
 
@@ -150,16 +176,17 @@ impl Client {
         let connection = connection.ok_or_else(|| {
             Failure::connection(format!("the connection to {} is gone", sent.address))
         })?;
-        match connection.receive(sent.key, sent.version) {
-            Ok(reply) => Ok(reply),
-            Err(failure) => Err(self.drop_broken(&sent.address, failure)),
+        match connection.receive() {
+            Ok(reply) => Ok(Reply(reply)),
+            Err(error) => Err(self.drop_broken(&sent.address, error)),
         }
     }
 
     /// The versions of each API that a broker serves.
     pub(super) fn apis(&mut self, to: To) -> Result<SortedMap<i16, (i16, i16)>, Failure> {
         let address = self.reach(to)?;
-        Ok(self.connections[&address].apis().clone())
+        let versions = self.connections[&address].versions().iter();
+        Ok(versions.map(|(key, range)| (key.0, range)).collect())
     }
 
     /// The newest version of a request that both sides have.
@@ -171,7 +198,7 @@ impl Client {
     /// Whether a broker serves an API.
     pub(super) fn serves(&mut self, to: To, key: ApiKey) -> Result<bool, Failure> {
         let address = self.reach(to)?;
-        Ok(self.connections[&address].apis().contains_key(&key.0))
+        Ok(self.connections[&address].versions().get(key).is_some())
     }
 
     /// The live brokers, ascending.
@@ -247,15 +274,15 @@ impl Client {
     }
 
     fn open(&self, address: &str) -> Result<Connection, Failure> {
-        Connection::open(address, &self.options.client_id, self.options.timeout)
+        Ok(Connection::open(&self.options.config()?, address)?)
     }
 
     /// A connection that failed is of no use any more.
-    fn drop_broken(&mut self, address: &str, failure: Failure) -> Failure {
-        if failure.is_connection() {
+    fn drop_broken(&mut self, address: &str, error: Error) -> Failure {
+        if !matches!(error, Error::Unsupported(_) | Error::Protocol(_)) {
             self.connections.remove(address);
         }
-        failure
+        error.into()
     }
 
     /// Takes note of the brokers.

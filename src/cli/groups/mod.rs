@@ -71,7 +71,7 @@ impl Chosen {
 }
 
 /// Partitions of topics as Kafka's tool writes them: `orders:0,1;payments:2`; a dash if there are none.
-fn parts_text(parts: &Parts) -> String {
+pub(super) fn parts_text(parts: &Parts) -> String {
     let topics = parts.iter().filter(|(_, indexes)| !indexes.is_empty());
     let topics: Vec<String> = topics
         .map(|(topic, indexes)| format!("{topic}:{}", numbers(indexes)))
@@ -83,7 +83,7 @@ fn parts_text(parts: &Parts) -> String {
 }
 
 /// Partitions by topic as JSON: `{"orders": [0, 1]}`.
-fn parts_json(parts: &Parts) -> Value {
+pub(super) fn parts_json(parts: &Parts) -> Value {
     let topics = parts.iter();
     topics
         .map(|(topic, indexes)| (topic.clone(), json!(indexes)))

@@ -2,6 +2,7 @@
 //! topic want the same key in the same partition.
 
 use clap::ValueEnum;
+use millstream_client::partitioner::murmur2;
 
 /// How a partition is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -85,28 +86,6 @@ impl Chooser {
         self.random ^= self.random >> 27;
         self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 16
     }
-}
-
-/// Murmur2 with the seed that Kafka gives it.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const SEED: u32 = 0x9747_b28c;
-    const FACTOR: u32 = 0x5bd1_e995;
-    let mix = |word: u32| {
-        let word = word.wrapping_mul(FACTOR);
-        (word ^ word >> 24).wrapping_mul(FACTOR)
-    };
-    let mut hash = SEED ^ bytes.len() as u32;
-    let (words, rest) = bytes.as_chunks::<4>();
-    for word in words {
-        hash = hash.wrapping_mul(FACTOR) ^ mix(u32::from_le_bytes(*word));
-    }
-    if !rest.is_empty() {
-        let mut word = [0; 4];
-        word[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u32::from_le_bytes(word)).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ hash >> 13).wrapping_mul(FACTOR);
-    hash ^ hash >> 15
 }
 
 /// CRC-32 as zlib has it.

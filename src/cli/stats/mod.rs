@@ -75,6 +75,7 @@ pub(super) struct Stats {
 /// Whose figures are wanted.
 pub(crate) struct Wanted {
     address: Address,
+    access: page::Access,
     /// The cluster's id and the broker's, where they are known.
     identity: Option<(String, i32)>,
 }
@@ -82,7 +83,7 @@ pub(crate) struct Wanted {
 impl Stats {
     pub(super) fn run(self) -> Result<(), Failure> {
         let wanted = match &self.at {
-            Some(address) => Wanted::at(address),
+            Some(address) => Wanted::at(address, &self.connect)?,
             None => find(&mut Client::new(&self.connect), self.node.map(NodeId))?,
         };
         let mut before = self.look(&wanted)?;
@@ -153,23 +154,25 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER,
             resource_name: node.to_string().into(),
-            configuration_keys: Some(vec![NAME.into()]),
+            configuration_keys: Some(vec![NAME.into(), page::SSL_ENABLE.into()]),
         }],
         ..Default::default()
     };
     let described = client.call(To::Node(NodeId(node)), &request)?;
     let described: DescribeConfigsResponse<'_> = described.body()?;
-    let value = described
-        .results
-        .iter()
-        .flat_map(|result| &result.configs)
-        .find(|config| config.name == NAME)
-        .and_then(|config| config.value.as_deref());
-    let Some(value) = value else {
+    let value = |name: &str| {
+        described
+            .results
+            .iter()
+            .flat_map(|result| &result.configs)
+            .find(|config| config.name == name)
+            .and_then(|config| config.value.as_deref())
+    };
+    let Some(listener) = value(NAME) else {
         return Err(Failure::new(format!("broker {node} is not a Millstream"))
             .advise("Kafka's own tools read its JMX"));
     };
-    let mut address = Address::parse(value).ok_or_else(|| {
+    let mut address = Address::parse(listener).ok_or_else(|| {
         Failure::new(format!("broker {node} does not answer for its metrics"))
             .advise(format!("set {NAME} to host:port and start it again"))
     })?;
@@ -178,6 +181,11 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
     }
     Ok(Wanted {
         address,
+        access: page::Access::new(
+            client.options(),
+            value(page::SSL_ENABLE) == Some("true"),
+            &broker.host,
+        )?,
         identity: Some((cluster.cluster_id.to_string(), node)),
     })
 }
@@ -215,17 +223,18 @@ fn connected_broker(
 
 impl Wanted {
     /// The broker that answers there, whichever it is.
-    pub(crate) fn at(address: &Address) -> Wanted {
-        Wanted {
+    pub(crate) fn at(address: &Address, connect: &Connect) -> Result<Wanted, Failure> {
+        Ok(Wanted {
             address: address.clone(),
+            access: page::Access::new(connect, false, &address.host)?,
             identity: None,
-        }
+        })
     }
 
     /// Fetches a page of JSON, of the broker that is meant and no other.
     pub(crate) fn page(&self, path: &str, timeout: Duration) -> Result<Value, Failure> {
         let address = &self.address;
-        let document = page::get(address, path, timeout)?;
+        let document = page::get(address, &self.access, path, timeout)?;
         let cluster_id = document["cluster_id"].as_str();
         let node = document["node"].as_i64();
         let (Some(found_cluster), Some(found_node)) = (cluster_id, node) else {

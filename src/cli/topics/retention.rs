@@ -44,7 +44,7 @@ impl Retention {
             client.topic(topic, false)?;
         }
         let broker = match (&self.at, self.node) {
-            (Some(address), _) => Wanted::at(address),
+            (Some(address), _) => Wanted::at(address, connect)?,
             (None, Some(node)) => find(&mut client, Some(NodeId(node)))?,
             (None, None) => return self.run_on_cluster(&mut client, connect),
         };

@@ -5,6 +5,7 @@ use super::network::{cards, interrupts};
 use super::parse::{core_list, cores, status};
 use millstream::config::AppendMode;
 use millstream::sorted::SortedSet;
+use millstream::sys::shard_cpu_order;
 
 /// What the host may keep of the time in which the processors had work, %: more shows at p99.9.
 const STOLEN_PERCENT_MAX: f64 = 0.1;
@@ -18,10 +19,17 @@ pub(super) fn allowed(asked: &Asked) -> Result<SortedSet<usize>, Unknown> {
     }
 }
 
-/// The cores to which shards are pinned: as `serve` deals them, the lowest first.
+/// The cores to which `serve` pins the shards.
 fn shards_cores(asked: &Asked) -> Result<SortedSet<usize>, Unknown> {
     let shards = usize::from(asked.config.shards);
-    Ok(allowed(asked)?.into_iter().take(shards).collect())
+    let allowed: Vec<usize> = allowed(asked)?.into_iter().collect();
+    let path = |name: &str| format!("/sys/devices/system/cpu/{name}");
+    let order = shard_cpu_order(
+        &allowed,
+        &|name| asked.machine.read(&path(name)).ok(),
+        &|name| asked.machine.list(&path(name)),
+    );
+    Ok(order.into_iter().take(shards).collect())
 }
 
 pub(super) fn shards(asked: &Asked) -> Result<Vec<Finding>, Unknown> {

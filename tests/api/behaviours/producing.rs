@@ -190,7 +190,7 @@ fn behaviour_16_producer_state_never_expires_by_record_timestamp_or_transaction_
     broker.stop();
 }
 
-/// The coordinators' half, PRODUCER_FENCED (90), comes with transactions.
+/// The coordinators' half, PRODUCER_FENCED (90), is in `end_txn`.
 #[test]
 fn behaviour_17_the_produce_path_fences_an_older_epoch_with_invalid_producer_epoch() {
     let directory = Directory::new();

@@ -1,5 +1,4 @@
-//! Behaviours 9 to 11, 18, 20 and 30 where they are about transactions. Transactions are not served
-//! yet; a log in which Apache Kafka has left some is read as there.
+//! Behaviours 9 to 11, 18, 20 and 30 where they are about transactions.
 
 use super::left_behind::{self, marker, plain, time_of, transactional};
 use super::offsets::list;
@@ -8,6 +7,7 @@ use crate::client::{Client, FETCH, Fetched, PRODUCE, fetch_request, produce_requ
 use crate::records::{
     batch, batch_at, builder, changed, now_ms, put, seen, sequenced, values as all_values,
 };
+use crate::transactor::Transactor;
 use millstream::batch::{ATTRIBUTES, Codec, scan};
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::{
@@ -133,7 +133,7 @@ fn behaviour_10_aborted_transactions_are_told_to_read_committed_and_to_nobody_el
     check(&broker);
     // What is written behind the open transaction changes nothing before it.
     broker.client().append(&topic, 0, batch(&["g"]));
-    let mut client = broker.client();
+    let mut client = Transactor::new(&broker, "t").client;
     let late = fetch(&mut client, &topic, FETCH, 1, 6);
     assert_eq!(late.response.high_watermark, END + 1);
     assert_eq!(late.response.last_stable_offset, STABLE);
@@ -182,17 +182,16 @@ fn behaviour_11_min_bytes_of_read_committed_count_up_to_the_last_stable_offset()
     broker.stop();
 }
 
-/// The rest of InitProducerId for transactions comes with their coordinator.
 #[test]
 fn behaviour_18_transaction_timeout_ms_is_validated_against_transaction_max_timeout_ms() {
     let directory = Directory::new();
     let settings = ["num.shards=1", "transaction.max.timeout.ms=60000"];
     let broker = Broker::start(&directory, &settings);
-    let mut client = broker.client();
+    let mut client = Transactor::with_timeout(&broker, "t", 1).client;
     for version in versions(ApiKey::INIT_PRODUCER_ID) {
         for (timeout, expected) in [
-            (60_000, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-            (1, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
+            (60_000, ErrorCode::NONE),
+            (1, ErrorCode::NONE),
             (60_001, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
             (i32::MAX, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
             (0, ErrorCode::INVALID_TRANSACTION_TIMEOUT),
@@ -205,7 +204,7 @@ fn behaviour_18_transaction_timeout_ms_is_validated_against_transaction_max_time
             };
             let response: InitProducerIdResponse = client.call(version, &request);
             assert_eq!(response.error_code, expected, "{timeout}");
-            assert_eq!((response.producer_id, response.producer_epoch), (-1, -1));
+            assert_eq!(response.producer_id >= 0, expected.is_none());
             // Without a transaction there is nothing that could time out.
             request.transactional_id = None;
             let response: InitProducerIdResponse = client.call(version, &request);
@@ -247,8 +246,7 @@ fn behaviour_20_list_offsets_honours_the_isolation_level() {
     check(&Broker::start(&directory, &["num.shards=1"]));
 }
 
-/// With transactions come their coordinator's verification (KIP-890) and the epoch that each of them
-/// bumps. Until then no batch gets into a transaction at all, and none past one that is open.
+/// `transactional_produce` has the races between verification and markers.
 #[test]
 fn behaviour_30_late_or_reordered_requests_do_not_leak_into_a_transaction() {
     let directory = Directory::new();
@@ -270,16 +268,10 @@ fn behaviour_30_late_or_reordered_requests_do_not_leak_into_a_transaction() {
         partition.error_code
     };
     for version in 3..=PRODUCE {
-        // The next of the transaction that is open, of ones that have ended, and of a stranger.
-        for writer in [
-            (101, 0, 3),
-            (102, 0, 2),
-            (103, 0, 1),
-            (103, 1, 0),
-            (104, 0, 0),
-        ] {
+        // The next batch of transactions that have ended, and of a stranger.
+        for writer in [(102, 0, 2), (103, 0, 1), (103, 1, 0), (104, 0, 0)] {
             let error = send(Some("t"), late(writer), version);
-            assert_eq!(error, ErrorCode::INVALID_TXN_STATE, "{writer:?}");
+            assert_eq!(error, ErrorCode::INVALID_PRODUCER_ID_MAPPING, "{writer:?}");
             let error = send(None, late(writer), version);
             assert_eq!(error, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
         }

@@ -10,9 +10,12 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
+import java.util.regex.MatchResult;
+import java.util.regex.Pattern;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
@@ -26,13 +29,16 @@ import org.apache.kafka.common.utils.internals.Exit;
  * side0, side1 and so on, by which brokers of one cluster get topics of their own; a line that
  * begins with # says something to people. The tool gets the broker's address without being told. `file NAME TEXT`
  * writes a file into the broker's directory; `pause MILLISECONDS` lets a cluster come to rest; `admin` and `produce` are those of Gui, whose members stay from `admin join` to `admin leave`.
+ * The id and the secret of the delegation token that was printed last replace @TOKEN@ and @HMAC@.
  */
 public final class Tools {
     private static final String TOOLS = "org.apache.kafka.tools.";
     /** The main class of each tool, and whether the broker's address comes before its arguments, after, or not at all. */
     private static final Map<String, String[]> MAINS = Map.ofEntries(
         tool("topics", TOOLS + "TopicCommand", "after"),
+        tool("acls", TOOLS + "AclCommand", "after"),
         tool("configs", TOOLS + "ConfigCommand", "after"),
+        tool("delegation-tokens", TOOLS + "DelegationTokenCommand", "after"),
         tool("get-offsets", TOOLS + "GetOffsetShell", "after"),
         tool("delete-records", TOOLS + "DeleteRecordsCommand", "after"),
         tool("log-dirs", TOOLS + "LogDirsCommand", "after"),
@@ -53,6 +59,7 @@ public final class Tools {
         tool("verifiable-consumer", TOOLS + "VerifiableConsumer", "after"),
         tool("admin", "Gui", "before"),
         tool("produce", "Gui", "before"));
+    private static final Pattern TOKEN = Pattern.compile("(?m)^(\\S{22}) (\\S{86}==) ");
     private static final int SECONDS_MAX = 15;
 
     private static final PrintStream REAL_OUT = System.out;
@@ -124,6 +131,7 @@ public final class Tools {
 
         Path directory = Files.createDirectories(Path.of(args[1]));
         int number = 0;
+        Map<Integer, MatchResult> tokens = new HashMap<>();
         for (String line : Files.readAllLines(Path.of(args[0]))) {
             if (line.isBlank() || line.startsWith("#")) continue;
             number += 1;
@@ -133,11 +141,15 @@ public final class Tools {
                 String[] broker = args[side].split("=", 3);
                 long began = System.nanoTime();
                 String told = line.replace("@BROKER@", broker[1]).replace("@DIR@", broker[2]).replace("@SIDE@", "side" + (side - 2));
+                MatchResult token = tokens.get(side);
+                if (token != null) told = told.replace("@TOKEN@", token.group(1)).replace("@HMAC@", token.group(2));
                 run(split(told), broker[1], broker[2]);
                 out.end();
                 err.end();
                 times.append(String.format("%6d ", TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began)));
-                Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), Captured.taken() + "status " + status + "\n");
+                String printed = Captured.taken();
+                tokens.put(side, TOKEN.matcher(printed).results().findFirst().orElse(token));
+                Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), printed + "status " + status + "\n");
             }
             REAL_OUT.printf("%s ms  %03d %s%n", times, number, line);
         }

@@ -11,6 +11,7 @@ import json
 import os
 import re
 import sys
+from datetime import datetime
 from pathlib import Path
 
 
@@ -33,12 +34,22 @@ def normal(text, command):
             line = f"{figures[2]} MB, {figures[4]} records"
         if command.startswith("consumer-groups --delete "):
             line = re.sub(r"\('[^']*'(, '[^']*')+\)", lambda m: "(" + ", ".join(sorted(m[0][1:-1].split(", "))) + ")", line)
+        if command.startswith("delegation-tokens "):
+            line = re.sub(r"[\w+/]{86}==", "HMAC", re.sub(r"\d{4}-\d\d-\d\dT\d\d:\d\d", hours_from_now, line))
         if command.startswith("log-dirs ") and line.startswith("{"):
             line = in_order(json.loads(line))
         for pattern, to in RULES:
             line = re.sub(pattern, to, line)
         lines.append(line.rstrip())
+    if command.startswith("acls "):
+        # Resources and their entries come in the order of hash maps.
+        blocks = re.split(r"\n(?!\s+\()", "\n".join(lines))
+        return sorted(" ".join(sorted(map(str.strip, block.splitlines()), reverse=True)) for block in blocks)
     return sorted(lines) if re.match(IN_NO_ORDER, command) else lines
+
+
+def hours_from_now(time):
+    return f"NOW+{round((datetime.fromisoformat(time[0]) - datetime.now()).total_seconds() / 3600)}h"
 
 
 def in_order(sizes):

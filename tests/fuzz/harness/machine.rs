@@ -74,6 +74,7 @@ impl Machine {
         ];
         all.extend(settings);
         let config = Arc::new(BrokerConfig::of(&all).expect("good settings"));
+        config.load_security()?;
         let mut machine = Machine {
             disk,
             workers: Vec::new(),
@@ -160,6 +161,11 @@ impl Machine {
                 return;
             }
         }
+    }
+
+    /// Moves the clock forward.
+    pub fn advance(&mut self, duration_us: u64) {
+        self.now_us += duration_us;
     }
 
     /// Stops the broker in order; returns its files.

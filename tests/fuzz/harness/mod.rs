@@ -11,11 +11,15 @@ mod connection;
 pub mod disk;
 mod groups;
 mod input;
+mod jaas;
+mod key_stores;
 mod logs;
 pub mod machine;
 mod make;
+mod mapping_rules;
 mod messages;
 mod metadata_log;
+mod sasl;
 mod settings;
 mod start;
 mod state_files;
@@ -62,6 +66,10 @@ targets! {
     groups,
     start,
     settings,
+    sasl,
+    jaas,
+    key_stores,
+    mapping_rules,
     command_line,
 }
 

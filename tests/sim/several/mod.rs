@@ -57,6 +57,7 @@ mod producer;
 mod promises;
 mod replicas;
 mod stored;
+mod transactions;
 
 use crate::runs::{
     Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,

@@ -133,12 +133,13 @@ impl Plan {
         let duplicated =
             has(Theme::Duplicates).then(|| random.between(1, brokers.end as u64 - 1) as usize);
         let count = brokers.end + usize::from(duplicated.is_some());
+        const SHARDS: [u16; 14] = [1, 1, 1, 1, 2, 2, 2, 2, 3, 3, 3, 3, 7, 16];
         let machines = (0..count).map(|_| {
             let clock = Clock {
                 monotonic_us: random.below(1_000_000_000),
                 wall_ms: random.below(20_000) as i64 - 10_000,
             };
-            (random.between(1, 3) as u16, clock)
+            (SHARDS[random.below(SHARDS.len() as u64) as usize], clock)
         });
         let mut plan = Plan {
             seed,
@@ -210,8 +211,7 @@ fn owned_topic(name: &'static str, plan: &Plan, random: &mut Random) -> OwnedTop
         ),
         (
             "unclean.leader.election.enable",
-            // With this setting a restored replica may keep deleted keys. The operator still requests such elections.
-            (is_unclean && random.one_in(2) && name != COMPACTED).to_string(),
+            (is_unclean && random.one_in(2)).to_string(),
         ),
     ];
     if random.one_in(8) {

@@ -18,7 +18,7 @@ pub struct Stored {
     pub epoch: i32,
     /// Its key.
     pub key: Option<u64>,
-    /// Its value; `None` for a tombstone.
+    /// Its value; `None` for a tombstone and for what brokers write.
     pub id: Option<RecordId>,
 }
 
@@ -54,6 +54,7 @@ pub fn read(disk: &SimDisk, log: &LogReport) -> Vec<Stored> {
     for (position, header) in scan(&bytes) {
         let batch = &bytes[position..position + header.size()];
         verify(batch).unwrap_or_else(|fault| panic!("{}: {fault:?} {header:?}", log.topic));
+        let is_from_client = !header.is_control() && !log.topic.starts_with("__");
         stored.extend(records(&batch[HEADER_BYTES..]).map(|record| {
             let record = record.expect("a valid record");
             let key = record.key.and_then(|key| key.try_into().ok());
@@ -61,7 +62,7 @@ pub fn read(disk: &SimDisk, log: &LogReport) -> Vec<Stored> {
                 offset: header.base_offset.0 + i64::from(record.offset_delta),
                 epoch: header.leader_epoch.0,
                 key: key.map(u64::from_be_bytes),
-                id: record.value.map(identify),
+                id: record.value.filter(|_| is_from_client).map(identify),
             }
         }));
     }

@@ -1,6 +1,7 @@
 //! Fetch: asks all owners at once, waits for enough bytes, answers in the order of the request.
 //!
-//! A fetch that finds too little watches the high watermarks of its partitions. Each owner tells it
+//! A fetch within a session reads only the partitions that have changed ([`incremental`]). Any other
+//! fetch that finds too little watches the high watermarks of its partitions. Each owner tells it
 //! once when its share has grown; then it asks all owners again. What goes out is decided here: at
 //! most `max_bytes` over all partitions, but never less than the first batch of the first partition
 //! that has any (KIP-74); a later partition whose first batch does not fit any more, or is larger than
@@ -9,9 +10,10 @@
 //! A follower is sent so much a second of throttled partitions (KIP-73). When that is used up, those in which it is out
 //! of sync are answered as if they had nothing new; a fetch that waits for nothing else asks again when there is room.
 //!
-//! An unknown partition does not end the wait for the others: its client would ask again without a pause, for
-//! as long as it names that partition. What goes wrong with a known one is answered at once.
+//! An unknown or unauthorized partition does not end the wait for the others: its client would ask again without a
+//! pause, for as long as it names that partition. Any other error is answered at once.
 
+mod incremental;
 mod session;
 pub(super) mod single_partition;
 
@@ -27,6 +29,7 @@ use crate::log::Isolation;
 use crate::metadata::Image;
 use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
+use crate::security::{Operation, ResourceType};
 use crate::shard::{
     Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, replication_progress,
 };
@@ -37,11 +40,15 @@ use crate::wire::{
     FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
     FetchTopicResponse, Records,
 };
-use session::{FINAL_EPOCH, INITIAL_EPOCH, Key, Wanted};
+use incremental::SessionPart;
+use session::{FINAL_EPOCH, INITIAL_EPOCH, Key, Undo, Wanted};
 use std::sync::Arc;
 
 /// The first version whose answers name leaders.
 const LEADERS_FROM: i16 = 16;
+
+/// The first version whose clients know KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR_FROM: i16 = 6;
 
 /// A fetch that waits.
 pub struct Fetch {
@@ -52,6 +59,7 @@ pub struct Fetch {
     isolation: Isolation,
     replicas: Replicas,
     follower: Option<Follower>,
+    access: Access,
     began_us: u64,
     deadline_us: u64,
     session_id: i32,
@@ -80,11 +88,21 @@ struct Follower {
     has_told: bool,
 }
 
+/// The topics that a request may read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// A consumer needs READ on each.
+    PerTopic,
+    /// A replica with CLUSTER_ACTION.
+    All,
+    /// A client that names a replica id without CLUSTER_ACTION.
+    Denied,
+}
+
 /// An answer whose bytes are being counted.
 struct Charging {
     reply: Reply,
-    /// The session as it was before it was told of the answer.
-    session: Option<FetchSession>,
+    undo: Vec<Undo>,
 }
 
 struct FetchPart {
@@ -95,6 +113,7 @@ struct FetchPart {
     result: Option<ReadResult>,
     /// There may be records, which are not sent before there is room for them in the throttle.
     is_held_back: bool,
+    session: SessionPart,
 }
 
 pub(super) fn begin(
@@ -104,7 +123,12 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: FetchRequest<'_> = head.decode(&frame)?;
     let replica = request.replica_id.max(request.replica_state.replica_id);
-    let follower = (replica >= 0).then_some(Follower {
+    let access = match replica {
+        ..0 => Access::PerTopic,
+        _ if context.authorize_cluster(Operation::ClusterAction).is_ok() => Access::All,
+        _ => Access::Denied,
+    };
+    let follower = (access == Access::All).then_some(Follower {
         id: NodeId(replica),
         broker_epoch: request.replica_state.replica_epoch,
         has_told: false,
@@ -146,11 +170,12 @@ pub(super) fn begin(
         .into_iter()
         .enumerate()
         .map(|(at, (key, wanted))| FetchPart {
-            target: target(context, head, at as u32, &key, wanted, bytes_max),
+            target: target(context, head, access, at as u32, &key, wanted, bytes_max),
             replica: (LeaderEpoch(wanted.last_epoch), Offset(wanted.log_start)),
             key,
             result: None,
             is_held_back: false,
+            session: SessionPart::default(),
         });
     let parts = parts.collect();
     let terms = Terms {
@@ -162,6 +187,7 @@ pub(super) fn begin(
             rack => Replicas::InRack(rack.into()),
         },
         follower,
+        access,
         bytes_max,
         min_bytes: request.min_bytes,
         max_wait_ms: request.max_wait_ms,
@@ -210,6 +236,7 @@ struct Terms {
     isolation: Isolation,
     replicas: Replicas,
     follower: Option<Follower>,
+    access: Access,
     /// Bytes to answer at most, but for a first batch that is larger.
     bytes_max: u64,
     min_bytes: i32,
@@ -230,6 +257,7 @@ impl Terms {
             isolation: self.isolation,
             replicas: self.replicas,
             follower: self.follower,
+            access: self.access,
             began_us: context.now.monotonic_us,
             deadline_us: context.now.monotonic_us + max_wait_us,
             session_id: self.session_id,
@@ -242,7 +270,11 @@ impl Terms {
             sent: None,
             throttled: 0,
         });
-        fetch.ask(context);
+        if fetch.has_session() {
+            fetch.begin_in_session(context);
+        } else {
+            fetch.ask(context);
+        }
         fetch.progress(context)
     }
 }
@@ -301,7 +333,7 @@ fn name_of(image: &Image, head: &Head, name: &str, id: Uuid) -> Arc<str> {
 }
 
 /// Opens, continues or closes the fetch session; returns its id, whether the answer is incremental,
-/// and all that is to be fetched.
+/// and the partitions to fetch outside of a session.
 #[allow(clippy::type_complexity)]
 fn enter_session(
     context: &mut Context<'_>,
@@ -326,9 +358,9 @@ fn enter_session(
                 return Ok((0, false, wanted));
             }
             let id = session.next_fetch_session_id();
-            let open = FetchSession::open(id, head.version, wanted.iter().cloned());
+            let open = FetchSession::open(id, head.version, wanted);
             session.fetch_session = Some(open);
-            Ok((id, false, wanted))
+            Ok((id, false, Few::new()))
         }
         epoch => {
             let open = session
@@ -336,7 +368,7 @@ fn enter_session(
                 .as_mut()
                 .ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
             open.advance(request.session_id, epoch, head.version)?;
-            if open.len() + wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX {
+            if !open.has_room_for(wanted.len()) {
                 // The client opens another one, which will be served without a session.
                 session.fetch_session = None;
                 return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
@@ -355,11 +387,7 @@ fn enter_session(
                 session.fetch_session = None;
                 return Ok((0, false, wanted));
             }
-            let all = open
-                .wanted()
-                .map(|(key, wanted)| (key.clone(), wanted))
-                .collect();
-            Ok((open.id(), true, all))
+            Ok((open.id(), true, Few::new()))
         }
     }
 }
@@ -367,6 +395,7 @@ fn enter_session(
 fn target(
     context: &Context<'_>,
     head: &Head,
+    access: Access,
     index: u32,
     key: &Key,
     wanted: Wanted,
@@ -376,12 +405,22 @@ fn target(
         13.. => context
             .image
             .topic_by_id(key.topic_id)
-            .ok_or_else(|| error_of_unknown_id(context.image, key))?,
+            .ok_or_else(|| error_of_unknown_id(context.image, key)),
         _ => context
             .image
             .topic(&key.topic)
-            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?,
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
     };
+    match (access, topic) {
+        (Access::Denied, _) => return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
+        (Access::All, _) | (Access::PerTopic, Err(ErrorCode::UNKNOWN_TOPIC_ID)) => {}
+        (Access::PerTopic, Ok(topic)) => context.authorize_topic(Operation::Read, topic)?,
+        // An unauthorized client does not learn whether the name exists.
+        (Access::PerTopic, Err(_)) => {
+            context.authorize(Operation::Read, ResourceType::Topic, &key.topic)?
+        }
+    }
+    let topic = topic?;
     Ok(ReadPart {
         index,
         partition: partition_of(topic, key.partition)?,
@@ -415,7 +454,11 @@ impl Fetch {
             Event::Answer(Answer::Read(parts)) => {
                 self.missing -= 1;
                 for (index, result) in parts {
-                    self.parts[index as usize].take(result, context.image);
+                    if self.has_session() {
+                        self.take_session_result(context, index, result);
+                    } else {
+                        self.parts[index as usize].take(result, context.image);
+                    }
                 }
                 if self.follower.is_some() {
                     self.hold_back(context);
@@ -475,6 +518,9 @@ impl Fetch {
     fn ask(&mut self, context: &mut Context<'_>) {
         self.unwatch(context);
         self.moved = false;
+        if self.has_session() {
+            return self.refresh(context);
+        }
         if let Some(follower) = &mut self.follower
             && !std::mem::replace(&mut follower.has_told, true)
         {
@@ -520,9 +566,26 @@ impl Fetch {
     }
 
     fn progress(mut self: Box<Self>, context: &mut Context<'_>) -> Progress {
-        if self.missing > 0 {
-            return Progress::Wait(Pending::Fetch(self));
+        while self.missing == 0 {
+            let Some(bytes) = self.lacking_bytes(context) else {
+                return self.charge(context);
+            };
+            if self.has_session() {
+                if self.wait_in_session(context, bytes) {
+                    break;
+                }
+            } else if !self.moved {
+                self.watch(context, bytes);
+                break;
+            }
+            self.ask(context);
         }
+        Progress::Wait(Pending::Fetch(self))
+    }
+
+    /// The bytes to wait for, or `None` if the response is due.
+    #[inline]
+    fn lacking_bytes(&self, context: &mut Context<'_>) -> Option<u64> {
         let has_failed = self.parts.iter().any(FetchPart::has_failed);
         let is_sent_away = self.parts.iter().any(FetchPart::is_sent_away);
         let is_any_known = self.parts.iter().any(|part| !part.is_unknown());
@@ -530,21 +593,13 @@ impl Fetch {
         // What lies in a closed segment goes out by itself: no more will come there.
         let sealed = self.parts.iter().any(FetchPart::is_sealed);
         let enough = sealed || bytes.min(self.bytes_max) >= self.bytes_min.min(self.bytes_max);
-        if self.is_late
+        let is_due = self.is_late
             || has_failed
             || is_sent_away
             || enough
-            || !is_any_known
-            || self.owes_high_watermark(context)
-        {
-            return self.charge(context);
-        }
-        if self.moved {
-            self.ask(context);
-            return Progress::Wait(Pending::Fetch(self));
-        }
-        self.watch(context, self.bytes_min - bytes);
-        Progress::Wait(Pending::Fetch(self))
+            || !(is_any_known || self.has_idle_partitions(context))
+            || self.owes_high_watermark(context);
+        (!is_due).then(|| self.bytes_min.min(self.bytes_max) - bytes)
     }
 
     /// Whether this is a follower's fetch and consumers read from followers, which serve only what they know to be
@@ -561,7 +616,10 @@ impl Fetch {
                 session.id() == self.session_id
                     && self.parts.iter().any(|part| {
                         !part.is_held_back
-                            && session.lacks_high_watermark(&part.key, part.state().high_watermark)
+                            && session.lacks_high_watermark(
+                                part.session.entry,
+                                part.state().high_watermark,
+                            )
                     })
             })
     }
@@ -605,13 +663,11 @@ impl Fetch {
     /// Answers, or has the answer counted first if a quota binds the client.
     fn charge(mut self: Box<Self>, context: &mut Context<'_>) -> Progress {
         let is_client = self.follower.is_none();
-        let session = match is_client && throttle::binds_fetches(context) {
-            true => {
-                self.sent = Some(Vec::new());
-                context.session.fetch_session.clone()
-            }
-            false => None,
-        };
+        let mut undo = Vec::new();
+        if is_client && throttle::binds_fetches(context) {
+            self.sent = Some(Vec::new());
+            undo = self.undo_log(context);
+        }
         let reply = match self.reply(context) {
             Progress::Reply(reply) => reply,
             end => return end,
@@ -627,7 +683,7 @@ impl Fetch {
             context.spare_fetches.take_back(self);
             return Progress::Reply(reply);
         }
-        self.charging = Some(Charging { reply, session });
+        self.charging = Some(Charging { reply, undo });
         Progress::Wait(Pending::Fetch(self))
     }
 
@@ -645,11 +701,10 @@ impl Fetch {
             return Progress::Reply(charging.reply);
         }
         context.session.hold(context.now, held_ms);
-        let open = &mut context.session.fetch_session;
         if self.incremental {
-            *open = charging.session;
-        } else if open.as_ref().is_some_and(|it| it.id() == self.session_id) {
-            *open = None;
+            incremental::session(context).undo(charging.undo);
+        } else if self.has_session() {
+            context.session.fetch_session = None;
         }
         let response = FetchResponse {
             throttle_time_ms: held_ms,
@@ -675,6 +730,9 @@ impl Fetch {
         if let Some(reply) = self.lone_reply(context) {
             return Progress::Reply(reply);
         }
+        if self.has_session() {
+            self.parts.sort_unstable_by_key(|part| part.session.turn);
+        }
         let mut left = self.bytes_max;
         let mut is_first = true;
         let mut ranges: Few<FileRange> = Few::new();
@@ -690,6 +748,7 @@ impl Fetch {
             if let Ok(target) = &part.target
                 && has_records
             {
+                context.record_transfer(target.partition, length);
                 let topic = target.partition.topic;
                 match &mut self.sent {
                     _ if self.follower.is_some() => {
@@ -706,12 +765,12 @@ impl Fetch {
             if let Some(session) = context.session.fetch_session.as_mut()
                 && session.id() == self.session_id
             {
-                let news = session.tell(
-                    &part.key,
+                let news = session.record_response(
+                    part.session.entry,
                     part.error(),
-                    state.high_watermark,
-                    state.log_start,
+                    (state.high_watermark, state.log_start),
                     has_records || part.is_sent_away(),
+                    part.is_idle(),
                 );
                 if self.incremental && !news {
                     continue;
@@ -723,7 +782,12 @@ impl Fetch {
             let leader = partition.and_then(|it| leaders.find(context, it, part.error()));
             let response = FetchPartitionResponse {
                 partition_index: part.key.partition,
-                error_code: part.error(),
+                error_code: match part.error() {
+                    ErrorCode::KAFKA_STORAGE_ERROR if self.head.version < STORAGE_ERROR_FROM => {
+                        ErrorCode::NOT_LEADER_OR_FOLLOWER
+                    }
+                    error => error,
+                },
                 high_watermark: state.high_watermark.0,
                 last_stable_offset: state.last_stable.0,
                 log_start_offset: state.log_start.0,
@@ -813,11 +877,13 @@ impl FetchPart {
         self.result = Some(result);
     }
 
-    /// Whether there was no such partition when the fetch began.
+    /// Whether there was no such partition for this client when the fetch began.
     fn is_unknown(&self) -> bool {
         matches!(
             self.target,
-            Err(ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         )
     }
 

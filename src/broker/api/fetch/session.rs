@@ -1,8 +1,13 @@
 //! Incremental fetch sessions (KIP-227): the broker remembers what a connection fetches, so that the
 //! client names only what changes and hears only of what has changed.
+//!
+//! Between requests each partition is either stale, and the next request reads it, or subscribed at its owner, which
+//! publishes its changes to the session's feed. No step of an incremental request visits the other partitions.
 
+use crate::limits::FETCH_SESSION_PARTITIONS_MAX;
+use crate::shard::{FetchParams, SessionFeed};
 use crate::sorted::SortedMap;
-use crate::types::{Offset, Uuid};
+use crate::types::{Now, Offset, Uuid};
 use crate::wire::ErrorCode;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -31,7 +36,7 @@ impl Ord for Key {
     fn cmp(&self, other: &Key) -> Ordering {
         let topic = match (self.topic_id, other.topic_id) {
             (Uuid::ZERO, Uuid::ZERO) => self.topic.cmp(&other.topic),
-            (own, other) => own.cmp(&other),
+            (own, other) => u128::from_be_bytes(own.0).cmp(&u128::from_be_bytes(other.0)),
         };
         topic.then(self.partition.cmp(&other.partition))
     }
@@ -73,9 +78,31 @@ struct Told {
     log_start: Offset,
 }
 
+/// A partition of a session.
 #[derive(Clone, Debug)]
-struct Entry {
-    wanted: Wanted,
+pub(super) struct Entry {
+    pub(super) key: Key,
+    pub(super) wanted: Wanted,
+    told: Option<Told>,
+    /// Its rank in responses: partitions that had data go to the end, so that none starves.
+    pub(super) turn: u64,
+    /// Its index among the parts of the last fetch that included it.
+    pub(super) part: usize,
+    /// It is listed in `FetchSession::stale`, or the pending fetch has taken it from there.
+    is_stale: bool,
+}
+
+impl Entry {
+    fn mark_stale(&mut self, id: u32, stale: &mut Vec<u32>) {
+        if !std::mem::replace(&mut self.is_stale, true) {
+            stale.push(id);
+        }
+    }
+}
+
+/// The state of an entry before a response.
+pub(super) struct Undo {
+    id: u32,
     told: Option<Told>,
     turn: u64,
 }
@@ -88,9 +115,15 @@ pub struct FetchSession {
     /// Whether its requests name topics by id. One that does not do as the first is refused: the keys of
     /// the session mean nothing to it.
     by_id: bool,
-    entries: SortedMap<Key, Entry>,
-    /// The order of answers: partitions that had data go to the end, so that none starves.
-    turns: SortedMap<u64, Key>,
+    /// An id is never reused, because owners may still publish under that of a forgotten partition.
+    ids: SortedMap<Key, u32>,
+    next_id: u32,
+    entries: SortedMap<u32, Entry>,
+    /// The entries that the next request reads.
+    stale: Vec<u32>,
+    feed: Option<Arc<SessionFeed>>,
+    /// The version of the client's permissions under which the idle partitions were authorized.
+    grants_epoch: u64,
     next_turn: u64,
 }
 
@@ -106,7 +139,11 @@ impl FetchSession {
             epoch: 1,
             by_id: version >= BY_ID,
             entries: SortedMap::new(),
-            turns: SortedMap::new(),
+            ids: SortedMap::new(),
+            next_id: 0,
+            stale: Vec::new(),
+            feed: None,
+            grants_epoch: 0,
             next_turn: 0,
         };
         session.update(wanted);
@@ -143,47 +180,82 @@ impl FetchSession {
         Ok(())
     }
 
+    /// Whether `count` more partitions can be added.
+    pub(super) fn has_room_for(&self, count: usize) -> bool {
+        self.len() + count <= FETCH_SESSION_PARTITIONS_MAX
+            && count <= (u32::MAX - self.next_id) as usize
+    }
+
     /// Adds partitions, or changes what is wanted of them.
     pub fn update(&mut self, wanted: impl IntoIterator<Item = (Key, Wanted)>) {
         for (key, wanted) in wanted {
-            match self.entries.get_mut(&key) {
-                Some(entry) => entry.wanted = wanted,
-                None => {
-                    let turn = self.next_turn;
-                    self.next_turn += 1;
-                    self.turns.insert(turn, key.clone());
-                    self.entries.insert(
-                        key,
-                        Entry {
-                            wanted,
-                            told: None,
-                            turn,
-                        },
-                    );
+            let id = self.ids.get(&key).copied().unwrap_or(self.next_id);
+            let entry = self.entries.entry(id).or_insert_with(|| {
+                self.ids.insert(key.clone(), id);
+                self.next_id += 1;
+                self.next_turn += 1;
+                Entry {
+                    key,
+                    wanted,
+                    told: None,
+                    turn: self.next_turn,
+                    part: 0,
+                    is_stale: false,
                 }
-            }
+            });
+            entry.wanted = wanted;
+            entry.mark_stale(id, &mut self.stale);
         }
     }
 
     /// Drops partitions.
     pub fn forget(&mut self, keys: impl IntoIterator<Item = Key>) {
         for key in keys {
-            if let Some(entry) = self.entries.remove(&key) {
-                self.turns.remove(&entry.turn);
+            if let Some(id) = self.ids.remove(&key) {
+                self.entries.remove(&id);
             }
         }
     }
 
     /// All partitions, in the order of their turn.
     pub fn wanted(&self) -> impl Iterator<Item = (&Key, Wanted)> {
-        self.turns
-            .values()
-            .map(|key| (key, self.entries[key].wanted))
+        let mut entries: Vec<&Entry> = self.entries.values().collect();
+        entries.sort_unstable_by_key(|entry| entry.turn);
+        entries.into_iter().map(|entry| (&entry.key, entry.wanted))
+    }
+
+    /// Returns the entries that a new request has to read: all of them if its parameters or the client's permissions
+    /// differ from those of the previous request.
+    pub(super) fn begin_fetch(
+        &mut self,
+        now: Now,
+        params: FetchParams,
+        grants_epoch: u64,
+    ) -> Vec<u32> {
+        if self.grants_epoch != grants_epoch
+            || self.feed.as_ref().is_none_or(|feed| feed.params != params)
+        {
+            self.grants_epoch = grants_epoch;
+            self.feed = Some(Arc::new(SessionFeed::new(params)));
+            for (id, entry) in self.entries.iter_mut() {
+                entry.mark_stale(*id, &mut self.stale);
+            }
+        }
+        self.feed().last_fetch.set(now);
+        std::mem::take(&mut self.stale)
+    }
+
+    pub(super) fn feed(&self) -> &Arc<SessionFeed> {
+        self.feed.as_ref().expect("a fetch has begun")
+    }
+
+    pub(super) fn entry(&mut self, id: u32) -> Option<&mut Entry> {
+        self.entries.get_mut(&id)
     }
 
     /// Whether the client has not been sent this high watermark of the partition yet.
-    pub(super) fn lacks_high_watermark(&self, key: &Key, high_watermark: Offset) -> bool {
-        let told = self.entries.get(key).and_then(|entry| entry.told);
+    pub(super) fn lacks_high_watermark(&self, id: u32, high_watermark: Offset) -> bool {
+        let told = self.entries.get(&id).and_then(|entry| entry.told);
         high_watermark > told.map_or(Offset(0), |told| told.high_watermark)
     }
 
@@ -196,7 +268,22 @@ impl FetchSession {
         log_start: Offset,
         has_records: bool,
     ) -> bool {
-        let Some(entry) = self.entries.get_mut(key) else {
+        let id = self.ids.get(key).copied();
+        id.is_none_or(|id| {
+            self.record_response(id, error, (high_watermark, log_start), has_records, false)
+        })
+    }
+
+    /// [`FetchSession::tell`] by id, for every part of a fetch. The next request reads the partition unless it is idle.
+    pub(super) fn record_response(
+        &mut self,
+        id: u32,
+        error: ErrorCode,
+        (high_watermark, log_start): (Offset, Offset),
+        has_records: bool,
+        is_idle: bool,
+    ) -> bool {
+        let Some(entry) = self.entries.get_mut(&id) else {
             return true;
         };
         let now = Told {
@@ -207,12 +294,29 @@ impl FetchSession {
         // After an error the next answer is told whatever it is.
         entry.told = (error == ErrorCode::NONE).then_some(now);
         if has_records {
-            self.turns.remove(&entry.turn);
-            entry.turn = self.next_turn;
             self.next_turn += 1;
-            self.turns.insert(entry.turn, key.clone());
+            entry.turn = self.next_turn;
+        }
+        entry.is_stale = !is_idle;
+        if entry.is_stale {
+            self.stale.push(id);
         }
         news
+    }
+
+    pub(super) fn undo_of(&self, id: u32) -> Option<Undo> {
+        let Entry { told, turn, .. } = *self.entries.get(&id)?;
+        Some(Undo { id, told, turn })
+    }
+
+    /// Takes back a response that was not sent.
+    pub(super) fn undo(&mut self, log: Vec<Undo>) {
+        for Undo { id, told, turn } in log {
+            if let Some(entry) = self.entries.get_mut(&id) {
+                (entry.told, entry.turn) = (told, turn);
+                entry.mark_stale(id, &mut self.stale);
+            }
+        }
     }
 }
 

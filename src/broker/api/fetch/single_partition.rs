@@ -2,12 +2,13 @@
 //! that tells of no error. What lies between is any fetch's.
 
 use super::session::Key;
-use super::{Fetch, FetchPart, Terms, replicas};
+use super::{Access, Fetch, FetchPart, SessionPart, Terms, replicas};
 use crate::api::{Context, Head, Progress, isolation, partition_of};
 use crate::io::Pieces;
 use crate::limits;
 use crate::log::Isolation;
 use crate::net::{Part, Parts, Reply};
+use crate::security::Operation;
 use crate::shard::ReadPart;
 use crate::types::{Few, LeaderEpoch, Offset, Uuid};
 use crate::wire::{self, ApiKey, ErrorCode, SingleFetched, SingleTopic};
@@ -24,6 +25,9 @@ pub(in crate::api) fn begin(context: &mut Context<'_>, frame: &Pieces) -> Option
     }
     let isolation = isolation(request.isolation_level)?;
     let topic = context.lone_topic(&request.topic)?;
+    if !context.may_use_topic(Operation::Read, topic) {
+        return None;
+    }
     let partition = partition_of(topic, request.partition).ok()?;
     let key = match request.topic {
         SingleTopic::Id(topic_id) => Key {
@@ -50,11 +54,13 @@ pub(in crate::api) fn begin(context: &mut Context<'_>, frame: &Pieces) -> Option
         replica: (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
         result: None,
         is_held_back: false,
+        session: SessionPart::default(),
     };
     let terms = Terms {
         isolation,
         replicas: replicas(request.head.version),
         follower: None,
+        access: Access::PerTopic,
         bytes_max,
         min_bytes: request.min_bytes,
         max_wait_ms: request.max_wait_ms,
@@ -87,6 +93,7 @@ impl Fetch {
         let length = range.as_ref().map_or(0, |range| range.length);
         if length > 0 {
             context.metrics.bytes_out(target.partition.topic, length);
+            context.record_transfer(target.partition, length);
         }
         let fetched = SingleFetched {
             version: self.head.version,

@@ -9,25 +9,35 @@ use crate::batch;
 use crate::io::Pieces;
 use crate::metadata::Topic;
 use crate::net::Pool;
-use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused};
+use crate::security::Operation;
+use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
     DecodeError, ErrorCode, ProduceLeader, ProduceNodeEndpoint, ProducePartitionResponse,
     ProduceRecordError, ProduceRequest, ProduceResponse, ProduceTopicResponse, Records,
 };
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The first version whose answers name leaders.
 const LEADERS_FROM: i16 = 10;
 
+/// The memory of a request with more topics or partitions, or with longer names, is not reused.
+const SPARE_ENTRIES_MAX: usize = 128;
+const SPARE_NAME_BYTES_MAX: usize = 1024;
+
 /// A produce request that waits for its partitions.
 pub struct Produce {
     head: Head,
     acks: i16,
-    topics: Few<Asked>,
+    topics: Vec<Asked>,
+    /// The names of the topics. A copy is cheaper than a reference count that all shards write to.
+    names: String,
+    /// Empty once the request has begun.
+    sets: Vec<RecordSet>,
     /// In the order of the request.
-    partitions: Few<Partition>,
+    partitions: Vec<Partition>,
     missing: usize,
     /// Bytes of the request, as its client's quota counts them.
     bytes: u64,
@@ -37,7 +47,9 @@ pub struct Produce {
 
 /// A topic as it was asked for.
 struct Asked {
-    topic: Name,
+    /// In [`Produce::names`].
+    name: Range<usize>,
+    /// Also if the request names the topic, unless that is unknown.
     id: Uuid,
     /// How many of its partitions.
     partitions: usize,
@@ -47,21 +59,6 @@ struct Asked {
 struct Partition {
     index: i32,
     produced: Option<Produced>,
-}
-
-/// The name of a topic.
-enum Name {
-    Of(Arc<Topic>),
-    Unknown(String),
-}
-
-impl Name {
-    fn text(&self) -> &str {
-        match self {
-            Name::Of(topic) => &topic.name,
-            Name::Unknown(name) => name,
-        }
-    }
 }
 
 /// One record set of the request, before it is cut from the frame.
@@ -105,25 +102,36 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: ProduceRequest<'_> = head.decode(&frame)?;
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
-    let mut topics = Few::with_capacity(request.topic_data.len());
-    let mut sets = Few::new();
-    let mut partitions = Few::new();
-    let has_id = request.transactional_id.is_some();
-    let mut lacks_id = false;
+    let mut produce = context.spare_produces.take().unwrap_or_else(|| {
+        Box::new(Produce {
+            head: *head,
+            acks,
+            topics: Vec::new(),
+            names: String::new(),
+            sets: Vec::new(),
+            partitions: Vec::new(),
+            missing: 0,
+            bytes: 0,
+            is_charged: false,
+        })
+    });
+    let Produce {
+        topics,
+        names,
+        sets,
+        partitions,
+        ..
+    } = &mut *produce;
+    let mut has_transactional = false;
     for asked in &request.topic_data {
         let topic = match head.version {
-            13.. => context
-                .image
-                .topic_by_id(asked.topic_id)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
-            _ => context
-                .image
-                .topic(&asked.name)
-                .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            13.. => context.topic_by_id(Operation::Write, asked.topic_id),
+            _ => context.topic(Operation::Write, &asked.name),
         };
         let is_closed = topic.is_ok_and(|topic| is_closed(context, topic));
         for data in &asked.partition_data {
             let target = match topic {
+                Err(error @ ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Err(error),
                 _ if !(-1..=1).contains(&acks) => Err(ErrorCode::INVALID_REQUIRED_ACKS),
                 Err(error) => Err(error),
                 Ok(topic) => partition_of(topic, data.index),
@@ -146,56 +154,89 @@ pub(super) fn begin(
                 // No record set at all: Kafka calls it an invalid record.
                 (Ok(_), _) => Some(Produced::refused(ErrorCode::INVALID_RECORD)),
             };
-            lacks_id |= !has_id && is_transactional(&frame, &data.records);
+            has_transactional |= is_transactional(&frame, &data.records);
             partitions.push(Partition {
                 index: data.index,
                 produced: refused,
             });
         }
+        let name_start = names.len();
+        names.push_str(topic.map_or(&*asked.name, |topic| &*topic.name));
         topics.push(Asked {
-            topic: match topic {
-                Ok(topic) => Name::Of(topic.clone()),
-                Err(_) => Name::Unknown(asked.name.to_string()),
-            },
-            id: asked.topic_id,
+            name: name_start..names.len(),
+            id: topic.map_or(asked.topic_id, |topic| topic.id),
             partitions: asked.partition_data.len(),
         });
     }
-    drop(request);
-    if lacks_id {
-        // Kafka looks at this before all else, and refuses the request as a whole.
-        let error = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
-        for partition in &mut partitions {
-            partition.produced = Some(Produced {
-                why: Some(Box::new(WhyRefused {
-                    message: error.message().to_owned(),
-                    ..Default::default()
-                })),
-                ..Produced::refused(error)
-            });
+    let mut transactional_id = None;
+    if has_transactional {
+        match check_transaction(context, &request, &frame, sets) {
+            Ok(id) => transactional_id = Some(id),
+            Err(error) => {
+                for partition in partitions {
+                    partition.produced = Some(Produced {
+                        why: Some(Box::new(WhyRefused {
+                            message: error.message().to_owned(),
+                            ..Default::default()
+                        })),
+                        ..Produced::refused(error)
+                    });
+                }
+                sets.clear();
+            }
         }
-        sets.clear();
     }
-    let produce = context.spare_produces.place(Produce {
-        head: *head,
-        acks,
-        topics,
-        partitions,
-        missing: sets.len(),
-        bytes: frame.len() as u64,
-        is_charged: false,
-    });
-    let parts = cut(frame, sets);
-    for (owner, parts) in by_owner(context, parts) {
+    drop(request);
+    (produce.head, produce.acks, produce.is_charged) = (*head, acks, false);
+    (produce.missing, produce.bytes) = (produce.sets.len(), frame.len() as u64);
+    let parts = cut(frame, &mut produce.sets);
+    let groups = by_owner(context, parts);
+    context.asks.asks.reserve(groups.len());
+    for (owner, parts) in groups {
+        if context.shards > 1 {
+            context.session.affinity.record(
+                context.now,
+                owner,
+                parts.iter().map(|part| part.records.len() as u64).sum(),
+            );
+        }
         let ask = ProduceAsk {
             parts,
             version: head.version,
             acks,
             timeout_ms,
         };
-        context.asks.asks.push((owner, Ask::Produce(ask)));
+        let ask = match &transactional_id {
+            None => Ask::Produce(ask),
+            Some(id) => Ask::TransactionalProduce(Arc::clone(id), Box::new(ask)),
+        };
+        context.asks.asks.push((owner, ask));
     }
     Ok(produce.progress(context))
+}
+
+/// The transactional id of a request with transactional batches. As in Kafka, an error fails the whole request.
+#[inline(never)]
+fn check_transaction(
+    context: &Context<'_>,
+    request: &ProduceRequest<'_>,
+    frame: &Pieces,
+    sets: &[RecordSet],
+) -> Result<Arc<str>, ErrorCode> {
+    let id = request
+        .transactional_id
+        .as_deref()
+        .ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
+    context.authorize_transactional_id(Operation::Write, id)?;
+    let mut producers = sets
+        .iter()
+        .filter_map(|set| transactional_header(frame, set.start, set.length))
+        .map(|header| (header.producer_id, header.producer_epoch));
+    let first = producers.next();
+    if producers.any(|producer| Some(producer) != first) {
+        return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+    }
+    Ok(id.into())
 }
 
 impl Produce {
@@ -205,11 +246,22 @@ impl Produce {
         context: &mut Context<'_>,
         parts: Few<(u32, Produced)>,
     ) -> Progress {
+        self.record(parts);
+        self.progress(context)
+    }
+
+    /// Whether other shards have yet to answer after one that answers for `partitions`.
+    pub(crate) fn awaits_more_than(&self, partitions: usize) -> bool {
+        self.missing > partitions
+    }
+
+    /// Stores the results of one shard.
+    #[inline]
+    pub(crate) fn record(&mut self, parts: Few<(u32, Produced)>) {
         self.missing -= parts.len();
         for (place, produced) in parts {
             self.partitions[place as usize].produced = Some(produced);
         }
-        self.progress(context)
     }
 
     /// Its bytes are counted.
@@ -235,10 +287,14 @@ impl Produce {
         let mut leaders = Leaders::default();
         let hints = self.hints(context, &mut leaders);
         let progress = self.answer(context.pool, throttle_time_ms, &hints, &leaders);
-        // They hold topics, and memory if they are many.
-        self.topics = Few::new();
-        self.partitions = Few::new();
-        context.spare_produces.take_back(self);
+        if self.topics.len().max(self.partitions.len()) <= SPARE_ENTRIES_MAX
+            && self.names.len() <= SPARE_NAME_BYTES_MAX
+        {
+            self.topics.clear();
+            self.names.clear();
+            self.partitions.clear();
+            context.spare_produces.take_back(self);
+        }
         progress
     }
 
@@ -259,7 +315,7 @@ impl Produce {
         let mut places = self.partitions.iter().enumerate();
         for topic in &self.topics {
             let partitions = places.by_ref().take(topic.partitions);
-            let Name::Of(known) = &topic.topic else {
+            let Some(known) = context.image.topic_by_id(topic.id) else {
                 partitions.for_each(drop);
                 continue;
             };
@@ -300,7 +356,7 @@ impl Produce {
             return unanswered(first.unwrap_or(ErrorCode::NONE));
         }
         let responses = self.topics.iter().map(|topic| ProduceTopicResponse {
-            name: topic.topic.text().into(),
+            name: self.names[topic.name.clone()].into(),
             topic_id: topic.id,
             partition_responses: results
                 .by_ref()
@@ -381,10 +437,10 @@ pub(super) fn response(
 /// Cuts the record sets out of the frame; they lie in it in ascending order.
 fn cut(
     mut frame: Pieces,
-    sets: Few<RecordSet>,
+    sets: &mut Vec<RecordSet>,
 ) -> impl Iterator<Item = (PartitionId, ProducePart)> {
     let mut at = 0;
-    sets.into_iter().map(move |set| {
+    sets.drain(..).map(move |set| {
         frame.advance(set.start - at);
         let records = frame.split_to(set.length);
         at = set.start + set.length;

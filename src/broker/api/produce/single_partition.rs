@@ -9,6 +9,7 @@ use crate::api::{Context, Head, Pending, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
 use crate::net::Reply;
+use crate::security::Operation;
 use crate::shard::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
@@ -58,7 +59,8 @@ pub(in crate::api) fn begin(
         acks,
         timeout_ms,
     });
-    context.asks.asks.push((context.owner(partition), ask));
+    let owner = context.record_transfer(partition, length as u64);
+    context.asks.asks.push((owner, ask));
     Ok((version, Progress::Wait(Pending::SingleProduce(waiting))))
 }
 
@@ -75,7 +77,7 @@ fn target(
         return None;
     }
     let topic = context.lone_topic(&request.topic)?;
-    let is_open = !is_closed(context, topic);
+    let is_open = !is_closed(context, topic) && context.may_use_topic(Operation::Write, topic);
     is_open.then(|| partition_of(topic, request.partition).ok())?
 }
 

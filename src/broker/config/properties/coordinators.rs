@@ -2,7 +2,7 @@
 //! main table has; and the settings of a group and of a client metrics subscription.
 
 use super::super::property::{Check, Property, boolean, class, int, list, long, string};
-use super::{METRICS, SHARE, STREAMS, TRANSACTIONS};
+use super::{METRICS, SHARE, STREAMS, TWO_PHASE};
 
 const MIGRATIONS: &[&str] = &["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"];
 const PROTOCOLS: &[&str] = &["consumer", "classic", "share", "streams"];
@@ -190,19 +190,19 @@ pub(super) const TABLE: &[Property] = &[
     int("share.fetch.purgatory.purge.interval.requests").default("1000").later(SHARE)
         .doc("After how many requests Kafka tidies its waiting share fetches."),
     // -- transactions
-    int("add.partitions.to.txn.retry.backoff.max.ms").default("100").at_least(0).high().later(TRANSACTIONS)
+    int("add.partitions.to.txn.retry.backoff.max.ms").default("100").at_least(0).high()
         .doc("The longest pause before a partition's part in a transaction is verified again."),
-    int("add.partitions.to.txn.retry.backoff.ms").default("20").at_least(1).high().later(TRANSACTIONS)
+    int("add.partitions.to.txn.retry.backoff.ms").default("20").at_least(1).high()
         .doc("The first pause before a partition's part in a transaction is verified again."),
     int("producer.id.expiration.check.interval.ms").default("600000").at_least(1).low().internal()
         .doc("How often idle producers are looked for."),
-    int("transaction.abort.timed.out.transaction.cleanup.interval.ms").default("10000").at_least(1).low().later(TRANSACTIONS)
+    int("transaction.abort.timed.out.transaction.cleanup.interval.ms").default("10000").at_least(1).low()
         .doc("How often transactions that took too long are looked for."),
-    int("transaction.remove.expired.transaction.cleanup.interval.ms").default("3600000").at_least(1).low().later(TRANSACTIONS)
+    int("transaction.remove.expired.transaction.cleanup.interval.ms").default("3600000").at_least(1).low()
         .doc("How often idle transactional ids are looked for."),
-    int("transaction.state.log.load.buffer.size").default("5242880").at_least(1).high().later(TRANSACTIONS)
+    int("transaction.state.log.load.buffer.size").default("5242880").at_least(1).high().not_needed("the transaction log is loaded in ranges of a fixed size")
         .doc("Bytes read at once when a coordinator loads transactions."),
-    boolean("transaction.two.phase.commit.enable").default("false").low().later(TRANSACTIONS)
+    boolean("transaction.two.phase.commit.enable").default("false").low().later(TWO_PHASE)
         .doc("Whether transactions may be prepared by an outside coordinator."),
     // -- a group's own
     int("consumer.assignment.interval.ms").default("1000").at_least(0).group("group.consumer.assignment.interval.ms").later(AT_ONCE)

@@ -38,9 +38,9 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The length of each."),
     class("client.quota.callback.class").low().later(PLUGINS)
         .doc("The Java class that decides quotas."),
-    int("controller.quota.window.num").default("11").at_least(1).low().later(QUOTAS)
+    int("controller.quota.window.num").default("11").at_least(1).low()
         .doc("Windows that are remembered of changes of the cluster."),
-    int("controller.quota.window.size.seconds").default("1").at_least(1).low().later(QUOTAS)
+    int("controller.quota.window.size.seconds").default("1").at_least(1).low()
         .doc("The length of each."),
     int("replication.quota.window.num").default("11").at_least(1).low()
         .doc("Samples by which the rates of throttled replicas are measured, the newest one included."),

@@ -67,17 +67,18 @@ fn secured_controller_listener_is_never_served_in_plaintext() {
         "process.roles=broker\ncontroller.listener.names=C\ncontroller.quorum.voters=2@a:1\n";
     for protocol in ["SSL", "SASL_SSL", "SASL_PLAINTEXT"] {
         let map = format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:{protocol}");
-        let single = format!("{COMBINED}{map}");
-        assert_eq!(config(&single).controller_listeners, []);
-        for message in [
-            warnings(&single).concat(),
-            refused(&format!("{CONTROLLER}{map}")),
-            refused(&format!("{broker}{map}")),
-        ] {
-            assert!(
-                message.contains(protocol) && message.contains("C:PLAINTEXT"),
-                "{message}"
+        for roles in [COMBINED, CONTROLLER, broker] {
+            let config = config(&format!("{roles}{map}"));
+            // A TLS client needs no key. Of the other nodes, only one that can serve alone starts without.
+            let is_tls_client = roles == broker && protocol == "SSL";
+            assert_eq!(
+                config.load_security().is_ok(),
+                roles == COMBINED || is_tls_client
             );
+            let listener = config.listener(config.listeners.len());
+            assert_eq!(listener.protocol.name(), protocol);
+            assert_eq!(listener.credentials().is_ok(), is_tls_client);
+            assert_eq!(listener.tls().is_some(), is_tls_client);
         }
     }
 }
@@ -138,4 +139,92 @@ fn controller_address_may_begin_with_a_listener_name() {
     for setting in ["bootstrap.servers=C://one:3", "voters=9@C://one:3"] {
         assert_eq!(controllers(setting), controllers("voters=9@one:3"));
     }
+}
+
+#[test]
+fn listener_beyond_loopback_is_reported_unless_it_is_secured() {
+    for (text, lack) in [
+        ("", None),
+        ("listeners=PLAINTEXT://[::1]:1", None),
+        (
+            "listeners=PLAINTEXT://:1",
+            Some("without encryption or authentication"),
+        ),
+        ("listeners=SASL_PLAINTEXT://:1", Some("without encryption:")),
+        (
+            "listeners=SSL://:1\nssl.client.auth=requested",
+            Some("without authentication"),
+        ),
+        (
+            "listeners=SSL://:1\nlistener.name.ssl.ssl.client.auth=required",
+            None,
+        ),
+        ("listeners=SASL_SSL://:1", None),
+        (
+            "millstream.metrics.listener=:2",
+            Some("millstream.metrics.password"),
+        ),
+        (
+            "millstream.metrics.listener=:2\nmillstream.metrics.password=a",
+            None,
+        ),
+    ] {
+        let warnings = config(text).exposure_warnings();
+        assert_eq!(warnings.len(), usize::from(lack.is_some()), "{text}");
+        assert!(
+            lack.is_none_or(|lack| warnings[0].contains(lack)),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn sasl_listener_asks_for_certificates_only_by_its_own_setting() {
+    for (prefix, requires) in [
+        ("", false),
+        ("listener.name.SASL_SSL.", false),
+        ("listener.name.sasl_ssl.", true),
+    ] {
+        let text = format!("listeners=SASL_SSL://:1\n{prefix}ssl.client.auth=required");
+        let config = config(&text);
+        let settings = config.tls_settings(config.listener(0)).unwrap();
+        assert_eq!(settings.requires_client_certificate(), requires, "{prefix}");
+        assert_eq!(warnings(&text).is_empty(), requires, "{prefix}");
+    }
+}
+
+#[test]
+fn secured_node_refuses_settings_that_it_cannot_honor() {
+    for (text, cause) in [
+        (
+            "listener.name.ssl.principal.builder.class=a.Builder",
+            "a.Builder is not supported",
+        ),
+        (
+            "listener.name.ssl.ssl.key.password=${vault:a:b}",
+            "config.providers",
+        ),
+        (
+            "security.inter.broker.protocol=SASL_SSL",
+            "no listener is named SASL_SSL",
+        ),
+        (
+            "listeners=SSL://:1,C://:2\ncontroller.listener.names=C",
+            "controller listener C is missing",
+        ),
+        ("millstream.metrics.password=", "is empty"),
+    ] {
+        let error = refused(&format!("listeners=SSL://:1\n{text}"));
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn stray_line_of_a_private_key_is_not_logged() {
+    let line = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg";
+    let warning = warnings(line).concat();
+    assert!(
+        warning.contains("backslash") && !warning.contains(line),
+        "{warning}"
+    );
 }

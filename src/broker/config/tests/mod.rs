@@ -306,7 +306,7 @@ fn unknown_properties_warn_and_a_slip_is_corrected() {
             "server.properties:1: log.segment.byte is not a known property; did you mean log.segment.bytes?",
             "server.properties:2: foo.bar is not a known property",
             "server.properties:3: segment.bytes is not a known property; did you mean log.segment.bytes?",
-            "server.properties:4: ssl.keystore.type has no effect in this release: listeners are PLAINTEXT only in this release",
+            "server.properties:4: ssl.keystore.type: has no effect without an SSL or SASL_SSL listener",
         ]
     );
     let zookeeper = warnings("zookeeper.connect=localhost:2181");
@@ -318,13 +318,14 @@ fn unknown_properties_warn_and_a_slip_is_corrected() {
 
 #[test]
 fn what_has_no_effect_yet_is_said_when_it_is_set_to_something_unusual() {
-    let notes = file("max.connection.creation.rate=2\noffsets.topic.num.partitions=50")
-        .unwrap()
-        .notes;
+    let notes =
+        file("alter.log.dirs.replication.quota.window.num=2\noffsets.topic.num.partitions=50")
+            .unwrap()
+            .notes;
     assert_eq!(
         notes,
         [Note::Info(
-            "server.properties:1: max.connection.creation.rate has no effect in this release: this quota is not enforced yet"
+            "server.properties:1: alter.log.dirs.replication.quota.window.num has no effect in this release: this quota is not enforced yet"
                 .into()
         )]
     );
@@ -523,10 +524,6 @@ fn listeners_that_cannot_be_served_are_refused_by_name() {
         ("listeners=", "names no listener"),
         ("listeners=A://:1,A://:2", "A stands twice"),
         ("listeners=PLAINTEXT://:1,SSL://:1", "port 1 stands twice"),
-        (
-            "listeners=SSL://:9092",
-            "needs SSL, which this release does not serve",
-        ),
         (
             "listeners=FOO://:9092",
             "FOO is not in listener.security.protocol.map",
@@ -939,7 +936,11 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "log.append.mode",
             "log.dir",
             "millstream.ignore.unsupported",
+            "millstream.login.timeout.ms",
             "millstream.metrics.listener",
+            "millstream.metrics.password",
+            "millstream.metrics.ssl.enable",
+            "millstream.metrics.username",
             "millstream.produce.validation",
             "millstream.quarantine.retention.bytes",
             "millstream.quarantine.retention.ms",

@@ -171,7 +171,7 @@ fn a_broker_joins_although_the_offsets_topic_does_not_fit() {
     assert_eq!(
         world
             .cluster()
-            .grow_offsets_topic(heartbeat, NodeId(2), 2)
+            .grow_internal_topic(heartbeat, NodeId(2), OFFSETS_TOPIC_NAME, 2)
             .records,
         records
     );

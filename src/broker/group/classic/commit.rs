@@ -39,6 +39,21 @@ impl Classic {
         }
     }
 
+    /// Fences a transactional commit that names a former member or generation.
+    pub(in crate::group) fn check_transactional_commit(
+        &self,
+        commit: &Commit,
+    ) -> Result<(), ErrorCode> {
+        if commit.generation < 0 && self.is_empty() {
+            return Ok(());
+        }
+        self.member(&commit.member, commit.instance.as_deref())?;
+        if commit.generation != self.generation {
+            return Err(ErrorCode::ILLEGAL_GENERATION);
+        }
+        Ok(())
+    }
+
     /// Whether offsets of topics that it does not read may be deleted.
     ///
     /// # Errors

@@ -58,6 +58,7 @@ mod verbs;
 pub(in crate::group) use member::{ClassicProfile, Current, Member, Profile, State};
 pub(in crate::group) use records::{ConsumerEntry, GroupEpoch, TargetEpoch, entry, record};
 pub(in crate::group) use regexes::Resolved;
+pub(crate) use regexes::compile as compile_regex;
 pub(in crate::group) use target::TopicHashes;
 
 use super::partitions::Partitions;

@@ -16,6 +16,7 @@ use crate::limits::{
     REGEX_REFRESH_MS_MIN,
 };
 use crate::metadata::Image;
+use crate::security::TopicFilter;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Timestamp;
 use crate::wire::ErrorCode;
@@ -46,6 +47,8 @@ pub(super) enum Change {
 /// A look-up under way.
 #[derive(Clone, Debug)]
 pub(super) struct Lookup {
+    /// The rights of the member whose heartbeat started it.
+    pub(super) filter: Option<Box<TopicFilter>>,
     /// What is looked up yet, the last one first.
     left: Vec<Arc<str>>,
     /// The program of that one, and the topic up to which it is done.
@@ -59,7 +62,7 @@ pub(super) struct Lookup {
 ///
 /// # Errors
 /// Why it is none, for people.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err(format!("it is longer than {REGEX_BYTES_MAX} bytes"));
     }
@@ -135,6 +138,7 @@ impl Consumer {
             || last_ms.is_none_or(|ms| ms > i64::from(config.regex_refresh_interval_ms));
         is_due.then(|| Lookup {
             left: wanted.keys().cloned().collect(),
+            filter: None,
             program: None,
             found: SortedMap::new(),
             version: image_offset,
@@ -224,7 +228,12 @@ impl Lookup {
         let topics = image.topics_after(after.as_deref().unwrap_or(""));
         for topic in topics.take(REGEX_MATCHES_PER_TURN) {
             let name: Arc<str> = topic.name.clone();
-            if program.is_match(name.as_bytes()) {
+            if program.is_match(name.as_bytes())
+                && self
+                    .filter
+                    .as_ref()
+                    .is_none_or(|filter| filter.allows(image.acl_index(), &name))
+            {
                 found.insert(name.clone());
             }
             last = Some(name);

@@ -26,6 +26,7 @@ use crate::group::records;
 use crate::group::timers::{GroupNumber, MemberNumber, Timer};
 use crate::limits::{GROUP_TURN_PAUSE_US, REMOVAL_RETRY_MS};
 use crate::metadata::Image;
+use crate::security::TopicFilter;
 use crate::sorted::SortedSet;
 use crate::types::{Now, ReturnTo, Uuid};
 use crate::wire::ErrorCode;
@@ -47,11 +48,12 @@ impl Coordinator {
         context: &mut Context<'_>,
         caller: ReturnTo,
         beat: ConsumerHeartbeat,
+        filter: Option<Box<TopicFilter>>,
         draft: &mut Draft,
     ) {
         let done = check(&beat, &self.config).and_then(|()| match beat.epoch {
             LEAVES | LEAVES_FOR_A_WHILE => self.consumer_leave(context, &beat, draft),
-            _ => self.consumer_beat(context, &beat, draft),
+            _ => self.consumer_beat(context, &beat, filter, draft),
         });
         let reply = done
             .unwrap_or_else(|refusal| ConsumerBeat::refused(refusal.code, Some(refusal.message)));
@@ -62,6 +64,7 @@ impl Coordinator {
         &mut self,
         context: &mut Context<'_>,
         beat: &ConsumerHeartbeat,
+        filter: Option<Box<TopicFilter>>,
         draft: &mut Draft,
     ) -> Result<ConsumerBeat, Refusal> {
         let start = self.start(context, beat)?;
@@ -75,7 +78,10 @@ impl Coordinator {
             Start::Here(number) => (consumer(&self.groups[number].kind)?, &[][..], Vec::new()),
             Start::New(group, begun, prefix) => (&**group, &begun[..], prefix.clone()),
         };
-        let outcome = group.beat(Plan::of(group), beat, &id, &mut view)?;
+        let mut outcome = group.beat(Plan::of(group), beat, &id, &mut view)?;
+        if let Some(lookup) = &mut outcome.lookup {
+            lookup.filter = filter;
+        }
         for entries in [begun, &outcome.entries[..]] {
             written.extend(encoded(&beat.group, entries)?);
         }

@@ -145,3 +145,21 @@ fn a_group_somebody_is_about_to_join_is_not_gone() {
     bench.pass_ms(3_000);
     assert_eq!(bench.joined(ticket).error, ErrorCode::NONE);
 }
+
+#[test]
+fn pending_offset_keeps_its_partition_and_group_from_expiring() {
+    let producer = crate::types::ProducerId(1);
+    let mut bench = bench();
+    bench.call(commit("", -1, &[("t", 0, 5), ("u", 0, 5)]));
+    let step = Bench::new().begin(commit("", -1, &[("t", 0, 6)]));
+    let Record { key, value } = &step.records[0];
+    bench
+        .coordinator
+        .replay_transactional(producer, key, value.as_deref())
+        .unwrap();
+    pass_hours(&mut bench, 25);
+    assert_eq!(bench.offsets(), [("t".to_string(), 0, 5)]);
+    bench.coordinator.replay_marker(producer, false);
+    pass_hours(&mut bench, 1);
+    assert_eq!(bench.state("g"), "Dead");
+}

@@ -2,7 +2,7 @@
 //! marker, so the transaction still holds the last stable offset back. No file lists them: they are found by replay.
 
 use super::{LoadError, Loading, failed, marker};
-use crate::log::machine::Log;
+use crate::log::machine::{Log, Mark};
 use crate::log::names::FileKind;
 use crate::log::producers::{Ended, Producers};
 use crate::log::scan::{Walk, read_all};
@@ -22,12 +22,52 @@ impl Loading<'_> {
         }
         for ended in self.ended_from(log, high_watermark)? {
             log.ended.insert(ended.first, ended.marker);
-            if let Some(mark) = self.find_batch(ended.first)? {
-                log.open.insert(ended.first, mark);
-            }
         }
+        let starts: Vec<Offset> = log.ended.keys().copied().collect();
+        self.mark_transaction_starts(log, &starts)?;
         if !log.ended.is_empty() {
             log.begin_high_watermark(high_watermark);
+        }
+        Ok(())
+    }
+
+    /// Records the file positions of the batches at these ascending offsets. There may be thousands, so each segment
+    /// is scanned once.
+    pub(super) fn mark_transaction_starts(
+        &self,
+        log: &mut Log,
+        starts: &[Offset],
+    ) -> Result<(), LoadError> {
+        let mut remaining = starts;
+        for (at, files) in self.files.segments.iter().enumerate().rev() {
+            let (earlier, wanted) =
+                remaining.split_at(remaining.partition_point(|start| *start < files.base));
+            remaining = earlier;
+            let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else {
+                continue;
+            };
+            let (segment, mut position) = (files.base, self.floor(at, *first)?);
+            let mut walk = Walk::headers(files.log, files.log.length());
+            while let Some(header) = walk
+                .header(position)
+                .map_err(failed(segment, FileKind::Log))?
+            {
+                let offset = header.base_offset;
+                if wanted.binary_search(&offset).is_ok() {
+                    log.open.insert(
+                        offset,
+                        Mark {
+                            offset,
+                            segment,
+                            position,
+                        },
+                    );
+                }
+                if offset >= *last {
+                    break;
+                }
+                position += header.size() as u64;
+            }
         }
         Ok(())
     }

@@ -143,7 +143,7 @@ fn with_flush_messages_a_replica_stands_where_it_is_durable() {
 }
 
 /// Everything in a directory but for the batches can be made of them, and is the same then.
-fn same_from_its_files(store: Store, at: &str) {
+pub(super) fn same_from_its_files(store: Store, at: &str) {
     let config = store.log.config().clone();
     let live = store.log.clone();
     let closed = store.close();

@@ -5,6 +5,7 @@ mod append;
 mod compaction;
 mod fetched;
 mod legacy;
+mod markers;
 mod recover;
 mod retention;
 mod transactions;

@@ -396,3 +396,27 @@ fn a_replica_that_is_added_or_taken_away_is_seen_with_the_image() {
     assert_eq!(leader.install(at_ms(5), &alone, &brokers()), Offset(8));
     assert_eq!(leader.followers(at_ms(5)).count(), 0);
 }
+
+#[test]
+fn the_lag_of_an_idle_follower_counts_from_the_last_request_of_its_session() {
+    let mut leader = lead(&partition(&[0, 1, 2]), 5, 5);
+    leader.configure(
+        at_ms(0),
+        LeadershipConfig {
+            lag_ms_max: 30_000,
+            ..CONFIG
+        },
+    );
+    let [live, _stopped] = [1, 2].map(|id| {
+        let (session, fetch) = (LastFetch::default(), fetch(id, 5));
+        leader.fetched(at_ms(0), fetch).unwrap();
+        leader.track_session((fetch.follower, fetch.broker_epoch), &session);
+        session
+    });
+    live.set(at_ms(99_500));
+    assert_eq!(leader.poll_timeout(), None, "both have all records");
+    leader.appended(at_ms(100_000), Offset(6));
+    assert_eq!(leader.change_wanted(at_ms(101_000)), None);
+    let change = leader.change_wanted(at_ms(101_001)).unwrap();
+    assert_eq!(ids(&change), [(0, 100), (1, 101)]);
+}

@@ -3,10 +3,12 @@
 //!
 //! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
 
-use crate::config::Address;
+use crate::config::{Address, ListenerSpec};
 use crate::console::Cluster;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
+use crate::metrics::TransactionReport;
+use crate::server::outbound::{Outbound, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
@@ -17,11 +19,9 @@ use crate::wire::{
     encode_request,
 };
 use crossbeam_channel::{Sender, unbounded};
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, Read};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The time for one query of all leaders. A scrape makes two, and Prometheus waits ten seconds.
 const QUERY_US_MAX: u64 = 2_000_000;
@@ -37,14 +37,19 @@ const EARLIEST: i64 = -2;
 
 /// The leaders of the cluster's partitions.
 pub(super) struct Leaders {
-    /// The name of the inter-broker listener.
-    pub(super) listener: String,
+    /// The inter-broker listener, which a node that is only a controller lacks.
+    pub(super) listener: Option<Arc<ListenerSpec>>,
     pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
+    pub(super) transactions: Box<dyn Fn() -> Option<TransactionReport> + Send + Sync>,
 }
 
 impl Cluster for Leaders {
     fn image(&self) -> Option<Arc<Image>> {
         (self.image)()
+    }
+
+    fn transactions(&self) -> Option<TransactionReport> {
+        (self.transactions)()
     }
 
     fn offsets(
@@ -99,6 +104,9 @@ impl Leaders {
         partition_of: fn(T) -> PartitionId,
         work: fn(&mut Connection, &[T], &Sender<R>) -> io::Result<()>,
     ) -> Vec<R> {
+        let Some(listener) = &self.listener else {
+            return Vec::new();
+        };
         let mut by_leader: SortedMap<NodeId, Vec<T>> = SortedMap::new();
         for item in items {
             let id = partition_of(*item);
@@ -109,15 +117,15 @@ impl Leaders {
         let deadline_us = monotonic_us() + QUERY_US_MAX;
         let (sender, results) = unbounded();
         for (leader, items) in by_leader {
-            let Some(address) = address_of(image, leader, &self.listener) else {
+            let Some(address) = address_of(image, leader, &listener.name) else {
                 continue;
             };
-            let (image, sender) = (image.clone(), sender.clone());
+            let (image, sender, listener) = (image.clone(), sender.clone(), listener.clone());
             // Not joined, because name resolution has no timeout.
             let spawned = std::thread::Builder::new()
                 .name("lag".into())
                 .spawn(move || {
-                    let outcome = Connection::open(&address, image, deadline_us)
+                    let outcome = Connection::open(&address, &listener, image, deadline_us)
                         .and_then(|mut connection| work(&mut connection, &items, &sender));
                     if let Err(error) = outcome {
                         tracing::debug!(
@@ -139,37 +147,23 @@ impl Leaders {
     }
 }
 
-fn time_left(deadline_us: u64) -> io::Result<Duration> {
-    match deadline_us.saturating_sub(monotonic_us()) {
-        0 => Err(io::ErrorKind::TimedOut.into()),
-        left => Ok(Duration::from_micros(left)),
-    }
-}
-
 /// A blocking connection to a leader, for one query.
 struct Connection {
-    stream: TcpStream,
+    outbound: Outbound,
     image: Arc<Image>,
-    deadline_us: u64,
     bytes_left: usize,
 }
 
 impl Connection {
-    fn open(address: &Address, image: Arc<Image>, deadline_us: u64) -> io::Result<Connection> {
-        let targets: Vec<_> = (address.host.as_str(), address.port)
-            .to_socket_addrs()?
-            .collect();
-        let mut connected = Err(io::Error::other("the name has no address"));
-        for target in &targets {
-            let timeout = time_left(deadline_us)? / targets.len() as u32;
-            connected = connected.or_else(|_| TcpStream::connect_timeout(target, timeout));
-        }
-        let stream = connected?;
-        stream.set_nodelay(true)?;
+    fn open(
+        address: &Address,
+        listener: &ListenerSpec,
+        image: Arc<Image>,
+        deadline_us: u64,
+    ) -> io::Result<Connection> {
         Ok(Connection {
-            stream,
+            outbound: Outbound::open(address, listener, CLIENT_ID, deadline_us)?,
             image,
-            deadline_us,
             bytes_left: QUERY_BYTES_MAX,
         })
     }
@@ -266,27 +260,9 @@ impl Connection {
     fn call<'a>(&mut self, version: i16, request: &impl Body<'a>) -> io::Result<Vec<u8>> {
         let request =
             encode_request(version, 0, Some(CLIENT_ID), request).map_err(io::Error::other)?;
-        self.stream
-            .set_write_timeout(Some(time_left(self.deadline_us)?))?;
-        self.stream.write_all(&request.bytes)?;
-        let mut size = [0; 4];
-        self.read_exact(&mut size)?;
-        let size = u32::from_be_bytes(size) as usize;
-        self.bytes_left = self
-            .bytes_left
-            .checked_sub(size)
-            .ok_or_else(|| io::Error::other("the responses exceed the size limit of a scrape"))?;
-        let mut frame = vec![0; size];
-        self.read_exact(&mut frame)?;
+        let frame = self.outbound.call(&request.bytes, self.bytes_left)?;
+        self.bytes_left -= frame.len();
         Ok(frame)
-    }
-}
-
-impl Read for Connection {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.stream
-            .set_read_timeout(Some(time_left(self.deadline_us)?))?;
-        self.stream.read(into)
     }
 }
 

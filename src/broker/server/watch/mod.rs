@@ -3,11 +3,11 @@
 mod leaders;
 
 use super::worker::{Event, Times};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, ListenerRole};
 use crate::console::{self, LogDirRoom, Watched};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::Disk;
-use crate::metrics::{FETCH_OF_FOLLOWER, Report};
+use crate::metrics::{FETCH_OF_FOLLOWER, Report, TransactionReport};
 use crate::shard::TimePart;
 use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
@@ -33,10 +33,27 @@ pub(super) fn start_console(
     };
     let watched = watched(config, cluster_id, senders.clone(), wakers.clone());
     let leaders = Leaders {
-        listener: config.inter_broker_listener.clone(),
+        listener: config
+            .listener_with_role(ListenerRole::InterBroker)
+            .cloned(),
+        transactions: {
+            let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
+            Box::new(move || {
+                let mut report = TransactionReport::default();
+                for shard in (0..shards).map(ShardId) {
+                    report.merge(ask_one(&senders, &wakers, shard, Event::Transactions)?);
+                }
+                Some(report)
+            })
+        },
         image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::Image)),
     };
-    console::start_with(address, watched, Some(Box::new(leaders)));
+    console::start_with(
+        address,
+        watched,
+        Some(Box::new(leaders)),
+        console::Protection::of(config),
+    );
 }
 
 /// What the console has to know of this broker.
@@ -110,7 +127,7 @@ fn ask(senders: &[Sender<(ShardId, Event)>], wake: impl Fn(usize)) -> Vec<Option
 }
 
 /// Asks one shard. Nothing if it has ended, or says nothing in time.
-fn ask_one<T>(
+pub(super) fn ask_one<T>(
     senders: &[Sender<(ShardId, Event)>],
     wakers: &[Waker],
     shard: ShardId,

@@ -69,6 +69,7 @@ impl Partitions {
             out.send_control(partition.log_start());
             out.send_control(request);
         }
+        self.wake_readers(slot, out);
     }
 
     /// Suspends appends to a log that was just opened while its checkpoints point beyond its end. After a crash, new

@@ -7,11 +7,13 @@
 //! Everything here blocks: it runs in tasks and in the command line, never on a shard.
 
 mod name;
+mod outdated;
 mod sweep;
 mod truncation;
 
 pub(crate) use name::with_suffix;
 pub use name::{EntryName, Reason};
+pub(crate) use outdated::{OutdatedLog, Swap, SwapAndLoad};
 pub use sweep::{Evictions, Sweep};
 pub(super) use truncation::save_truncated;
 

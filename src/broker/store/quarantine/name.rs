@@ -15,14 +15,17 @@ pub enum Reason {
     Truncated,
     /// Recovery truncated a damaged log below its high watermark.
     Damaged,
+    /// A compacted replica may have missed tombstones, and is copied again.
+    Outdated,
 }
 
 impl Reason {
-    const ALL: [Reason; 4] = [
+    const ALL: [Reason; 5] = [
         Reason::Unassigned,
         Reason::Unidentified,
         Reason::Truncated,
         Reason::Damaged,
+        Reason::Outdated,
     ];
 
     /// The word in directory names and listings.
@@ -32,6 +35,7 @@ impl Reason {
             Reason::Unidentified => "unidentified",
             Reason::Truncated => "truncated",
             Reason::Damaged => "damaged",
+            Reason::Outdated => "outdated",
         }
     }
 
@@ -41,6 +45,7 @@ impl Reason {
             Reason::Unidentified => "partition.metadata holds no topic id",
             Reason::Truncated => "the leader lacks records below this replica's high watermark",
             Reason::Damaged => "the log is damaged below its high watermark",
+            Reason::Outdated => "the replica may have missed tombstones",
         }
     }
 }

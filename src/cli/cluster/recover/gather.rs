@@ -9,7 +9,8 @@ use millstream::sorted::SortedSet;
 use millstream::sys::Files;
 use millstream::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex};
 use millstream::wire::{
-    DescribeClusterRequest, DescribeClusterResponse, RecoveryStateRequest, RecoveryStateResponse,
+    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, RecoveryStateRequest,
+    RecoveryStateResponse,
 };
 use std::path::PathBuf;
 
@@ -87,7 +88,8 @@ impl Gathered {
         let reply = Direct::open(connect, address).and_then(|mut broker| {
             broker.call(0, &request).map_err(|_| {
                 Failure::new(format!(
-                    "{address} did not answer the recovery request, which Apache Kafka and older releases do not know"
+                    "{address} did not answer the recovery request, which Apache Kafka and older releases do not know, and \
+                     which needs ClusterAction under ACLs"
                 ))
             })
         });
@@ -125,10 +127,12 @@ impl Gathered {
         for address in
             controllers.flat_map(|controller| controller.endpoints.iter().map(address_of))
         {
+            // A controller that denies the request does not name its cluster, but it is running.
             if let Ok(reply) =
                 Direct::open(connect, &address).and_then(|mut node| node.call(1, &request))
                 && let Ok(response) = reply.body::<DescribeClusterResponse>()
-                && *response.cluster_id == self.sources[0].cluster_id
+                && (*response.cluster_id == self.sources[0].cluster_id
+                    || response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
             {
                 return Err(running_controller(&address));
             }

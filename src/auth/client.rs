@@ -1,0 +1,40 @@
+//! A client's security settings, from the properties of Kafka's Java client.
+
+use crate::sasl::ClientConfig;
+use crate::tls::{TlsConnector, TlsSettings};
+use crate::{Lookup, SecurityProtocol};
+
+/// How a client secures its connections. The default is plaintext.
+#[derive(Clone, Debug, Default)]
+pub struct ClientSecurity {
+    /// Present for SSL and SASL_SSL.
+    pub tls: Option<TlsConnector>,
+    /// Present for SASL_PLAINTEXT and SASL_SSL.
+    pub sasl: Option<ClientConfig>,
+}
+
+impl ClientSecurity {
+    /// Reads `security.protocol`, `ssl.*` and `sasl.*`, and loads the stores that they name.
+    ///
+    /// # Errors
+    /// A message that names the property at fault.
+    pub fn from_properties(lookup: Lookup<'_>) -> Result<ClientSecurity, String> {
+        let mut security = ClientSecurity::default();
+        let Some(name) = lookup("security.protocol") else {
+            return Ok(security);
+        };
+        let protocol = SecurityProtocol::parse(&name).ok_or_else(|| {
+            format!(
+                "security.protocol: '{name}' is none of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"
+            )
+        })?;
+        if protocol.uses_tls() {
+            security.tls = Some(TlsConnector::new(&TlsSettings::from_properties(lookup)?)?);
+        }
+        if protocol.uses_sasl() {
+            security.sasl =
+                Some(ClientConfig::from_properties(lookup).map_err(|error| error.to_string())?);
+        }
+        Ok(security)
+    }
+}

@@ -1,0 +1,236 @@
+//! The client side, for tools and for a broker's connections to other nodes.
+
+use super::oauth::{self, TokenSource};
+use super::scram::{self, Challenge, ClientFirst};
+use super::settings::Settings;
+use super::{ConfigError, Mechanism, ScramMechanism, constant_time_eq};
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A mechanism and the credentials for it. Clones share them.
+#[derive(Clone)]
+pub struct ClientConfig(Credentials);
+
+#[derive(Clone)]
+enum Credentials {
+    Plain(Arc<Login>),
+    Scram(ScramMechanism, Arc<Login>),
+    OAuthBearer(Arc<TokenSource>),
+}
+
+struct Login {
+    user: String,
+    password: String,
+    is_token: bool,
+    /// The latest PBKDF2 result: all brokers send the same salt for a user.
+    salted: Mutex<Option<Salted>>,
+}
+
+struct Salted {
+    salt: Vec<u8>,
+    iterations: i32,
+    password: Vec<u8>,
+}
+
+impl ClientConfig {
+    /// Loads the `sasl.*` properties of a Java client, or librdkafka's `sasl.username` and `sasl.password`.
+    ///
+    /// # Errors
+    /// If the mechanism or a class is not supported, or the credentials are missing or cannot be retrieved.
+    pub fn from_properties(
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ClientConfig, ConfigError> {
+        let settings = Settings::client(lookup);
+        let name = settings
+            .get("sasl.mechanism")
+            .or_else(|| settings.get("sasl.mechanisms"));
+        let mechanism = Mechanism::parse("sasl.mechanism", name.as_deref().unwrap_or("GSSAPI"))?;
+        ClientConfig::load(mechanism, &settings)
+    }
+
+    /// Loads a broker's own login for a listener. `lookup` returns a broker property by its full name.
+    ///
+    /// # Errors
+    /// As [`ClientConfig::from_properties`].
+    pub fn for_broker(
+        listener: &str,
+        mechanism: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ClientConfig, ConfigError> {
+        let properties =
+            "sasl.mechanism.inter.broker.protocol or sasl.mechanism.controller.protocol";
+        let mechanism = Mechanism::parse(properties, mechanism.trim())?;
+        ClientConfig::load(
+            mechanism,
+            &Settings::listener(lookup, listener, Some(mechanism)),
+        )
+    }
+
+    fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<ClientConfig, ConfigError> {
+        settings.require_built_in(
+            "sasl.login.class",
+            &["authenticator.DefaultLogin", oauth::LOGIN],
+        )?;
+        settings.require_built_in("sasl.login.callback.handler.class", oauth::LOGIN_HANDLERS)?;
+        settings.require_built_in(
+            "sasl.client.callback.handler.class",
+            &[
+                "authenticator.SaslClientCallbackHandler",
+                oauth::CLIENT_HANDLER,
+            ],
+        )?;
+        let login = || Login::load(mechanism, settings).map(Arc::new);
+        Ok(ClientConfig(match mechanism {
+            Mechanism::Plain => Credentials::Plain(login()?),
+            Mechanism::Scram(scram) => Credentials::Scram(scram, login()?),
+            Mechanism::OAuthBearer => {
+                Credentials::OAuthBearer(Arc::new(TokenSource::load(settings)?))
+            }
+        }))
+    }
+
+    /// The mechanism in use.
+    pub fn mechanism(&self) -> Mechanism {
+        match self.0 {
+            Credentials::Plain(_) => Mechanism::Plain,
+            Credentials::Scram(scram, _) => Mechanism::Scram(scram),
+            Credentials::OAuthBearer(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// Starts an exchange and returns its first token.
+    pub fn start(&self) -> (Vec<u8>, ClientExchange) {
+        let (token, state) = match &self.0 {
+            Credentials::Plain(login) => (
+                format!("\0{}\0{}", login.user, login.password).into_bytes(),
+                State::Outcome,
+            ),
+            Credentials::Scram(scram, login) => {
+                let first = ClientFirst::new(&login.user, scram::new_nonce(), login.is_token);
+                (
+                    first.to_bytes(),
+                    State::ScramChallenge(*scram, Arc::clone(login), Box::new(first)),
+                )
+            }
+            Credentials::OAuthBearer(source) => (source.initial_response(), State::Outcome),
+        };
+        (token, ClientExchange(state))
+    }
+}
+
+impl fmt::Debug for ClientConfig {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ClientConfig({})", self.mechanism())
+    }
+}
+
+impl Login {
+    fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<Login, ConfigError> {
+        let mut modules = settings.login_modules()?;
+        // Java takes the name and password from any module; the mechanism's own comes first here.
+        modules.sort_by_key(|module| !module.implements(mechanism));
+        let from_jaas = modules.into_iter().find_map(|mut module| {
+            let is_token = module
+                .options
+                .get("tokenauth")
+                .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+            Some((
+                module.options.remove("username")?,
+                module.options.remove("password")?,
+                is_token,
+            ))
+        });
+        let (user, password, is_token) = from_jaas
+            .or_else(|| Some((settings.get("sasl.username")?, settings.get("sasl.password")?, false)))
+            .ok_or_else(|| {
+                ConfigError(format!(
+                    "logging in with {mechanism} needs a login module with username and password, in {} or in the \
+                     JAAS file named in KAFKA_OPTS",
+                    settings.jaas_property()
+                ))
+            })?;
+        Ok(Login {
+            user,
+            password,
+            is_token,
+            salted: Mutex::new(None),
+        })
+    }
+
+    fn salted_password(&self, scram: ScramMechanism, salt: &[u8], iterations: i32) -> Vec<u8> {
+        let mut cached = self.salted.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.take_if(|cached| cached.salt != salt || cached.iterations != iterations);
+        let salted = cached.get_or_insert_with(|| Salted {
+            salt: salt.to_vec(),
+            iterations,
+            password: scram.salted_password(&self.password, salt, iterations),
+        });
+        salted.password.clone()
+    }
+}
+
+/// An exchange that waits for the server's next token.
+pub struct ClientExchange(State);
+
+enum State {
+    /// An empty token means success; any other is an error report.
+    Outcome,
+    ScramChallenge(ScramMechanism, Arc<Login>, Box<ClientFirst>),
+    /// Holds the expected server-final-message.
+    ScramFinal(Vec<u8>),
+}
+
+/// What a client does after a token from the server.
+pub enum ClientStep {
+    /// Send this token.
+    Respond(Vec<u8>, ClientExchange),
+    /// The exchange has succeeded.
+    Done,
+}
+
+impl ClientExchange {
+    /// Evaluates the server's token.
+    ///
+    /// # Errors
+    /// If the server reports an error or fails to prove that it has the user's credential.
+    pub fn step(self, token: &[u8]) -> Result<ClientStep, String> {
+        match self.0 {
+            State::Outcome if token.is_empty() => Ok(ClientStep::Done),
+            State::Outcome => {
+                let report = String::from_utf8_lossy(token).replace(char::is_control, " ");
+                Err(format!(
+                    "the broker rejected the credentials: {report:.200}"
+                ))
+            }
+            State::ScramChallenge(scram, login, first) => {
+                let challenge = Challenge::parse(*first, token).ok_or("invalid SCRAM challenge")?;
+                // Too few would make the proof cheap to crack, too many would stall this thread.
+                if !ScramMechanism::ITERATIONS.contains(&challenge.iterations) {
+                    return Err(format!(
+                        "the SCRAM iteration count {} is out of range",
+                        challenge.iterations
+                    ));
+                }
+                let salted = login.salted_password(scram, &challenge.salt, challenge.iterations);
+                let (proof, server_final) = challenge.prove(scram.hash(), &salted);
+                Ok(ClientStep::Respond(
+                    proof,
+                    ClientExchange(State::ScramFinal(server_final)),
+                ))
+            }
+            State::ScramFinal(expected) => {
+                let verifier = token.split(|byte| *byte == b',').next().unwrap_or_default();
+                if !constant_time_eq(verifier, &expected) {
+                    return Err("the broker's SCRAM signature is invalid".to_owned());
+                }
+                Ok(ClientStep::Done)
+            }
+        }
+    }
+}
+
+impl fmt::Debug for ClientExchange {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ClientExchange")
+    }
+}

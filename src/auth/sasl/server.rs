@@ -1,0 +1,376 @@
+//! The server side: the mechanisms enabled on a listener, and one client's exchange.
+
+use super::delegation::TokenCredentials;
+use super::oauth::{self, Validator};
+use super::plain::Accounts;
+use super::scram::{self, Challenge, ClientFirst};
+use super::settings::Settings;
+use super::{ConfigError, Mechanism, ScramCredential, ScramMechanism, TokenKey, random_bytes};
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+/// The credentials in the cluster's metadata.
+pub trait CredentialStore {
+    /// The user's credential for that mechanism.
+    fn scram_credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential>;
+    /// The owner of a delegation token.
+    fn token_owner(&self, token_id: &str) -> Option<TokenOwner>;
+}
+
+/// The user that a delegation token authenticates as.
+pub struct TokenOwner {
+    /// The user name, without `User:`.
+    pub user: String,
+    /// When the token expires, in Unix milliseconds.
+    pub expires_ms: i64,
+}
+
+/// The result of a successful exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Authenticated {
+    /// The user name, without `User:`.
+    pub user: String,
+    /// Whether the client presented a delegation token.
+    pub by_token: bool,
+    /// The positive time after which the client must re-authenticate (KIP-368).
+    pub session_lifetime_ms: Option<i64>,
+}
+
+impl Authenticated {
+    pub(super) fn user(user: &str) -> Authenticated {
+        Authenticated {
+            user: user.to_owned(),
+            by_token: false,
+            session_lifetime_ms: None,
+        }
+    }
+}
+
+/// Why an exchange failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    /// One line for the server's log. It may say whether the user exists, so it must not reach the client.
+    pub cause: String,
+    /// Kafka's message to the client, if it has a more specific one than "invalid credentials".
+    pub message: Option<String>,
+}
+
+impl Rejection {
+    pub(super) fn new(cause: impl Into<String>) -> Rejection {
+        Rejection {
+            cause: cause.into(),
+            message: None,
+        }
+    }
+
+    pub(super) fn malformed() -> Rejection {
+        Rejection::new("malformed SASL message")
+    }
+
+    pub(super) fn of_user(user: &str, cause: &str) -> Rejection {
+        Rejection::new(format!("user {}: {cause}", quote(user)))
+    }
+
+    pub(super) fn impersonation(user: &str) -> Rejection {
+        Rejection::of_user(user, "the authorization id names another user")
+            .with_message("Authentication failed: Client requested an authorization id that is different from username")
+    }
+
+    pub(super) fn with_message(self, message: impl Into<String>) -> Rejection {
+        Rejection {
+            message: Some(message.into()),
+            ..self
+        }
+    }
+}
+
+/// Shortens and escapes a client's text for the log.
+pub(super) fn quote(text: &str) -> String {
+    format!("{:?}", &text[..text.floor_char_boundary(128)])
+}
+
+/// The SASL configuration of one listener.
+#[derive(Clone)]
+pub struct ServerConfig(Vec<Arc<Enabled>>);
+
+struct Enabled {
+    mechanism: Mechanism,
+    session_lifetime_ms_max: Option<i64>,
+    verifier: Verifier,
+}
+
+enum Verifier {
+    Plain(Accounts),
+    Scram(Arc<ScramVerifier>),
+    OAuthBearer(Box<Validator>),
+}
+
+impl ServerConfig {
+    /// Loads a listener's configuration. `lookup` returns a broker property by its full name.
+    ///
+    /// # Errors
+    /// If a mechanism or class is not supported, or the JAAS configuration or the JWKS cannot be read.
+    pub fn load(
+        listener: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ServerConfig, ConfigError> {
+        const PROPERTY: &str = "sasl.enabled.mechanisms";
+        let names = Settings::listener(lookup, listener, None).list(PROPERTY);
+        if names.is_empty() {
+            return Err(ConfigError(format!("{PROPERTY} names no mechanism")));
+        }
+        let mut config = ServerConfig(Vec::new());
+        for name in names {
+            let mechanism = Mechanism::parse(PROPERTY, &name)?;
+            if config.mechanisms().all(|other| other != mechanism) {
+                let settings = Settings::listener(lookup, listener, Some(mechanism));
+                config
+                    .0
+                    .push(Arc::new(Enabled::load(mechanism, &settings)?));
+            }
+        }
+        Ok(config)
+    }
+
+    /// The enabled mechanisms.
+    pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
+        self.0.iter().map(|enabled| enabled.mechanism)
+    }
+
+    /// Starts an exchange, if the mechanism is enabled.
+    pub fn start(&self, mechanism: &str) -> Option<ServerExchange> {
+        let enabled = self
+            .0
+            .iter()
+            .find(|enabled| enabled.mechanism.name() == mechanism)?;
+        Some(ServerExchange {
+            enabled: Arc::clone(enabled),
+            state: State::First,
+        })
+    }
+}
+
+impl fmt::Debug for ServerConfig {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_list().entries(self.mechanisms()).finish()
+    }
+}
+
+impl Enabled {
+    fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<Enabled, ConfigError> {
+        const HANDLER: &str = "sasl.server.callback.handler.class";
+        settings.require_built_in(
+            "sasl.login.class",
+            &["authenticator.DefaultLogin", oauth::LOGIN],
+        )?;
+        settings.require_built_in("sasl.login.callback.handler.class", oauth::LOGIN_HANDLERS)?;
+        let verifier = match mechanism {
+            Mechanism::Plain => {
+                settings
+                    .require_built_in(HANDLER, &["plain.internals.PlainServerCallbackHandler"])?;
+                Verifier::Plain(Accounts::load(settings)?)
+            }
+            Mechanism::Scram(mechanism) => {
+                settings
+                    .require_built_in(HANDLER, &["scram.internals.ScramServerCallbackHandler"])?;
+                // SCRAM needs no module, but a foreign one must be refused.
+                settings.login_modules()?;
+                let key = settings
+                    .get("delegation.token.secret.key")
+                    .and_then(|secret| TokenKey::new(&secret));
+                let tokens = key.map(|key| TokenCredentials::new(key, mechanism));
+                Verifier::Scram(Arc::new(ScramVerifier { mechanism, tokens }))
+            }
+            Mechanism::OAuthBearer => {
+                settings.require_built_in(HANDLER, oauth::SERVER_HANDLERS)?;
+                Verifier::OAuthBearer(Box::new(Validator::load(settings)?))
+            }
+        };
+        let lifetime_ms = settings.parse("connections.max.reauth.ms", 0)?;
+        Ok(Enabled {
+            mechanism,
+            session_lifetime_ms_max: (lifetime_ms > 0).then_some(lifetime_ms),
+            verifier,
+        })
+    }
+}
+
+/// An exchange that waits for the client's next token.
+pub struct ServerExchange {
+    enabled: Arc<Enabled>,
+    state: State,
+}
+
+enum State {
+    First,
+    ScramFinal(Arc<ScramVerifier>, Box<Challenge>),
+    /// OAUTHBEARER sends its error as a challenge and fails when the client has acknowledged it.
+    Rejected(Rejection),
+}
+
+/// The server's next token and the state after it.
+pub enum ServerStep {
+    /// The client must respond.
+    Challenge(Vec<u8>, ServerExchange),
+    /// The exchange has succeeded.
+    Done(Vec<u8>, Authenticated),
+}
+
+impl ServerExchange {
+    /// The mechanism in use.
+    pub fn mechanism(&self) -> Mechanism {
+        self.enabled.mechanism
+    }
+
+    /// The error that the next step will return, if that is already certain. Clients need not take that step.
+    pub fn rejection(&self) -> Option<&Rejection> {
+        match &self.state {
+            State::Rejected(rejection) => Some(rejection),
+            State::First | State::ScramFinal(..) => None,
+        }
+    }
+
+    /// Evaluates the client's token at the Unix time `now_ms`.
+    ///
+    /// # Errors
+    /// If the token is malformed or the credentials are invalid.
+    pub fn step(
+        self,
+        token: &[u8],
+        store: &dyn CredentialStore,
+        now_ms: i64,
+    ) -> Result<ServerStep, Rejection> {
+        let ServerExchange { enabled, state } = self;
+        let challenge = |message: &str, state| {
+            Ok(ServerStep::Challenge(
+                message.into(),
+                ServerExchange {
+                    enabled: Arc::clone(&enabled),
+                    state,
+                },
+            ))
+        };
+        let (response, mut authenticated) = match (state, &enabled.verifier) {
+            (State::Rejected(rejection), _) => return Err(rejection),
+            (State::First, Verifier::Plain(accounts)) => {
+                (Vec::new(), accounts.authenticate(token)?)
+            }
+            (State::First, Verifier::Scram(verifier)) => {
+                let issued = verifier.challenge(token, store)?;
+                let message = issued.server_first.clone();
+                return challenge(
+                    &message,
+                    State::ScramFinal(Arc::clone(verifier), Box::new(issued)),
+                );
+            }
+            (State::ScramFinal(verifier, issued), _) => {
+                verifier.verify(&issued, token, store, now_ms)?
+            }
+            (State::First, Verifier::OAuthBearer(validator)) => {
+                let (authorization_id, jwt) =
+                    oauth::parse_initial_response(token).ok_or_else(Rejection::malformed)?;
+                match validator.validate(jwt, now_ms) {
+                    Ok(valid)
+                        if authorization_id
+                            .as_ref()
+                            .is_some_and(|id| *id != valid.user) =>
+                    {
+                        return Err(Rejection::impersonation(&valid.user));
+                    }
+                    Ok(valid) => (Vec::new(), valid),
+                    Err(cause) => {
+                        let rejection = Rejection::new(cause).with_message(oauth::INVALID_TOKEN);
+                        return challenge(oauth::INVALID_TOKEN, State::Rejected(rejection));
+                    }
+                }
+            }
+        };
+        let limits = [
+            authenticated.session_lifetime_ms,
+            enabled.session_lifetime_ms_max,
+        ];
+        authenticated.session_lifetime_ms = limits.into_iter().flatten().min();
+        Ok(ServerStep::Done(response, authenticated))
+    }
+}
+
+impl fmt::Debug for ServerExchange {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ServerExchange({})", self.mechanism())
+    }
+}
+
+struct ScramVerifier {
+    mechanism: ScramMechanism,
+    /// `None` if delegation tokens are disabled.
+    tokens: Option<TokenCredentials>,
+}
+
+impl ScramVerifier {
+    /// Challenges unknown users too, so that they fail at the same step as a wrong password.
+    fn challenge(
+        &self,
+        message: &[u8],
+        store: &dyn CredentialStore,
+    ) -> Result<Challenge, Rejection> {
+        static SALT_KEY: LazyLock<[u8; 32]> = LazyLock::new(random_bytes);
+        let first = ClientFirst::parse(message).ok_or_else(Rejection::malformed)?;
+        if first
+            .authorization_id
+            .as_ref()
+            .is_some_and(|id| *id != first.user)
+        {
+            return Err(Rejection::impersonation(&first.user));
+        }
+        // Tokens and unknown users get a salt that is stable per name, and unrelated between the two.
+        let name = format!("{}:{}", first.is_token, first.user);
+        let derived_salt = self.mechanism.hash().hmac(&*SALT_KEY, name.as_bytes())[..32].to_vec();
+        let (salt, iterations) = match store.scram_credential(&first.user, self.mechanism) {
+            Some(credential) if !first.is_token => (credential.salt, credential.iterations),
+            _ => (derived_salt, *ScramMechanism::ITERATIONS.start()),
+        };
+        Ok(Challenge::new(first, &scram::new_nonce(), salt, iterations))
+    }
+
+    /// Looks the credential up again, because it may have been revoked since the challenge.
+    fn verify(
+        &self,
+        challenge: &Challenge,
+        message: &[u8],
+        store: &dyn CredentialStore,
+        now_ms: i64,
+    ) -> Result<(Vec<u8>, Authenticated), Rejection> {
+        let name = &challenge.client_first.user;
+        let reject = |cause| Rejection::of_user(name, cause);
+        let (credential, authenticated) = if challenge.client_first.is_token {
+            let tokens = self
+                .tokens
+                .as_ref()
+                .ok_or_else(|| reject("delegation.token.secret.key is not set"))?;
+            let owner = store
+                .token_owner(name)
+                .ok_or_else(|| reject("unknown delegation token"))?;
+            if owner.expires_ms <= now_ms {
+                return Err(reject("the delegation token has expired"));
+            }
+            let authenticated = Authenticated {
+                user: owner.user,
+                by_token: true,
+                session_lifetime_ms: Some(owner.expires_ms.saturating_sub(now_ms)),
+            };
+            (tokens.get(name, &challenge.salt), authenticated)
+        } else {
+            let credential = store
+                .scram_credential(name, self.mechanism)
+                .ok_or_else(|| reject("unknown user"))?;
+            (credential, Authenticated::user(name))
+        };
+        if credential.iterations < *ScramMechanism::ITERATIONS.start() {
+            return Err(reject("the stored credential has too few iterations"));
+        }
+        let response = challenge
+            .verify(self.mechanism.hash(), &credential, message)
+            .map_err(reject)?;
+        Ok((response, authenticated))
+    }
+}

@@ -1,0 +1,195 @@
+//! Finds the SASL properties and the JAAS login modules that apply to a listener and mechanism, or to a client.
+
+use super::jaas::{self, LoginModule};
+use super::{ConfigError, Mechanism};
+use std::str::FromStr;
+use std::time::Duration;
+
+/// The package of the classes that Kafka ships.
+const PACKAGE: &str = "org.apache.kafka.common.security.";
+const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
+/// Has no effect unless GSSAPI is enabled, which is refused.
+const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
+
+/// A view of the properties in which the most specific prefix wins.
+pub(super) struct Settings<'a> {
+    lookup: &'a dyn Fn(&str) -> Option<String>,
+    /// In lower case; `None` for a client.
+    listener: Option<String>,
+    /// Most specific first.
+    prefixes: Vec<String>,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn client(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
+        Settings {
+            lookup,
+            listener: None,
+            prefixes: vec![String::new()],
+        }
+    }
+
+    pub(super) fn listener(
+        lookup: &'a dyn Fn(&str) -> Option<String>,
+        listener: &str,
+        mechanism: Option<Mechanism>,
+    ) -> Self {
+        let listener = listener.to_lowercase();
+        let prefix = format!("listener.name.{listener}.");
+        let specific = mechanism.map(|mechanism| format!("{prefix}{mechanism}.").to_lowercase());
+        let prefixes = specific
+            .into_iter()
+            .chain([prefix, String::new()])
+            .collect();
+        Settings {
+            lookup,
+            listener: Some(listener),
+            prefixes,
+        }
+    }
+
+    /// The trimmed value, unless it is blank.
+    pub(super) fn get(&self, key: &str) -> Option<String> {
+        let value = self
+            .prefixes
+            .iter()
+            .find_map(|prefix| (self.lookup)(&format!("{prefix}{key}")))?;
+        Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn list(&self, key: &str) -> Vec<String> {
+        let value = self.get(key).unwrap_or_default();
+        let items = value
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty());
+        items.map(str::to_owned).collect()
+    }
+
+    /// Parses a number or a boolean.
+    pub(super) fn parse<T: FromStr>(&self, key: &str, default: T) -> Result<T, ConfigError> {
+        let Some(value) = self.get(key) else {
+            return Ok(default);
+        };
+        let parsed = value.to_ascii_lowercase().parse();
+        parsed.map_err(|_| ConfigError(format!("{key}: invalid value {value:?}")))
+    }
+
+    pub(super) fn duration(&self, key: &str, default_ms: u64) -> Result<Duration, ConfigError> {
+        self.parse(key, default_ms).map(Duration::from_millis)
+    }
+
+    /// Refuses a Java class other than those whose behaviour is built in: ignoring it would change who gets in.
+    pub(super) fn require_built_in(&self, key: &str, built_in: &[&str]) -> Result<(), ConfigError> {
+        match self.get(key) {
+            Some(class)
+                if !class
+                    .strip_prefix(PACKAGE)
+                    .is_some_and(|name| built_in.contains(&name)) =>
+            {
+                Err(ConfigError(format!(
+                    "{key}: the class {class} is not supported"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The full name of the JAAS property. Like Kafka, a broker ignores it without both prefixes.
+    pub(super) fn jaas_property(&self) -> String {
+        format!("{}sasl.jaas.config", self.prefixes[0])
+    }
+
+    /// The modules of the JAAS property, else those of the file named in `KAFKA_OPTS`, else none.
+    pub(super) fn login_modules(&self) -> Result<Vec<LoginModule>, ConfigError> {
+        let property = self.jaas_property();
+        let modules = match (self.lookup)(&property).filter(|text| !text.trim().is_empty()) {
+            Some(text) => {
+                let module = jaas::parse_property(&text);
+                vec![module.map_err(|error| ConfigError(format!("{property}: {error}")))?]
+            }
+            None => self.modules_from_file(&std::env::var("KAFKA_OPTS").unwrap_or_default())?,
+        };
+        for module in &modules {
+            let known = Mechanism::ALL
+                .iter()
+                .any(|mechanism| module.implements(*mechanism));
+            if !known && module.class != KERBEROS_MODULE {
+                return Err(ConfigError(format!(
+                    "the JAAS login module {} is not supported",
+                    module.class
+                )));
+            }
+        }
+        Ok(modules)
+    }
+
+    fn modules_from_file(&self, java_options: &str) -> Result<Vec<LoginModule>, ConfigError> {
+        let Some(location) = system_property(java_options, JAAS_FILE_PROPERTY) else {
+            return Ok(Vec::new());
+        };
+        // A second `=` tells Java to read no other file.
+        let path = location.trim_start_matches('=');
+        let path = path.strip_prefix("file:").unwrap_or(path);
+        let failed =
+            |cause: String| ConfigError(format!("JAAS file {path} (named in KAFKA_OPTS): {cause}"));
+        let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
+        let mut sections = jaas::parse_file(&String::from_utf8_lossy(&bytes))
+            .map_err(|error| failed(error.to_string()))?;
+        sections.retain(|_, modules| !modules.is_empty());
+        let section = match &self.listener {
+            Some(listener) => sections
+                .remove(&format!("{listener}.KafkaServer"))
+                .or_else(|| sections.remove("KafkaServer")),
+            None => sections.remove("KafkaClient"),
+        };
+        let mut modules = section.unwrap_or_default();
+        for (name, value) in modules.iter_mut().flat_map(|module| &mut module.options) {
+            *value = expand(value, java_options).ok_or_else(|| {
+                failed(format!(
+                    "{name} refers to a system property that KAFKA_OPTS does not set"
+                ))
+            })?;
+        }
+        Ok(modules)
+    }
+}
+
+impl LoginModule {
+    pub(super) fn implements(&self, mechanism: Mechanism) -> bool {
+        self.class.strip_prefix(PACKAGE)
+            == Some(match mechanism {
+                Mechanism::Plain => "plain.PlainLoginModule",
+                Mechanism::Scram(_) => "scram.ScramLoginModule",
+                Mechanism::OAuthBearer => "oauthbearer.OAuthBearerLoginModule",
+            })
+    }
+}
+
+/// The last `-Dname=value` among the options, which Kafka's scripts split at white space.
+fn system_property<'a>(java_options: &'a str, name: &str) -> Option<&'a str> {
+    let mut options = java_options.split_whitespace().rev();
+    options.find_map(|option| {
+        option
+            .strip_prefix("-D")?
+            .strip_prefix(name)?
+            .strip_prefix('=')
+    })
+}
+
+/// Replaces each `${name}` with its system property, as Java does in JAAS files.
+fn expand(mut value: &str, java_options: &str) -> Option<String> {
+    let mut expanded = String::new();
+    while let Some((before, reference)) = value.split_once("${")
+        && let Some((name, after)) = reference.split_once('}')
+    {
+        expanded.push_str(before);
+        expanded.push_str(if name == "/" {
+            name
+        } else {
+            system_property(java_options, name)?
+        });
+        value = after;
+    }
+    Some(expanded + value)
+}

@@ -1,0 +1,31 @@
+//! TLS by OpenSSL, configured with Kafka's `ssl.*` properties and Java's key stores.
+//!
+//! [`TlsSettings`] holds the parsed properties. A [`TlsAcceptor`] or [`TlsConnector`] loads the stores that they name
+//! and starts a [`TlsSession`] for each connection. A session does no I/O; [`TlsStream`] drives one over a blocking
+//! socket. [`ReloadableTls`] replaces a listener's certificates while it runs.
+//!
+//! OpenSSL is used because Kafka deployments have X.509 v1 and CN-only certificates, which rustls rejects.
+
+mod context;
+mod distinguished_name;
+mod error;
+mod jks;
+mod mapping;
+mod pem;
+mod reload;
+mod session;
+mod settings;
+mod store;
+mod stream;
+
+#[cfg(test)]
+mod tests;
+
+pub use context::{TlsAcceptor, TlsConnector};
+pub use error::TlsError;
+pub use mapping::PrincipalMapper;
+pub use reload::{ReloadableTls, TlsUse};
+pub use session::{KeyUpdates, RECORD_BYTES_MAX, RawSession, TlsSession};
+pub use settings::TlsSettings;
+pub use store::store_subjects;
+pub use stream::TlsStream;

@@ -1,0 +1,237 @@
+//! A listener's TLS contexts, replaced when its settings or store files change. Open connections keep theirs.
+//!
+//! Only `refresh` and `validate` read files, and they hold no lock meanwhile. A failed refresh changes nothing.
+
+use super::context::{Stores, TlsAcceptor, TlsConnector};
+use super::error::TlsError;
+use super::session::{KeyUpdates, TlsSession};
+use super::settings::TlsSettings;
+use super::{distinguished_name, store};
+use openssl::x509::{GeneralName, X509};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Which ends of a listener's connections this node is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsUse {
+    /// It accepts connections.
+    Server,
+    /// It connects to other nodes.
+    Client,
+    /// Both, so its own trust store must accept its certificate.
+    InterBroker,
+}
+
+/// The current contexts of a listener. Until the first successful [`refresh`](Self::refresh), no session starts.
+#[derive(Debug)]
+pub struct ReloadableTls {
+    usage: TlsUse,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    settings: TlsSettings,
+    /// The settings and the digests of their files at the last refresh, successful or not.
+    attempted: Option<(TlsSettings, Digests)>,
+    loaded: Option<Arc<Loaded>>,
+    key_updates: Option<KeyUpdates>,
+}
+
+type Digests = Vec<Option<[u8; 32]>>;
+
+#[derive(Debug)]
+struct Loaded {
+    settings: TlsSettings,
+    certificate: Option<X509>,
+    acceptor: Option<TlsAcceptor>,
+    connector: Option<TlsConnector>,
+}
+
+impl ReloadableTls {
+    /// Loads nothing yet.
+    pub fn new(settings: TlsSettings, usage: TlsUse) -> ReloadableTls {
+        let state = State {
+            settings,
+            attempted: None,
+            loaded: None,
+            key_updates: None,
+        };
+        ReloadableTls {
+            usage,
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Sets the key updates of future sessions.
+    pub fn set_key_updates(&self, key_updates: KeyUpdates) {
+        self.state().key_updates = Some(key_updates);
+    }
+
+    /// Sets the settings for the next refresh.
+    pub fn reconfigure(&self, settings: TlsSettings) {
+        self.state().settings = settings;
+    }
+
+    /// Loads the stores if the settings or the files have changed since the last call, and returns whether it did.
+    ///
+    /// # Errors
+    /// Why the change is rejected. It is reported once.
+    pub fn refresh(&self) -> Result<bool, String> {
+        let settings = self.state().settings.clone();
+        let digest = |path| {
+            store::read(path)
+                .ok()
+                .map(|bytes| openssl::sha::sha256(&bytes))
+        };
+        let attempt = Some((settings.clone(), settings.files().map(digest).collect()));
+        if self.state().attempted == attempt {
+            return Ok(false);
+        }
+        self.state().attempted = attempt;
+        let next = Loaded::new(settings, self.usage)?;
+        // New settings were validated when they were set, possibly against a later certificate than the one that a
+        // restarted node has loaded first.
+        if let Some(current) = self
+            .loaded()
+            .filter(|current| current.settings == next.settings)
+        {
+            current.check_successor(&next)?;
+        }
+        self.state().loaded = Some(Arc::new(next));
+        Ok(true)
+    }
+
+    /// Checks that the listener could change to `settings`.
+    ///
+    /// # Errors
+    /// A store cannot be loaded, or the change would lock out clients or brokers.
+    pub fn validate(&self, settings: TlsSettings) -> Result<(), String> {
+        match self.loaded() {
+            Some(current) => current.check_successor(&Loaded::new(settings, self.usage)?),
+            None => Ok(()),
+        }
+    }
+
+    /// The subject and the expiry of the certificate in use, for the log.
+    pub fn describe_certificate(&self) -> Option<String> {
+        let certificate = self.loaded()?.certificate.clone()?;
+        Some(format!(
+            "{:?}, valid until {}",
+            distinguished_name::subject(&certificate)?,
+            certificate.not_after()
+        ))
+    }
+
+    /// Starts a session with a client.
+    ///
+    /// # Errors
+    /// The stores are not loaded.
+    pub fn accept(&self) -> Result<TlsSession, TlsError> {
+        self.start(|loaded| Some(loaded.acceptor.as_ref()?.accept()))
+    }
+
+    /// Starts a session with the server at `host`.
+    ///
+    /// # Errors
+    /// The stores are not loaded, or the host name is invalid.
+    pub fn connect(&self, host: &str) -> Result<TlsSession, TlsError> {
+        self.start(|loaded| Some(loaded.connector.as_ref()?.connect(host)))
+    }
+
+    fn start(
+        &self,
+        start: impl FnOnce(&Loaded) -> Option<Result<TlsSession, TlsError>>,
+    ) -> Result<TlsSession, TlsError> {
+        let not_loaded = || TlsError::Protocol("the listener's stores are not loaded".into());
+        let mut session = self
+            .loaded()
+            .as_deref()
+            .and_then(start)
+            .ok_or_else(not_loaded)??;
+        if let Some(key_updates) = self.state().key_updates {
+            session.set_key_updates(key_updates);
+        }
+        Ok(session)
+    }
+
+    fn loaded(&self) -> Option<Arc<Loaded>> {
+        self.state().loaded.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Loaded {
+    fn new(settings: TlsSettings, usage: TlsUse) -> Result<Loaded, String> {
+        let stores = Stores::load(&settings)?;
+        let acceptor =
+            (usage != TlsUse::Client).then(|| TlsAcceptor::with_stores(&settings, &stores));
+        let connector =
+            (usage != TlsUse::Server).then(|| TlsConnector::with_stores(&settings, &stores));
+        let loaded = Loaded {
+            acceptor: acceptor.transpose()?,
+            connector: connector.transpose()?,
+            certificate: stores.identity.map(|identity| identity.certificate),
+            settings,
+        };
+        loaded.connect_to(&loaded).map_err(|error| {
+            format!(
+                "brokers with this key store and trust store cannot connect to each other: {error}"
+            )
+        })?;
+        Ok(loaded)
+    }
+
+    fn connect_to(&self, server: &Loaded) -> Result<(), TlsError> {
+        match (&self.connector, &server.acceptor) {
+            (Some(connector), Some(acceptor)) => connector.try_handshake(acceptor),
+            _ => Ok(()),
+        }
+    }
+
+    /// Kafka's conditions for replacing stores while clients and other brokers rely on the current ones.
+    fn check_successor(&self, next: &Loaded) -> Result<(), String> {
+        match (&self.certificate, &next.certificate) {
+            (Some(old), Some(new)) => check_names(old, new, &next.settings)?,
+            (Some(_), None) => {
+                return Err("the key store of a running listener cannot be removed".into());
+            }
+            (None, _) => {}
+        }
+        // A certificate that has expired must remain replaceable.
+        if self.connect_to(self).is_err() {
+            return Ok(());
+        }
+        self.connect_to(next)
+            .and_then(|()| next.connect_to(self))
+            .map_err(|error| {
+                format!(
+                    "brokers with the old and the new stores cannot connect to each other: {error}"
+                )
+            })
+    }
+}
+
+fn check_names(old: &X509, new: &X509, settings: &TlsSettings) -> Result<(), String> {
+    let [old_subject, new_subject] =
+        [old, new].map(|certificate| distinguished_name::subject(certificate).unwrap_or_default());
+    if !settings.allows_dn_changes && !old_subject.eq_ignore_ascii_case(&new_subject) {
+        return Err(format!(
+            "the distinguished name changes from {old_subject:?} to {new_subject:?}, and ssl.allow.dn.changes is false"
+        ));
+    }
+    let [old_names, new_names] = [old, new].map(|certificate| {
+        let names = certificate.subject_alt_names().into_iter().flatten();
+        names
+            .map(|name: GeneralName| format!("{:?}", *name))
+            .collect::<Vec<_>>()
+    });
+    match old_names.iter().find(|name| !new_names.contains(name)) {
+        Some(lost) if !settings.allows_san_changes => Err(format!(
+            "the new certificate lacks the subject alternative name {lost:?}, and ssl.allow.san.changes is false"
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,279 @@
+//! The topics and groups of a run. Dropping the [`Cluster`] deletes those that the run created, and no others.
+
+use crate::settings::Mode;
+use crate::units::plural;
+use crate::workload::Plan;
+use crate::{Properties, Result, interrupt, progress};
+use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
+use millstream_client::clock::{nanoseconds, now_ns};
+use millstream_client::{Error, Metadata};
+use millstream_formats::wire::ErrorCode;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+pub(crate) fn unique_id() -> u32 {
+    RandomState::new().hash_one(now_ns()) as u32
+}
+
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    /// Where consumers start, by partition.
+    pub(crate) start_offsets: Vec<i64>,
+    pub(crate) groups: Vec<String>,
+    /// False for an existing topic in consume mode.
+    pub(crate) has_producers: bool,
+}
+
+pub(crate) struct Cluster {
+    pub(crate) admin: Admin,
+    pub(crate) run_id: u32,
+    pub(crate) is_temporary: bool,
+    pub(crate) metadata: Metadata,
+    pub(crate) topics: Vec<Topic>,
+    timeout: Duration,
+    created: Vec<String>,
+    keeps_topics: bool,
+}
+
+impl Cluster {
+    /// Creates the missing topics and waits until all their leaders serve.
+    pub(crate) fn prepare(plan: &Plan, is_temporary: bool) -> Result<Cluster> {
+        let settings = &plan.settings;
+        let mut admin = Admin::new(plan.client.clone(), plan.bootstrap.clone());
+        let mut cluster = Cluster {
+            metadata: admin.cluster()?,
+            admin,
+            run_id: unique_id(),
+            is_temporary,
+            topics: Vec::new(),
+            timeout: plan.client.timeout,
+            created: Vec::new(),
+            keeps_topics: settings.keep_topics,
+        };
+        let prefix = settings
+            .topic
+            .clone()
+            .unwrap_or_else(|| format!("millstream-bench-{:08x}", cluster.run_id));
+        let name = |index| {
+            if settings.topics == 1 {
+                prefix.clone()
+            } else {
+                format!("{prefix}-{index}")
+            }
+        };
+        let names: Vec<String> = (0..settings.topics).map(name).collect();
+        interrupt::require_cleanup()?;
+        let are_new: Vec<bool> = names
+            .iter()
+            .map(|name| cluster.ensure_topic(plan, name, settings.partitions))
+            .collect::<Result<_>>()?;
+        if settings.idle_partitions > 0 {
+            let name = format!("{prefix}-idle");
+            cluster.ensure_topic(plan, &name, settings.idle_partitions)?;
+            cluster.offsets(&name, OffsetSpec::Latest)?;
+        }
+        let is_consume = settings.mode == Mode::Consume;
+        for (name, is_new) in names.iter().zip(are_new) {
+            let start_offsets = cluster.offsets(
+                name,
+                if is_consume {
+                    OffsetSpec::Earliest
+                } else {
+                    OffsetSpec::Latest
+                },
+            )?;
+            if settings.active_partitions > Some(start_offsets.len()) {
+                return Err(format!(
+                    "--active-partitions exceeds the {} of topic {name}",
+                    plural(start_offsets.len(), "partition")
+                )
+                .into());
+            }
+            let groups = (0..settings.groups.min(settings.fan_out()))
+                .map(|index| cluster.client_name(name, index))
+                .collect();
+            cluster.topics.push(Topic {
+                name: name.clone(),
+                start_offsets,
+                groups,
+                has_producers: is_new || !is_consume,
+            });
+        }
+        let counts: Vec<usize> = cluster
+            .topics
+            .iter()
+            .map(|topic| topic.start_offsets.len())
+            .collect();
+        cluster.metadata = cluster.metadata_with(&names, &counts)?;
+        Ok(cluster)
+    }
+
+    /// A group id or transactional id. It starts with the topic, so that one prefixed ACL of each type covers a run.
+    pub(crate) fn client_name(&self, topic: &str, index: usize) -> String {
+        let run = format!("-{:08x}", self.run_id);
+        let run = if topic.contains(&run) { "" } else { &run };
+        format!("{topic}{run}-{index}")
+    }
+
+    /// An offset of every partition, by topic.
+    pub(crate) fn all_offsets(&mut self, spec: OffsetSpec) -> Result<Vec<Vec<i64>>> {
+        self.topic_names()
+            .iter()
+            .map(|name| self.offsets(name, spec))
+            .collect()
+    }
+
+    pub(crate) fn topic_names(&self) -> Vec<String> {
+        self.topics.iter().map(|topic| topic.name.clone()).collect()
+    }
+
+    fn offsets(&mut self, topic: &str, spec: OffsetSpec) -> Result<Vec<i64>> {
+        self.retry(interrupt::check, |admin| admin.list_offsets(topic, spec))
+    }
+
+    /// Waits for metadata in which the topics have at least these partition counts. A broker may lag behind the controller.
+    fn metadata_with(&mut self, topics: &[String], counts: &[usize]) -> Result<Metadata> {
+        self.retry(interrupt::check, |admin| {
+            let metadata = admin.metadata(topics)?;
+            for (name, count) in topics.iter().zip(counts) {
+                if metadata
+                    .topics
+                    .get(name)
+                    .is_none_or(|topic| topic.partitions.len() < *count)
+                {
+                    let (operation, code) = (
+                        format!("find all partitions of {name}"),
+                        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    );
+                    return Err(Error::Broker {
+                        operation,
+                        code,
+                        message: None,
+                    });
+                }
+            }
+            Ok(metadata)
+        })
+    }
+
+    /// Creates a topic unless it exists. Returns whether this run created it.
+    fn ensure_topic(&mut self, plan: &Plan, name: &str, partitions: usize) -> Result<bool> {
+        let settings = &plan.settings;
+        let metadata = self.retry(interrupt::check, |admin| admin.metadata(&[name]))?;
+        if let Some(topic) = metadata
+            .topics
+            .get(name)
+            .filter(|topic| topic.error.is_none())
+        {
+            if !settings.topic_config.is_empty() {
+                return Err(
+                    format!("topic {name} exists, so --topic-config would have no effect").into(),
+                );
+            }
+            progress(&format!(
+                "using the existing topic {name} with {}; it will be kept",
+                plural(topic.partitions.len(), "partition")
+            ));
+            return Ok(false);
+        }
+        let configs = Vec::from_iter(Properties::from_iter(settings.topic_config.clone()));
+        let replication_factor = settings
+            .replication_factor
+            .unwrap_or(metadata.brokers.len().min(3) as i16);
+        let (first, steps) = creation_steps(partitions as i32);
+        let topic = NewTopic {
+            name,
+            partitions: first,
+            replication_factor,
+            configs: &configs,
+        };
+        let mut is_uncertain = false;
+        let result = self.retry(interrupt::check, |admin| match admin.create_topic(&topic) {
+            Ok(()) => Ok(true),
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(false),
+            Err(error) => {
+                is_uncertain |= matches!(error.code(), None | Some(ErrorCode::REQUEST_TIMED_OUT));
+                Err(error)
+            }
+        });
+        // After a request without a definite response, only a generated name proves that the topic is ours.
+        let is_ours = matches!(result, Ok(true)) || is_uncertain && settings.topic.is_none();
+        if is_ours {
+            self.created.push(name.to_owned());
+        } else if is_uncertain {
+            progress(&format!(
+                "warning: it is unknown whether this run created topic {name}; it will be kept"
+            ));
+        }
+        result?;
+        for count in steps.filter(|_| is_ours) {
+            self.retry(interrupt::check, |admin| admin.grow_topic(name, count))?;
+            self.metadata_with(&[name.to_owned()], &[count as usize])?;
+        }
+        if is_ours && !self.is_temporary {
+            progress(&format!(
+                "created topic {name} with {}",
+                plural(partitions, "partition")
+            ));
+        }
+        Ok(is_ours)
+    }
+
+    /// Repeats an operation while its error is retriable, `may_continue` agrees, and the timeout has not passed.
+    fn retry<T>(
+        &mut self,
+        may_continue: fn() -> Result<()>,
+        mut operation: impl FnMut(&mut Admin) -> Result<T, Error>,
+    ) -> Result<T> {
+        let deadline_ns = now_ns() + nanoseconds(self.timeout);
+        loop {
+            may_continue()?;
+            match operation(&mut self.admin) {
+                Err(error) if error.is_retriable() && now_ns() < deadline_ns => {
+                    std::thread::sleep(RETRY_BACKOFF)
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Stops at the first failure, which would probably repeat for every other name after another timeout.
+    fn delete_all(
+        &mut self,
+        kind: &str,
+        names: &[String],
+        delete: fn(&mut Admin, &str) -> Result<(), Error>,
+    ) {
+        for (index, name) in names.iter().enumerate() {
+            if let Err(error) = self.retry(|| Ok(()), |admin| delete(admin, name)) {
+                return progress(&format!(
+                    "warning: {error}; clean up with `millstream {kind}s delete {}`",
+                    names[index..].join(" ")
+                ));
+            }
+        }
+        if !names.is_empty() {
+            progress(&format!("deleted {}", plural(names.len(), kind)));
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            return;
+        }
+        let groups: Vec<String> = self
+            .topics
+            .drain(..)
+            .flat_map(|topic| topic.groups)
+            .collect();
+        self.delete_all("group", &groups, Admin::delete_group);
+        if !self.keeps_topics {
+            let created = std::mem::take(&mut self.created);
+            self.delete_all("topic", &created, Admin::delete_topic);
+        }
+    }
+}

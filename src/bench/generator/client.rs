@@ -1,0 +1,202 @@
+//! A producer or consumer of the generator, and the recording of its results.
+
+use super::source::Source;
+use crate::ledger::Ledger;
+use crate::payload::Stamp;
+use crate::sample::{Metric, Sample, Volume};
+use millstream_client::consumer::{self, Consumer};
+use millstream_client::reactor::Event;
+use millstream_client::{Metadata, NEVER, Peer, Result, Retries, Transport, producer};
+use millstream_formats::batch::Record;
+
+pub(super) enum Role {
+    Producer(Box<Source>),
+    Consumer(Box<Consumer>),
+    /// A producer after a fatal error.
+    Failed,
+}
+
+pub(super) struct Client {
+    pub(super) role: Role,
+    pub(super) topic: usize,
+    /// The index of a consumer's group within its topic.
+    pub(super) group: Option<usize>,
+    pub(super) ledger: Ledger,
+}
+
+/// The results of one thread.
+#[derive(Default)]
+pub(super) struct Recorder {
+    pub(super) run_id: u32,
+    /// Consume mode counts the records of other producers too, and times fetches.
+    pub(super) is_consume_mode: bool,
+    /// Operations that began earlier belong to another phase, and their latency is not recorded.
+    pub(super) since_ns: u64,
+    pub(super) sample: Sample,
+    pub(super) acknowledged: u64,
+    pub(super) consumed: u64,
+    pub(super) skipped: u64,
+}
+
+impl Client {
+    pub(super) fn poll(
+        &mut self,
+        now_ns: u64,
+        transport: &mut dyn Transport,
+        recorder: &mut Recorder,
+    ) -> Result<u64> {
+        match &mut self.role {
+            Role::Producer(source) => {
+                source.is_connected = source.is_connected || source.producer.connect(transport);
+                source.append_due(now_ns);
+                let mut listener = Listener {
+                    recorder,
+                    ledger: &mut self.ledger,
+                    producer: source.id,
+                    now_ns,
+                };
+                Ok(source
+                    .producer
+                    .poll(now_ns, transport, &mut listener)?
+                    .min(source.deadline(now_ns)))
+            }
+            Role::Consumer(consumer) => consumer.poll(now_ns, transport),
+            Role::Failed => Ok(NEVER),
+        }
+    }
+
+    pub(super) fn handle_event(
+        &mut self,
+        now_ns: u64,
+        peer: Peer,
+        event: Event<'_>,
+        recorder: &mut Recorder,
+    ) -> Result<()> {
+        let mut listener = Listener {
+            recorder,
+            ledger: &mut self.ledger,
+            producer: 0,
+            now_ns,
+        };
+        match (&mut self.role, event) {
+            (Role::Producer(source), Event::Response(response)) => {
+                listener.producer = source.id;
+                source
+                    .producer
+                    .handle_response(now_ns, peer, response, &mut listener)
+            }
+            (Role::Producer(source), Event::Disconnected(error)) => {
+                source.producer.handle_disconnect(peer, error)
+            }
+            (Role::Consumer(consumer), Event::Response(response)) => {
+                consumer.handle_response(now_ns, peer, response, &mut listener)
+            }
+            (Role::Consumer(consumer), Event::Disconnected(error)) => {
+                consumer.handle_disconnect(peer, error)
+            }
+            (Role::Failed, _) | (_, Event::Ready) => Ok(()),
+        }
+    }
+
+    pub(super) fn handle_metadata(&mut self, metadata: &Metadata) {
+        match &mut self.role {
+            Role::Producer(source) => source.producer.handle_metadata(metadata),
+            Role::Consumer(consumer) => consumer.handle_metadata(metadata),
+            Role::Failed => {}
+        }
+    }
+
+    pub(super) fn take_retries(&mut self) -> Retries {
+        match &mut self.role {
+            Role::Producer(source) => source.producer.take_retries(),
+            Role::Consumer(consumer) => consumer.take_retries(),
+            Role::Failed => Retries::default(),
+        }
+    }
+
+    /// Stops after a fatal error. A consumer still leaves its group, so that the group can be deleted.
+    pub(super) fn fail(&mut self) {
+        match &mut self.role {
+            Role::Consumer(consumer) => consumer.close(),
+            role => *role = Role::Failed,
+        }
+    }
+}
+
+struct Listener<'a> {
+    recorder: &'a mut Recorder,
+    ledger: &'a mut Ledger,
+    producer: u32,
+    now_ns: u64,
+}
+
+impl Listener<'_> {
+    fn time(&mut self, metric: Metric, start_ns: u64) {
+        if start_ns >= self.recorder.since_ns {
+            self.recorder
+                .sample
+                .latencies
+                .record(metric, self.now_ns.saturating_sub(start_ns));
+        }
+    }
+}
+
+impl producer::Listener for Listener<'_> {
+    fn acknowledged(
+        &mut self,
+        partition: usize,
+        first_record: u64,
+        created_ns: &[u64],
+        value_bytes: usize,
+    ) {
+        let records = created_ns.len() as u64;
+        self.ledger.add(
+            (self.producer, partition),
+            first_record..first_record + records,
+        );
+        self.recorder.acknowledged += records;
+        self.recorder.sample.produced.add(Volume {
+            records,
+            bytes: value_bytes as u64,
+        });
+        for due_ns in created_ns {
+            self.time(Metric::Produce, *due_ns);
+        }
+    }
+
+    fn committed(&mut self, requested_ns: u64) {
+        self.recorder.sample.transactions += 1;
+        self.time(Metric::Commit, requested_ns);
+    }
+}
+
+impl consumer::Listener for Listener<'_> {
+    fn record(&mut self, partition: usize, record: &Record<'_>) {
+        let value = record.value.unwrap_or_default();
+        if let Some(stamp) = Stamp::decode(value).filter(|stamp| stamp.run == self.recorder.run_id)
+        {
+            self.ledger.add(
+                (stamp.producer, partition),
+                stamp.sequence..stamp.sequence.saturating_add(1),
+            );
+            self.time(Metric::EndToEnd, stamp.due_ns);
+        } else if !self.recorder.is_consume_mode {
+            return;
+        }
+        self.recorder.consumed += 1;
+        self.recorder.sample.consumed.add(Volume {
+            records: 1,
+            bytes: value.len() as u64,
+        });
+    }
+
+    fn fetched(&mut self, sent_ns: u64) {
+        if self.recorder.is_consume_mode {
+            self.time(Metric::Fetch, sent_ns);
+        }
+    }
+
+    fn skipped(&mut self, offsets: u64) {
+        self.recorder.skipped += offsets;
+    }
+}

@@ -1,0 +1,360 @@
+//! The threads that make the load, and the runner's handle on them. One more thread fetches metadata when a client
+//! needs it, so that a large response or a dead broker delays no record.
+
+mod build;
+mod client;
+mod source;
+mod worker;
+
+use crate::Result;
+use crate::cluster::Cluster;
+use crate::ledger::Ledger;
+use crate::sample::Sample;
+use crate::settings::{Mode, Rate};
+use crate::workload::Plan;
+use client::{Client, Recorder};
+use millstream_client::admin::Admin;
+use millstream_client::clock::{SECOND_NS, now_ns};
+use millstream_client::reactor::{Reactor, Waker};
+use millstream_client::{Config, NEWEST, Retries};
+use source::Load;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use worker::{Task, Worker};
+
+const METADATA_POLL: Duration = Duration::from_millis(50);
+/// Finds the new leaders when a broker hangs without closing its connections.
+const METADATA_AGE_MAX_NS: u64 = 30 * SECOND_NS;
+const CLOSE_TIMEOUT_NS: u64 = 5 * SECOND_NS;
+
+/// The state of all clients. Counts are since the start of the run.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Status {
+    pub(crate) appended: u64,
+    pub(crate) acknowledged: u64,
+    pub(crate) consumed: u64,
+    /// Offsets that retention deleted before they were consumed.
+    pub(crate) skipped: u64,
+    pub(crate) is_starting: bool,
+    pub(crate) has_due_records: bool,
+    pub(crate) is_sending: bool,
+    /// Whether the last fetch of any consumer ended before the end of a log.
+    pub(crate) is_lagging: bool,
+    has_members: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    is_finished: AtomicBool,
+    needs_metadata: AtomicBool,
+    /// The first fatal error.
+    failure: OnceLock<String>,
+    last_retried: Mutex<Option<String>>,
+}
+
+impl Shared {
+    fn fail(&self, error: &dyn Display) {
+        self.failure.get_or_init(|| error.to_string());
+    }
+
+    fn note_retries(&self, retries: Retries) {
+        if retries.needs_metadata {
+            self.needs_metadata.store(true, Relaxed);
+        }
+        if let Some(error) = retries.last_error
+            && let Ok(mut last) = self.last_retried.lock()
+        {
+            *last = Some(error.to_string());
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Workers(Vec<(Sender<Task>, Arc<Waker>)>);
+
+impl Workers {
+    /// Runs a closure on every thread and collects the results. A thread that has ended yields none.
+    fn each<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(&mut Worker) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let mut replies = Vec::new();
+        for (tasks, waker) in &self.0 {
+            let ((sender, reply), task) = (channel(), task.clone());
+            let _ = tasks.send(Box::new(move |worker| drop(sender.send(task(worker)))));
+            // A worker also wakes up by itself, several times a second.
+            let _ = waker.wake();
+            replies.push(reply);
+        }
+        replies
+            .into_iter()
+            .filter_map(|reply| reply.recv().ok())
+            .collect()
+    }
+}
+
+pub(crate) struct Generator {
+    workers: Workers,
+    threads: Vec<JoinHandle<()>>,
+    shared: Arc<Shared>,
+    producers: usize,
+    sampled_ns: u64,
+}
+
+impl Generator {
+    /// Starts the threads. The clients connect, but nothing is produced before [`Generator::produce`].
+    pub(crate) fn start(plan: &Plan, cluster: &Cluster) -> Result<Generator> {
+        let settings = &plan.settings;
+        let mut clients = build::producers(plan, cluster)?;
+        let mut generator = Generator {
+            workers: Workers::default(),
+            threads: Vec::new(),
+            shared: Arc::default(),
+            producers: clients.len(),
+            sampled_ns: now_ns(),
+        };
+        clients.extend(build::consumers(settings, cluster)?);
+        let threads = settings.threads.min(clients.len());
+        let mut by_thread: Vec<Vec<Client>> = (0..threads).map(|_| Vec::new()).collect();
+        for (index, client) in clients.into_iter().enumerate() {
+            by_thread[index % threads].push(client);
+        }
+        // A hung connection is replaced well before the run gives up on the cluster.
+        let config = Config {
+            timeout: plan.client.timeout / 2 + settings.fetch_max_wait,
+            ..plan.client.clone()
+        };
+        for (index, clients) in by_thread.into_iter().enumerate() {
+            let (mut reactor, waker) = Reactor::new(config.clone())?;
+            reactor.handle_metadata(&cluster.metadata);
+            let recorder = Recorder {
+                run_id: cluster.run_id,
+                is_consume_mode: settings.mode == Mode::Consume,
+                ..Recorder::default()
+            };
+            let worker = Worker::new(reactor, clients, recorder, generator.shared.clone());
+            let (sender, tasks) = channel();
+            generator.threads.push(
+                thread::Builder::new()
+                    .name(format!("generator-{index}"))
+                    .spawn(move || worker.run(&tasks))?,
+            );
+            generator.workers.0.push((sender, Arc::new(waker)));
+        }
+        let brokers = cluster
+            .metadata
+            .brokers
+            .values()
+            .chain(&plan.bootstrap)
+            .cloned()
+            .collect();
+        let admin = Admin::new(
+            Config {
+                timeout: config.timeout / 4,
+                ..config
+            },
+            brokers,
+        );
+        let (topics, workers, shared) = (
+            cluster.topic_names(),
+            generator.workers.clone(),
+            generator.shared.clone(),
+        );
+        thread::Builder::new()
+            .name("metadata".into())
+            .spawn(move || refresh_metadata(admin, &topics, &workers, &shared))?;
+        Ok(generator)
+    }
+
+    /// Fails if a client has had a fatal error.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.shared
+            .failure
+            .get()
+            .map_or(Ok(()), |error| Err(error.as_str().into()))
+    }
+
+    pub(crate) fn last_retried_error(&self) -> Option<String> {
+        self.shared.last_retried.lock().ok()?.clone()
+    }
+
+    /// Starts a phase with a new schedule of at most `records`, and discards what has not been sampled.
+    pub(crate) fn produce(&mut self, rate: Rate, records: u64) {
+        self.sampled_ns = now_ns();
+        let load = Load {
+            rate,
+            records,
+            producers: self.producers,
+            start_ns: self.sampled_ns,
+        };
+        self.workers.each(move |worker| {
+            worker.take_sample();
+            worker.recorder.since_ns = load.start_ns;
+            worker.sources().for_each(|source| source.start(load));
+        });
+    }
+
+    /// Ends the schedule at this time. Records that were due before it are still sent.
+    pub(crate) fn stop_at(&self, stop_ns: u64) {
+        self.workers.each(move |worker| {
+            worker
+                .sources()
+                .for_each(|source| source.stop_ns = source.stop_ns.min(stop_ns))
+        });
+    }
+
+    /// Gives up the overdue records, and returns their number.
+    pub(crate) fn abandon(&self) -> u64 {
+        self.workers
+            .each(|worker| {
+                worker
+                    .sources()
+                    .map(|source| source.abandon(now_ns()))
+                    .sum::<u64>()
+            })
+            .iter()
+            .sum()
+    }
+
+    pub(crate) fn pause_consumers(&self, is_paused: bool) {
+        self.workers.each(move |worker| {
+            worker
+                .consumers()
+                .for_each(|(_, consumer)| consumer.set_paused(is_paused))
+        });
+    }
+
+    /// Whether all consumers have reached these offsets, given by topic and partition.
+    pub(crate) fn has_consumed(&self, offsets: Arc<[Vec<i64>]>) -> bool {
+        !self
+            .workers
+            .each(move |worker| {
+                worker
+                    .consumers()
+                    .all(|(topic, consumer)| consumer.has_reached(&offsets[topic]))
+            })
+            .contains(&false)
+    }
+
+    /// When the current sample began.
+    pub(crate) fn sampled_ns(&self) -> u64 {
+        self.sampled_ns
+    }
+
+    pub(crate) fn take_sample(&mut self) -> Sample {
+        let mut merged = Sample::default();
+        let samples = self.workers.each(Worker::take_sample);
+        let start_ns = std::mem::replace(&mut self.sampled_ns, now_ns());
+        merged.seconds = (self.sampled_ns - start_ns).max(1) as f64 / 1e9;
+        for (sample, idle_ns) in samples {
+            merged.add(&sample);
+            merged
+                .busy_seconds
+                .push((merged.seconds - idle_ns as f64 / 1e9).max(sample.cpu_seconds));
+        }
+        merged
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.workers
+            .each(|worker| worker.status())
+            .into_iter()
+            .fold(Status::default(), |all, one| Status {
+                appended: all.appended + one.appended,
+                acknowledged: all.acknowledged + one.acknowledged,
+                consumed: all.consumed + one.consumed,
+                skipped: all.skipped + one.skipped,
+                is_starting: all.is_starting || one.is_starting,
+                has_due_records: all.has_due_records || one.has_due_records,
+                is_sending: all.is_sending || one.is_sending,
+                is_lagging: all.is_lagging || one.is_lagging,
+                has_members: all.has_members || one.has_members,
+            })
+    }
+
+    /// The numbers of missing and of duplicate records, summed over the groups.
+    pub(crate) fn audit(&self) -> (u64, u64) {
+        let taken = self.workers.each(|worker| {
+            Vec::from_iter(worker.clients.iter_mut().map(|client| {
+                (
+                    (client.topic, client.group),
+                    std::mem::take(&mut client.ledger),
+                )
+            }))
+        });
+        let mut ledgers: BTreeMap<_, Ledger> = BTreeMap::new();
+        for (key, ledger) in taken.into_iter().flatten() {
+            ledgers.entry(key).or_default().merge(ledger);
+        }
+        let duplicates = ledgers.values_mut().map(Ledger::deduplicate).sum();
+        let groups = ledgers.iter().filter(|((_, group), _)| group.is_some());
+        let missing = groups.filter_map(|((topic, _), consumed)| {
+            Some(ledgers.get(&(*topic, None))?.missing_from(consumed))
+        });
+        (missing.sum(), duplicates)
+    }
+
+    /// Commits open transactions, leaves the groups and closes the fetch sessions, as far as the cluster responds.
+    pub(crate) fn close(self, admin: &mut Admin) {
+        self.abandon();
+        self.workers.each(|worker| {
+            worker
+                .consumers()
+                .for_each(|(_, consumer)| consumer.close())
+        });
+        let deadline_ns = now_ns() + CLOSE_TIMEOUT_NS;
+        while let Status {
+            is_sending: true, ..
+        }
+        | Status {
+            has_members: true, ..
+        } = self.status()
+        {
+            if now_ns() > deadline_ns {
+                return;
+            }
+            thread::sleep(Duration::from_millis(5));
+        }
+        let sessions = self.workers.each(|worker| {
+            Vec::from_iter(
+                worker
+                    .consumers()
+                    .flat_map(|(_, consumer)| Vec::from_iter(consumer.session_close_requests())),
+            )
+        });
+        drop(self);
+        // A session that stays open is evicted by the broker later.
+        let _ = sessions
+            .iter()
+            .flatten()
+            .try_for_each(|(node, request)| admin.call(Some(*node), request, NEWEST).map(drop));
+    }
+}
+
+impl Drop for Generator {
+    fn drop(&mut self) {
+        self.shared.is_finished.store(true, Relaxed);
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
+    }
+}
+
+fn refresh_metadata(mut admin: Admin, topics: &[String], workers: &Workers, shared: &Shared) {
+    let mut expiry_ns = now_ns() + METADATA_AGE_MAX_NS;
+    while !shared.is_finished.load(Relaxed) {
+        if shared.needs_metadata.swap(false, Relaxed) || now_ns() > expiry_ns {
+            expiry_ns = 0;
+            if let Ok(metadata) = admin.metadata(topics).map(Arc::new) {
+                expiry_ns = now_ns() + METADATA_AGE_MAX_NS;
+                workers.each(move |worker| worker.handle_metadata(&metadata));
+            }
+        }
+        thread::sleep(METADATA_POLL);
+    }
+}

@@ -1,0 +1,187 @@
+//! One generator thread. It shares nothing with the others while records flow; the runner reaches it by sending
+//! closures.
+
+use super::client::{Client, Recorder, Role};
+use super::source::Source;
+use super::{Shared, Status};
+use crate::sample::{Metric, Sample};
+use millstream_client::clock::{now_ns, thread_time};
+use millstream_client::consumer::Consumer;
+use millstream_client::reactor::Reactor;
+use millstream_client::{Metadata, NEVER};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+pub(super) type Task = Box<dyn FnOnce(&mut Worker) + Send>;
+
+/// The deadline of a client that must be polled at once, and not because of a timer.
+const IMMEDIATELY: u64 = 0;
+
+pub(super) struct Worker {
+    pub(super) clients: Vec<Client>,
+    pub(super) recorder: Recorder,
+    reactor: Reactor,
+    /// By client.
+    deadlines: Vec<u64>,
+    sampled_cpu: Duration,
+    idle_ns: u64,
+    shared: Arc<Shared>,
+}
+
+impl Worker {
+    pub(super) fn new(
+        reactor: Reactor,
+        clients: Vec<Client>,
+        recorder: Recorder,
+        shared: Arc<Shared>,
+    ) -> Worker {
+        Worker {
+            deadlines: vec![IMMEDIATELY; clients.len()],
+            clients,
+            recorder,
+            reactor,
+            sampled_cpu: Duration::ZERO,
+            idle_ns: 0,
+            shared,
+        }
+    }
+
+    pub(super) fn run(mut self, tasks: &Receiver<Task>) {
+        while !self.shared.is_finished.load(Relaxed) {
+            for task in tasks.try_iter() {
+                task(&mut self);
+            }
+            let deadline_ns = self.poll_clients();
+            let sleep_ns = now_ns();
+            if let Err(error) = self.reactor.wait(deadline_ns) {
+                return self.shared.fail(&error);
+            }
+            self.idle_ns += now_ns().min(deadline_ns).saturating_sub(sleep_ns);
+            self.reactor.dispatch(|index, peer, event| {
+                let client = &mut self.clients[index];
+                let now_ns = now_ns();
+                if self.deadlines[index] > now_ns {
+                    self.deadlines[index] = IMMEDIATELY;
+                }
+                if let Err(error) = client.handle_event(now_ns, peer, event, &mut self.recorder) {
+                    self.shared.fail(&error);
+                    client.fail();
+                }
+            });
+        }
+    }
+
+    /// Polls the clients whose deadline has passed, and returns the earliest deadline.
+    fn poll_clients(&mut self) -> u64 {
+        let mut earliest = NEVER;
+        let mut now = now_ns();
+        for (index, (deadline, client)) in
+            self.deadlines.iter_mut().zip(&mut self.clients).enumerate()
+        {
+            if *deadline <= now {
+                if *deadline != IMMEDIATELY && matches!(client.role, Role::Producer(_)) {
+                    self.recorder
+                        .sample
+                        .latencies
+                        .record(Metric::GeneratorDelay, now - *deadline);
+                }
+                let polled = client.poll(
+                    now,
+                    &mut self.reactor.transport(index, now),
+                    &mut self.recorder,
+                );
+                *deadline = match polled {
+                    Ok(next) if next <= now => IMMEDIATELY,
+                    Ok(next) => next,
+                    Err(error) => {
+                        self.shared.fail(&error);
+                        client.fail();
+                        NEVER
+                    }
+                };
+                self.reactor.flush();
+                let retries = client.take_retries();
+                self.recorder.sample.retries += retries.count;
+                self.shared.note_retries(retries);
+                now = now_ns();
+            }
+            earliest = earliest.min(*deadline);
+        }
+        earliest
+    }
+
+    pub(super) fn handle_metadata(&mut self, metadata: &Metadata) {
+        self.reactor.handle_metadata(metadata);
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.handle_metadata(metadata));
+        self.deadlines.fill(IMMEDIATELY);
+    }
+
+    pub(super) fn sources(&mut self) -> impl Iterator<Item = &mut Source> {
+        self.deadlines.fill(IMMEDIATELY);
+        self.clients
+            .iter_mut()
+            .filter_map(|client| match &mut client.role {
+                Role::Producer(source) => Some(&mut **source),
+                _ => None,
+            })
+    }
+
+    /// The consumers, each with the index of its topic.
+    pub(super) fn consumers(&mut self) -> impl Iterator<Item = (usize, &mut Consumer)> {
+        self.deadlines.fill(IMMEDIATELY);
+        self.clients
+            .iter_mut()
+            .filter_map(|client| match &mut client.role {
+                Role::Consumer(consumer) => Some((client.topic, &mut **consumer)),
+                _ => None,
+            })
+    }
+
+    /// The results and the nanoseconds without work since the last call.
+    pub(super) fn take_sample(&mut self) -> (Sample, u64) {
+        let before = std::mem::replace(&mut self.sampled_cpu, thread_time());
+        self.recorder.sample.cpu_seconds = (self.sampled_cpu - before).as_secs_f64();
+        (
+            std::mem::take(&mut self.recorder.sample),
+            std::mem::take(&mut self.idle_ns),
+        )
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let Recorder {
+            acknowledged,
+            consumed,
+            skipped,
+            ..
+        } = self.recorder;
+        let mut status = Status {
+            acknowledged,
+            consumed,
+            skipped,
+            is_sending: !self.reactor.is_flushed(),
+            ..Status::default()
+        };
+        let now_ns = now_ns();
+        for client in &self.clients {
+            match &client.role {
+                Role::Producer(source) => {
+                    status.appended += source.appended;
+                    status.is_starting |= !source.is_connected || !source.producer.may_append();
+                    status.has_due_records |= source.next_due(now_ns).is_some();
+                    status.is_sending |= !source.is_idle();
+                }
+                Role::Consumer(consumer) => {
+                    status.is_starting |= !consumer.is_ready();
+                    status.is_lagging |= !consumer.is_caught_up();
+                    status.has_members |= consumer.is_member();
+                }
+                Role::Failed => {}
+            }
+        }
+        status
+    }
+}

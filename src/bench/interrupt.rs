@@ -1,0 +1,64 @@
+//! SIGINT, SIGTERM and SIGHUP. Once the run has created something, a signal makes it fail with an error, so that
+//! it cleans up on its way out. A second signal exits at once.
+
+use crate::{Result, progress};
+use millstream_client::clock::{SECOND_NS, now_ns};
+use nix::sys::signal::{SigSet, Signal};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+static NEEDS_CLEANUP: AtomicBool = AtomicBool::new(false);
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn install() -> Result<()> {
+    let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    if !ignores_hangup() {
+        signals.add(Signal::SIGHUP);
+    }
+    signals.thread_block()?;
+    std::thread::Builder::new()
+        .name("signals".into())
+        .spawn(move || {
+            let _ = signals.wait();
+            IS_INTERRUPTED.store(true, SeqCst);
+            if NEEDS_CLEANUP.load(SeqCst) {
+                progress("cleaning up; interrupt again to exit at once");
+                // Wrappers such as timeout(1) deliver one signal twice.
+                let first_ns = now_ns();
+                while signals.wait().is_ok() && now_ns() < first_ns + SECOND_NS {}
+                progress("millstream: interrupted again; what this run created may remain");
+            } else {
+                progress("millstream: interrupted");
+            }
+            std::process::exit(1);
+        })?;
+    Ok(())
+}
+
+/// Whether the process runs under nohup(1). Linux queues a blocked signal even if it is ignored.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & 1 << (Signal::SIGHUP as u32 - 1) != 0)
+}
+
+/// Call it before creating anything that must be removed.
+pub(crate) fn require_cleanup() -> Result<()> {
+    NEEDS_CLEANUP.store(true, SeqCst);
+    check()
+}
+
+pub(crate) fn check() -> Result<()> {
+    if IS_INTERRUPTED.load(SeqCst) {
+        Err("interrupted".into())
+    } else {
+        Ok(())
+    }
+}
+
+pub(crate) fn sleep(time: Duration) -> Result<()> {
+    std::thread::sleep(time);
+    check()
+}

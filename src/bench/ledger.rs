@@ -1,0 +1,115 @@
+//! Which records were acknowledged and which were consumed. A healthy run needs one range of sequence numbers per
+//! producer and partition, however long it lasts.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A producer and a partition of its topic.
+pub(crate) type Stream = (u32, usize);
+
+/// A multiset of sequence numbers per stream.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    streams: BTreeMap<Stream, Vec<Range<u64>>>,
+    /// The latest range, kept outside the map so that the records of a batch need no lookup.
+    open: Option<(Stream, Range<u64>)>,
+}
+
+impl Ledger {
+    pub(crate) fn add(&mut self, stream: Stream, range: Range<u64>) {
+        match &mut self.open {
+            Some((open_stream, open)) if *open_stream == stream && open.end == range.start => {
+                open.end = range.end
+            }
+            _ => {
+                self.close_range();
+                self.open = Some((stream, range));
+            }
+        }
+    }
+
+    pub(crate) fn merge(&mut self, mut other: Ledger) {
+        other.close_range();
+        for (stream, ranges) in other.streams {
+            self.streams.entry(stream).or_default().extend(ranges);
+        }
+    }
+
+    /// Removes the duplicates and returns their number.
+    pub(crate) fn deduplicate(&mut self) -> u64 {
+        self.close_range();
+        self.streams.values_mut().map(coalesce).sum()
+    }
+
+    /// How many of these records `consumed` lacks. Both must be deduplicated.
+    pub(crate) fn missing_from(&self, consumed: &Ledger) -> u64 {
+        let missing = self.streams.iter().map(|(stream, ranges)| {
+            let total: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+            let both = ranges
+                .iter()
+                .chain(consumed.streams.get(stream).into_iter().flatten());
+            total - coalesce(&mut both.cloned().collect())
+        });
+        missing.sum()
+    }
+
+    fn close_range(&mut self) {
+        if let Some((stream, range)) = self.open.take() {
+            let ranges = self.streams.entry(stream).or_default();
+            match ranges.last_mut() {
+                Some(last) if last.end == range.start => last.end = range.end,
+                _ => ranges.push(range),
+            }
+        }
+    }
+}
+
+/// Sorts and joins ranges. Returns the total length of their overlaps.
+fn coalesce(ranges: &mut Vec<Range<u64>>) -> u64 {
+    let mut overlap = 0;
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, kept| {
+        let touches = next.start <= kept.end;
+        if touches {
+            overlap += kept.end.min(next.end) - next.start;
+            kept.end = kept.end.max(next.end);
+        }
+        touches
+    });
+    overlap
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::Random;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn counts_match_a_set_of_single_records() {
+        let mut random = Random::new(3);
+        for _ in 0..200 {
+            let [(acknowledged, sent), (consumed, received)] = [(); 2].map(|()| {
+                let mut members = [Ledger::default(), Ledger::default()];
+                let (mut set, mut duplicates) = (BTreeSet::new(), 0);
+                for _ in 0..random.below(20) {
+                    let (stream, start) = ((0, random.below(2) as usize), random.below(30));
+                    let range = start..start + 1 + random.below(6);
+                    duplicates += range
+                        .clone()
+                        .filter(|sequence| !set.insert((stream, *sequence)))
+                        .count();
+                    members[random.below(2) as usize].add(stream, range);
+                }
+                let [mut ledger, other] = members;
+                ledger.merge(other);
+                assert_eq!(ledger.deduplicate(), duplicates as u64);
+                (ledger, set)
+            });
+            assert_eq!(
+                acknowledged.missing_from(&consumed),
+                sent.difference(&received).count() as u64
+            );
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! `millstream bench`: a load generator for any cluster that speaks Kafka's protocol.
+//!
+//! ```text
+//! settings, workload   flags, OpenMessaging Benchmark files and client properties -> one Plan
+//! temporary, cluster   the broker and the topics of a run, and their removal
+//! generator            threads that drive producers and consumers with epoll
+//! runner, search       warm-up, measurement and drain; the search for the highest rate
+//! report               text, JSON, HdrHistogram log and HTML
+//! ```
+//!
+//! The load is an open loop: a [`schedule`] fixes when each record is due, whatever the broker does, and latency
+//! counts from that time. A stall therefore shows in every record that was due during it.
+
+mod cluster;
+mod generator;
+mod interrupt;
+mod ledger;
+mod payload;
+pub mod random;
+mod report;
+mod runner;
+mod sample;
+pub mod schedule;
+mod search;
+mod settings;
+mod temporary;
+mod units;
+mod workload;
+
+pub use report::{BrokerStages, Stage};
+
+use clap::{Args, Subcommand};
+use cluster::Cluster;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use report::{Outputs, Report};
+use settings::Flags;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+use temporary::TemporaryBroker;
+use workload::Plan;
+
+/// An error whose message is meant for the user.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Java properties by name.
+pub type Properties = BTreeMap<String, String>;
+
+/// What the command line provides.
+pub struct Environment {
+    /// The brokers that the user named, if any.
+    pub bootstrap: Vec<String>,
+    /// `--client-id`.
+    pub client_id: Option<String>,
+    /// How long to wait for a broker.
+    pub timeout: Duration,
+    /// The contents of `--command-config`.
+    pub properties: Properties,
+    /// Whether to print JSON in place of text.
+    pub json: bool,
+    /// Parses the text of a properties file.
+    pub parse_properties: fn(&str) -> Result<Properties, String>,
+    /// Decodes a text file that may have a byte order mark.
+    pub decode_text: fn(Vec<u8>) -> Result<String, String>,
+}
+
+/// Reads how long Millstream's brokers spend in each stage of a request. Other brokers yield nothing.
+pub trait StageProbe {
+    /// Finds the brokers' metrics listeners.
+    fn connect(&mut self, bootstrap: &[String], properties: &Properties);
+
+    /// The times since the previous call.
+    fn read(&mut self) -> Vec<BrokerStages>;
+}
+
+/// The arguments of `millstream bench`.
+#[derive(Args)]
+pub struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
+
+    /// Writes NAME.html (a report), NAME.json and NAME.hlog (an HdrHistogram log).
+    #[arg(short, long, value_name = "NAME")]
+    output: Option<PathBuf>,
+
+    /// An OpenMessaging Benchmark workload file. Flags override it.
+    #[arg(long, value_name = "FILE")]
+    workload: Option<PathBuf>,
+
+    /// An OpenMessaging Benchmark driver file. Flags and --command-config override it.
+    #[arg(long, value_name = "FILE")]
+    driver: Option<PathBuf>,
+
+    /// Prints the effective settings and exits without connecting.
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Shows runs side by side, relative to the first.
+    Compare {
+        /// The JSON files of two to eight runs.
+        #[arg(value_name = "RUN.json", required = true, num_args = 2..=8)]
+        runs: Vec<PathBuf>,
+
+        /// Writes NAME.html, a report that overlays the runs.
+        #[arg(short, long, value_name = "NAME")]
+        output: Option<PathBuf>,
+    },
+    /// Becomes `millstream serve`, which is killed when the parent process exits.
+    #[command(name = temporary::SUBCOMMAND, hide = true)]
+    TemporaryBroker { overrides: Vec<OsString> },
+}
+
+impl Options {
+    /// Runs the command. Call it before the process starts any thread, because it blocks signals.
+    pub fn run(self, environment: &Environment, probe: &mut dyn StageProbe) -> Result<()> {
+        match &self.command {
+            Some(Command::Compare { runs, output }) => {
+                return print(&report::compare(runs, output.as_deref(), environment)?);
+            }
+            Some(Command::TemporaryBroker { overrides }) => return temporary::exec(overrides),
+            None => {}
+        }
+        let plan = Plan::new(&self, environment)?;
+        plan.notes
+            .iter()
+            .for_each(|note| progress(&format!("warning: {note}")));
+        if self.dry_run {
+            return print(&report::settings(&plan.shown, environment.json)?);
+        }
+        let outputs = self.output.as_deref().map(Outputs::check).transpose()?;
+        let report = benchmark(plan, probe)?;
+        let printed = print(&if environment.json {
+            report.json()?
+        } else {
+            report.text()
+        });
+        if let Some(outputs) = outputs {
+            outputs.write(&report)?;
+        }
+        printed.and(report.verdict())
+    }
+}
+
+/// Locals are dropped in reverse order on every path: first the topics go, then the temporary broker.
+fn benchmark(mut plan: Plan, probe: &mut dyn StageProbe) -> Result<Report> {
+    interrupt::install()?;
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        // A limit that stays too low is reported by the connection that hits it.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    }
+    let temporary = plan
+        .bootstrap
+        .is_empty()
+        .then(|| TemporaryBroker::start(&plan.settings))
+        .transpose()?;
+    if let Some(broker) = &temporary {
+        plan.bootstrap.push(broker.address.clone());
+        plan.settings.broker_pid.push(broker.pid());
+    }
+    let mut cluster = Cluster::prepare(&plan, temporary.is_some())?;
+    probe.connect(&plan.bootstrap, &plan.properties);
+    runner::run(&plan, &mut cluster, probe)
+}
+
+fn print(text: &str) -> Result<()> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            Err(format!("failed to write the result: {error}").into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Writes a line to stderr. A closed stderr must not abort the run, which would leave its topics behind.
+fn progress(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{}", units::printable(line));
+}

@@ -1,0 +1,115 @@
+//! Record values, generated before the run, and the stamp that replaces their first bytes.
+
+use crate::random::Random;
+use crate::settings::{Mode, RECORD_BYTES_MAX, Settings};
+use crate::workload::read_file;
+use crate::{Environment, Result};
+use millstream_formats::batch::Codec;
+
+const POOL_BYTES_MIN: usize = 1 << 20;
+const POOL_BYTES_MAX: usize = 1 << 30;
+
+/// Identifies a record to its consumers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Stamp {
+    pub(crate) run: u32,
+    pub(crate) producer: u32,
+    /// Counts the records of one producer in one partition.
+    pub(crate) sequence: u64,
+    pub(crate) due_ns: u64,
+}
+
+impl Stamp {
+    pub(crate) const BYTES: usize = 24;
+
+    pub(crate) fn encode(self) -> [[u8; 8]; 3] {
+        [
+            u64::from(self.run) << 32 | u64::from(self.producer),
+            self.sequence,
+            self.due_ns,
+        ]
+        .map(u64::to_be_bytes)
+    }
+
+    pub(crate) fn decode(value: &[u8]) -> Option<Stamp> {
+        let [origin, sequence, due_ns] = value.as_chunks().0.first_chunk()?.map(u64::from_be_bytes);
+        Some(Stamp {
+            run: (origin >> 32) as u32,
+            producer: origin as u32,
+            sequence,
+            due_ns,
+        })
+    }
+}
+
+/// The values that producers cycle through. There is at least one.
+pub(crate) struct Payloads {
+    pub(crate) values: Vec<Vec<u8>>,
+    pub(crate) mean_bytes: f64,
+    pub(crate) max_bytes: usize,
+}
+
+impl Payloads {
+    pub(crate) fn new(settings: &Settings, environment: &Environment) -> Result<Payloads> {
+        let values = match &settings.payload_file {
+            Some(path) => read_file(path, RECORD_BYTES_MAX as u64)
+                .and_then(|bytes| split(bytes, settings.payload_lines, environment))
+                .map_err(|error| format!("{}: {error}", path.display()))?,
+            None => generate(settings)?,
+        };
+        let sizes = || values.iter().map(Vec::len);
+        if settings.mode != Mode::Produce && sizes().any(|size| size < Stamp::BYTES) {
+            return Err(format!("values need at least {} bytes for their due time and sequence number; smaller ones require --mode produce", Stamp::BYTES).into());
+        }
+        Ok(Payloads {
+            mean_bytes: sizes().sum::<usize>() as f64 / values.len() as f64,
+            max_bytes: sizes().max().unwrap_or(0),
+            values,
+        })
+    }
+}
+
+fn split(bytes: Vec<u8>, by_line: bool, environment: &Environment) -> Result<Vec<Vec<u8>>> {
+    let mut values = if by_line {
+        (environment.decode_text)(bytes)?
+            .split(['\r', '\n'])
+            .map(Vec::from)
+            .collect()
+    } else {
+        vec![bytes]
+    };
+    values.retain(|value| !value.is_empty());
+    if values.is_empty() {
+        Err("the file is empty".into())
+    } else {
+        Ok(values)
+    }
+}
+
+fn generate(settings: &Settings) -> Result<Vec<Vec<u8>>> {
+    let (min, max) = settings.record_size.clone().into_inner();
+    // A codec would find values that repeat within a batch.
+    let open_bytes = if settings.compression == Codec::None {
+        0
+    } else {
+        settings.batch_size * settings.partitions
+    };
+    let pool_bytes = (2 * open_bytes).clamp(POOL_BYTES_MIN, RECORD_BYTES_MAX);
+    let sizes = (max - min + 1).min(1000).min(RECORD_BYTES_MAX / max.max(1));
+    let count = settings
+        .payloads
+        .unwrap_or((pool_bytes / min.midpoint(max).max(64)).max(sizes));
+    if count * max > POOL_BYTES_MAX {
+        return Err("--payloads times --record-size exceeds 1 GiB".into());
+    }
+    let mut random = Random::new(1);
+    let values = (0..count).map(|_| {
+        let mut value = vec![0; min + random.below((max - min + 1) as u64) as usize];
+        let random_bytes = (value.len() as f64 * (1.0 - settings.compressibility)) as usize;
+        for chunk in value[..random_bytes].chunks_mut(8) {
+            chunk.copy_from_slice(&random.next_u64().to_le_bytes()[..chunk.len()]);
+        }
+        value
+    });
+    Ok(values.collect())
+}

@@ -1,0 +1,457 @@
+//! The HTML report of one run, or of several overlaid: one file without scripts or external resources.
+
+use super::chart::{Axis, Band, Chart, Scale, Series};
+use super::tables::{self, MAX, P50, P99, Table};
+use super::{BrokerStages, Interval, Phase, Report};
+use crate::Properties;
+use crate::sample::Metric;
+use crate::units::{count, micros, percent, seconds, short};
+
+const LATENCY: Axis = (Scale::Logarithmic, micros);
+const RECORDS: Axis = (Scale::Linear, short);
+const GREY: usize = 4;
+
+pub(super) fn render(runs: &[Report]) -> String {
+    let names: Vec<&str> = runs
+        .iter()
+        .map(|run| {
+            if run.name.is_empty() {
+                "Benchmark"
+            } else {
+                &run.name
+            }
+        })
+        .collect();
+    let title = escape(&names.join(" vs. "));
+    let mut body = format!("<header><p>millstream bench</p><h1>{title}</h1>");
+    for run in runs {
+        let name = if runs.len() > 1 {
+            format!("<b>{}</b>: ", escape(&run.name))
+        } else {
+            String::new()
+        };
+        let date = jiff::Timestamp::from_millisecond(run.started_at_ms).unwrap_or_default();
+        body += &format!(
+            "<p>{name}{} · {}</p>",
+            escape(&tables::description(run)),
+            date.strftime("%F %R UTC")
+        );
+    }
+    body += "</header>\n";
+    let notes: String = tables::warnings(runs)
+        .map(|warning| element("li", &warning))
+        .collect();
+    let notes = if notes.is_empty() {
+        notes
+    } else {
+        format!("<ul class='notes'>{notes}</ul>\n")
+    };
+    body += &match runs {
+        [run] => tiles(run) + &notes,
+        _ => {
+            notes
+                + &section(
+                    "Results",
+                    "Ratios are relative to the first run.",
+                    &(table(&tables::comparison(runs)) + &table(&tables::differences(runs))),
+                )
+        }
+    };
+    body += &percentiles(runs);
+    body += &match runs {
+        [run] => {
+            timeline(run)
+                + &section(
+                    "Search for the highest rate",
+                    "The rates in the order in which they were tried.",
+                    &table(&tables::trials(run)),
+                )
+        }
+        _ => overlaid_timelines(runs),
+    };
+    let brokers = runs.iter().flat_map(|run| {
+        run.brokers
+            .iter()
+            .map(|broker| stages(broker, (runs.len() > 1).then_some(&run.name)))
+    });
+    body += &section(
+        "Broker time by stage",
+        "Measured inside the broker, for all of its clients. The bars show p50 and p99.",
+        &brokers.collect::<String>(),
+    );
+    let setup = facts("Settings", runs, |run| &run.settings)
+        + &facts("Cluster, and the generator's machine", runs, |run| {
+            &run.machine
+        });
+    body += &section(
+        "Setup",
+        if runs.len() > 1 {
+            "What all runs have in common."
+        } else {
+            "Settings have the names of their flags."
+        },
+        &setup,
+    );
+    format!(
+        "<!doctype html>\n<html lang='en'><head><meta charset='utf-8'>\n\
+         <meta name='viewport' content='width=device-width, initial-scale=1'>\n\
+         <meta http-equiv='Content-Security-Policy' content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
+         <title>{title} · millstream bench</title>\n<style>\n{}</style></head>\n<body><main>\n{body}</main></body></html>\n",
+        include_str!("style.css")
+    )
+}
+
+pub(super) fn escape(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('\'', "&#39;")
+        .replace('"', "&quot;")
+}
+
+fn element(tag: &str, text: &str) -> String {
+    format!("<{tag}>{}</{tag}>", escape(text))
+}
+
+/// Nothing if there are no cards.
+fn section(title: &str, introduction: &str, cards: &str) -> String {
+    if cards.is_empty() {
+        return String::new();
+    }
+    format!(
+        "<section>{}{}<div class='grid'>\n{cards}</div></section>\n",
+        element("h2", title),
+        element("p", introduction)
+    )
+}
+
+fn cells(tag: &str, row: &[String]) -> String {
+    row.iter().map(|cell| element(tag, cell)).collect()
+}
+
+/// Nothing if there is only a header.
+fn table(table: &Table) -> String {
+    let [header, rows @ ..] = &table[..] else {
+        return String::new();
+    };
+    if rows.is_empty() {
+        return String::new();
+    }
+    let rows: Vec<String> = rows.iter().map(|row| cells("td", row)).collect();
+    format!(
+        "<div class='card wide'><table><thead><tr>{}<tbody><tr>{}</table></div>\n",
+        cells("th", header),
+        rows.join("\n<tr>")
+    )
+}
+
+fn tiles(run: &Report) -> String {
+    let mut tiles = tables::headlines(run);
+    let latencies = run
+        .latency_us
+        .iter()
+        .filter(|(metric, _)| **metric != Metric::GeneratorDelay)
+        .map(|(metric, latency)| {
+            let [p50, p99, max] =
+                [latency.p50, latency.p99, latency.max].map(|us| micros(us as f64));
+            [
+                format!("{} p99", metric.name()),
+                p99,
+                format!("p50 {p50}, max {max}"),
+            ]
+        });
+    let rates = tiles
+        .iter()
+        .take_while(|[_, value, _]| value.ends_with("/s"))
+        .count();
+    tiles.splice(rates..rates, latencies);
+    let mut html = String::from("<div class='tiles'>");
+    for [label, value, detail] in &tiles {
+        let (number, unit) = value.split_once(' ').unwrap_or((value, ""));
+        html += &format!(
+            "<div class='card tile'>{}{} {}{}</div>\n",
+            element("p", label),
+            element("b", number),
+            escape(unit),
+            element("p", detail)
+        );
+    }
+    html + "</div>\n"
+}
+
+fn percentile_label(percentile: f64) -> String {
+    let decimals = (1.5 - (100.0 - percentile).max(1e-10).log10()).max(1.0) as usize;
+    match format!("{percentile:.decimals$}")
+        .trim_end_matches('0')
+        .trim_end_matches('.')
+    {
+        "0" => "min".into(),
+        digits => format!("p{digits}"),
+    }
+}
+
+fn percentiles(runs: &[Report]) -> String {
+    let curve = |run: &Report, metric, label: &str, colour| {
+        let points = run
+            .percentiles_us
+            .get(&metric)
+            .into_iter()
+            .flatten()
+            .map(|(percentile, us)| (*percentile, *us as f64));
+        Series {
+            label: label.to_owned(),
+            colour,
+            stroke: "",
+            points: points.collect(),
+        }
+    };
+    let chart = |title: &str, series| {
+        Chart {
+            title,
+            is_wide: true,
+            x: (Scale::Nines, percentile_label),
+            y: LATENCY,
+            bands: &[],
+            series,
+        }
+        .render()
+    };
+    let mut metrics = tables::cluster_metrics(runs);
+    let cards = if let [run] = runs {
+        let series = metrics
+            .iter()
+            .map(|metric| curve(run, *metric, metric.name(), *metric as usize))
+            .collect();
+        metrics.extend(run.latency_us.keys());
+        chart("Latency by percentile", series) + &table(&tables::latencies(run))
+    } else {
+        let charts = metrics.iter().map(|metric| {
+            let series = runs
+                .iter()
+                .enumerate()
+                .map(|(index, run)| curve(run, *metric, &run.name, index));
+            chart(
+                &format!("{} latency by percentile", metric.name()),
+                series.collect(),
+            )
+        });
+        charts.collect()
+    };
+    let definitions: Vec<String> = metrics
+        .iter()
+        .map(|metric| format!("{} is {}", metric.name(), metric.definition()))
+        .collect();
+    section(
+        "Latency",
+        &format!(
+            "Of the measurement, without the warm-up: {}.",
+            definitions.join("; ")
+        ),
+        &cards,
+    )
+}
+
+fn time_chart(title: &str, y: Axis, bands: &[Band], series: Vec<Series>) -> String {
+    Chart {
+        title,
+        is_wide: false,
+        x: (Scale::Linear, seconds),
+        y,
+        bands,
+        series,
+    }
+    .render()
+}
+
+fn timeline(run: &Report) -> String {
+    let phases = run
+        .intervals
+        .chunk_by(|a, b| a.phase == b.phase)
+        .filter(|phase| phase[0].phase != Phase::Measure);
+    let bands: Vec<Band> = phases
+        .map(|phase| Band {
+            label: phase[0].phase.name(),
+            from: phase[0].end_seconds - phase[0].seconds,
+            to: phase[phase.len() - 1].end_seconds,
+        })
+        .collect();
+    let series = |label: &str, colour, stroke, value: &dyn Fn(&Interval) -> Option<f64>| {
+        let points = run
+            .intervals
+            .iter()
+            .filter_map(|interval| Some((interval.end_seconds, value(interval)?)));
+        Series {
+            label: label.to_owned(),
+            colour,
+            stroke,
+            points: points.collect(),
+        }
+    };
+    let rates = vec![
+        series("target", GREY, "faint", &|interval| interval.target_rate),
+        series("produced", 0, "", &|interval| {
+            (run.delivery.acknowledged > 0).then_some(interval.produced_per_second)
+        }),
+        series("consumed", 1, "dashed", &|interval| {
+            (run.delivery.consumed > 0).then_some(interval.consumed_per_second)
+        }),
+    ];
+    let mut cards = time_chart("Records per second", RECORDS, &bands, rates);
+    let cpu = series("busiest thread", GREY, "", &|interval| {
+        Some(interval.generator_busy)
+    });
+    cards += &time_chart(
+        "Generator busy",
+        (Scale::Linear, percent),
+        &bands,
+        vec![cpu],
+    );
+    for metric in tables::cluster_metrics(std::slice::from_ref(run)) {
+        let lines = [(P50, "dashed"), (P99, ""), (MAX, "faint")].map(|((name, value), stroke)| {
+            series(name, metric as usize, stroke, &|interval| {
+                Some(value(interval.latency_us.get(&metric)?) as f64)
+            })
+        });
+        cards += &time_chart(
+            &format!("{} latency", metric.name()),
+            LATENCY,
+            &bands,
+            lines.into(),
+        );
+    }
+    if run
+        .intervals
+        .iter()
+        .any(|interval| interval.backlog_records as f64 > interval.produced_per_second / 10.0)
+    {
+        let lag = series("records", 1, "", &|interval| {
+            Some(interval.backlog_records as f64)
+        });
+        cards += &time_chart("Consumer lag", RECORDS, &bands, vec![lag]);
+    }
+    section(
+        "Over time",
+        "Each point covers what completed in the second before it. Point at a line for its values.",
+        &cards,
+    )
+}
+
+fn overlaid_timelines(runs: &[Report]) -> String {
+    let chart = |title: &str, y, value: &dyn Fn(&Report, &Interval) -> Option<f64>| {
+        let series = runs.iter().enumerate().map(|(colour, run)| {
+            let measured = || {
+                run.intervals
+                    .iter()
+                    .filter(|interval| interval.phase.is_measured())
+            };
+            let start = measured()
+                .next()
+                .map_or(0.0, |first| first.end_seconds - first.seconds);
+            let points = measured()
+                .filter_map(|interval| Some((interval.end_seconds - start, value(run, interval)?)));
+            Series {
+                label: run.name.clone(),
+                colour,
+                stroke: "",
+                points: points.collect(),
+            }
+        });
+        time_chart(title, y, &[], series.collect())
+    };
+    let mut cards = chart("Records produced per second", RECORDS, &|run, interval| {
+        (run.produced.records > 0).then_some(interval.produced_per_second)
+    });
+    cards += &chart("Records consumed per second", RECORDS, &|run, interval| {
+        (run.consumed.records > 0).then_some(interval.consumed_per_second)
+    });
+    for metric in tables::cluster_metrics(runs) {
+        cards += &chart(
+            &format!("{} p99", metric.name()),
+            LATENCY,
+            &|_, interval| Some(interval.latency_us.get(&metric)?.p99 as f64),
+        );
+    }
+    section(
+        "Over time",
+        "Aligned at the start of each run's measurement.",
+        &cards,
+    )
+}
+
+fn stages(broker: &BrokerStages, run: Option<&String>) -> String {
+    let title = run.map(|name| format!("{name}: ")).unwrap_or_default()
+        + &format!("broker {}", broker.node);
+    let busy: Vec<String> = broker.shards_busy.iter().copied().map(percent).collect();
+    let header = tables::row("Stage", ["per second", "p50", "p99", "max", ""]);
+    let mut html = format!(
+        "<div class='card wide'>{}<p>Shards busy: {}</p><table><thead><tr>{}<tbody>",
+        element("h3", &title),
+        busy.join(", "),
+        cells("th", &header)
+    );
+    // A fetch that waits for records is idle, and would dwarf the stages that are work.
+    let is_work = |name: &str| name != "fetch_wait";
+    let longest = broker
+        .stages
+        .iter()
+        .filter(|stage| is_work(&stage.stage))
+        .map(|stage| stage.p99_us)
+        .fold(1.0, f64::max);
+    for stage in broker.stages.iter().filter(|stage| stage.per_second >= 0.5) {
+        let name = if stage.class.is_empty() {
+            stage.stage.clone()
+        } else {
+            format!("{} ({})", stage.stage, stage.class)
+        };
+        let row = tables::row(
+            &name,
+            [
+                count(stage.per_second),
+                micros(stage.p50_us),
+                micros(stage.p99_us),
+                micros(stage.max_us),
+            ],
+        );
+        let definition = element("small", stage_definition(&stage.stage));
+        html += &format!(
+            "\n<tr><td>{}{definition}{}<td>",
+            escape(&name),
+            cells("td", &row[1..])
+        );
+        if is_work(&stage.stage) {
+            let [p50, p99] = [stage.p50_us, stage.p99_us].map(|us| us / longest * 100.0);
+            html += &format!(
+                "<div class='bar'><i class='faint' style='width:{p99:.1}%'></i><i style='width:{p50:.1}%'></i></div>"
+            );
+        }
+    }
+    html + "</table></div>\n"
+}
+
+fn stage_definition(stage: &str) -> &'static str {
+    match stage {
+        "queue" => "from arrival to the handler",
+        "crc" => "validating a record set (sampled)",
+        "append" => "one write to a partition",
+        "acknowledge" => "from the append to the commit",
+        "fetch_wait" => "waiting for records",
+        "send" => "writing the response",
+        "throttle" => "delayed by a quota",
+        _ => "",
+    }
+}
+
+/// The entries that are equal in all runs.
+fn facts(title: &str, runs: &[Report], of: fn(&Report) -> &Properties) -> String {
+    let mut html = format!("<div class='card wide'>{}<dl>", element("h3", title));
+    for (name, value) in of(&runs[0]) {
+        if runs.iter().all(|run| of(run).get(name) == Some(value)) {
+            html += &format!(
+                "<div>{}{}</div>\n",
+                element("dt", name),
+                element("dd", value)
+            );
+        }
+    }
+    html + "</dl></div>\n"
+}

@@ -1,0 +1,423 @@
+//! The result of a run. Its JSON form is complete: text and HTML are rendered from the same data, for one run or
+//! for several.
+
+mod chart;
+mod files;
+mod html;
+mod tables;
+mod text;
+mod warnings;
+
+pub(crate) use files::{HistogramLog, Outputs, compare, stem};
+pub(crate) use text::settings;
+
+use crate::cluster::Cluster;
+use crate::runner::{History, Measurement};
+use crate::sample::{Metric, Sample, Volume};
+use crate::units::plural;
+use crate::workload::Plan;
+use crate::{Properties, Result};
+use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The version of the JSON document. Added fields do not change it.
+const FORMAT: u32 = 1;
+/// Points of the percentile curve from one "nine" to the next.
+const POINTS_PER_NINE: f64 = 20.0;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    format: u32,
+    name: String,
+    started_at_ms: i64,
+    /// The length of the measurement.
+    seconds: f64,
+    target_rate: Option<f64>,
+    /// The result of `--max-rate`.
+    max_rate: Option<f64>,
+    kept_up: bool,
+    produced: Throughput,
+    consumed: Throughput,
+    transactions_per_second: Option<f64>,
+    drain: Option<Drain>,
+    latency_us: BTreeMap<Metric, Latency>,
+    delivery: Delivery,
+    broker_cpu: Option<BrokerCpu>,
+    generator: GeneratorLoad,
+    warnings: Vec<String>,
+    settings: Properties,
+    machine: Properties,
+    brokers: Vec<BrokerStages>,
+    trials: Vec<Trial>,
+    intervals: Vec<Interval>,
+    /// Pairs of a percentile and a latency.
+    percentiles_us: BTreeMap<Metric, Vec<(f64, u64)>>,
+    #[serde(skip)]
+    log: HistogramLog,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Throughput {
+    records: u64,
+    records_per_second: f64,
+    /// Of the values, before compression.
+    bytes_per_second: f64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Latency {
+    count: u64,
+    mean: f64,
+    p50: u64,
+    p90: u64,
+    p99: u64,
+    p99_9: u64,
+    p99_99: u64,
+    max: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct BrokerCpu {
+    cores: f64,
+    /// Per produced record, or per consumed record if none was produced.
+    us_per_record: f64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct GeneratorLoad {
+    threads: usize,
+    cores: f64,
+    busiest_thread: f64,
+    is_bottleneck: bool,
+}
+
+/// Counts over the whole run, including the warm-up.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Delivery {
+    pub(crate) acknowledged: u64,
+    pub(crate) consumed: u64,
+    /// `None` unless the run both produced and consumed.
+    pub(crate) missing: Option<u64>,
+    pub(crate) duplicates: Option<u64>,
+    pub(crate) deleted_unread: u64,
+    pub(crate) unsent: u64,
+    pub(crate) retries: u64,
+    pub(crate) last_error: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Drain {
+    pub(crate) backlog_records: u64,
+    pub(crate) seconds: f64,
+    pub(crate) records_per_second: f64,
+    pub(crate) bytes_per_second: f64,
+}
+
+/// One rate that `--max-rate` tried.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Trial {
+    pub(crate) rate: f64,
+    pub(crate) produced_per_second: f64,
+    pub(crate) seconds: f64,
+    pub(crate) p99_us: u64,
+    pub(crate) generator_busy: f64,
+    pub(crate) kept_up: bool,
+    pub(crate) holds: bool,
+}
+
+impl Trial {
+    pub(crate) fn outcome(&self) -> &'static str {
+        match (self.holds, self.kept_up) {
+            (true, _) => "holds",
+            (false, true) => "over the limit",
+            (false, false) => "falls behind",
+        }
+    }
+}
+
+/// The time that one Millstream broker spent on requests.
+#[derive(Serialize, Deserialize)]
+pub struct BrokerStages {
+    /// The node id.
+    pub node: i32,
+    /// The share of the time that each shard worked.
+    pub shards_busy: Vec<f64>,
+    /// The stages that occurred.
+    pub stages: Vec<Stage>,
+}
+
+/// A stage of request handling, as `millstream stats --json` has it.
+#[derive(Serialize, Deserialize)]
+pub struct Stage {
+    /// Its name, such as `append`.
+    pub stage: String,
+    /// The class of requests, or empty.
+    pub class: String,
+    /// How often it was timed.
+    pub per_second: f64,
+    /// The median.
+    pub p50_us: f64,
+    /// The 99th percentile.
+    pub p99_us: f64,
+    /// The maximum.
+    pub max_us: f64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    Warmup,
+    Fill,
+    Search,
+    Backlog,
+    Drain,
+    Measure,
+}
+
+impl Phase {
+    fn name(self) -> &'static str {
+        match self {
+            Phase::Warmup => "warm-up",
+            Phase::Fill => "fill",
+            Phase::Search => "search",
+            Phase::Backlog => "backlog",
+            Phase::Drain => "drain",
+            Phase::Measure => "measure",
+        }
+    }
+
+    fn is_measured(self) -> bool {
+        matches!(self, Phase::Backlog | Phase::Drain | Phase::Measure)
+    }
+}
+
+/// About one second of the run.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Interval {
+    pub(crate) phase: Phase,
+    /// Since the start of the run.
+    end_seconds: f64,
+    seconds: f64,
+    target_rate: Option<f64>,
+    pub(crate) produced_per_second: f64,
+    consumed_per_second: f64,
+    backlog_records: u64,
+    retries: u64,
+    generator_busy: f64,
+    latency_us: BTreeMap<Metric, Latency>,
+}
+
+impl Interval {
+    pub(crate) fn new(
+        phase: Phase,
+        end_seconds: f64,
+        sample: &Sample,
+        target_rate: Option<f64>,
+        backlog_records: u64,
+    ) -> Interval {
+        Interval {
+            phase,
+            end_seconds,
+            seconds: sample.seconds,
+            target_rate,
+            produced_per_second: sample.per_second(sample.produced.records),
+            consumed_per_second: sample.per_second(sample.consumed.records),
+            backlog_records,
+            retries: sample.retries,
+            generator_busy: sample.busiest_thread(),
+            latency_us: by_metric(sample, summarize),
+        }
+    }
+}
+
+impl Report {
+    pub(crate) fn new(
+        plan: &Plan,
+        cluster: &Cluster,
+        measurement: Measurement,
+        history: History,
+    ) -> Report {
+        let sample = &measurement.sample;
+        let throughput = |volume: Volume| Throughput {
+            records: volume.records,
+            records_per_second: sample.per_second(volume.records),
+            bytes_per_second: sample.per_second(volume.bytes),
+        };
+        let records = [sample.produced.records, sample.consumed.records]
+            .into_iter()
+            .find(|records| *records > 0);
+        let mut settings = plan.shown.clone();
+        if let Some(topic) = cluster.metadata.topics.values().next() {
+            settings.insert("partitions".into(), topic.partitions.len().to_string());
+            settings.extend(
+                topic
+                    .partitions
+                    .first()
+                    .map(|first| ("replication-factor".into(), first.replicas.to_string())),
+            );
+        }
+        let mut report = Report {
+            format: FORMAT,
+            name: plan.name.clone(),
+            started_at_ms: history.started_ms,
+            seconds: sample.seconds,
+            target_rate: measurement.target_rate,
+            max_rate: history
+                .trials
+                .last()
+                .filter(|trial| trial.holds)
+                .map(|trial| trial.rate),
+            kept_up: measurement.kept_up,
+            produced: throughput(sample.produced),
+            consumed: throughput(sample.consumed),
+            transactions_per_second: (sample.transactions > 0)
+                .then(|| sample.per_second(sample.transactions)),
+            drain: measurement.drain,
+            latency_us: by_metric(sample, summarize),
+            delivery: Delivery {
+                unsent: measurement.unsent,
+                ..history.delivery
+            },
+            broker_cpu: measurement
+                .broker_cpu
+                .zip(records)
+                .map(|(cpu, records)| BrokerCpu {
+                    cores: cpu.as_secs_f64() / sample.seconds,
+                    us_per_record: cpu.as_secs_f64() * 1e6 / records as f64,
+                }),
+            generator: GeneratorLoad {
+                threads: sample.busy_seconds.len(),
+                cores: sample.cpu_seconds / sample.seconds,
+                busiest_thread: sample.busiest_thread(),
+                is_bottleneck: warnings::is_generator_bound(
+                    sample.busiest_thread(),
+                    &history.trials,
+                ),
+            },
+            warnings: Vec::new(),
+            settings,
+            machine: machine(plan, cluster),
+            brokers: measurement.stages,
+            trials: history.trials,
+            intervals: history.intervals,
+            percentiles_us: by_metric(sample, percentile_curve),
+            log: measurement.log,
+        };
+        report.warnings = [
+            warnings::of(&report, &plan.settings),
+            history.warnings,
+            plan.notes.clone(),
+        ]
+        .concat();
+        report
+    }
+
+    pub(crate) fn json(&self) -> Result<String> {
+        Ok(serde_json::to_string(self)? + "\n")
+    }
+
+    /// Fails if the cluster lost records, or the search has no result.
+    pub(crate) fn verdict(&self) -> Result<()> {
+        match self
+            .delivery
+            .missing
+            .unwrap_or(0)
+            .saturating_sub(self.delivery.deleted_unread)
+        {
+            0 if self.max_rate.is_none() && !self.trials.is_empty() => {
+                Err("no rate held for the whole duration; use a longer --trial".into())
+            }
+            0 => Ok(()),
+            lost => Err(format!(
+                "the consumers did not receive {}",
+                plural(lost as usize, "acknowledged record")
+            )
+            .into()),
+        }
+    }
+}
+
+fn by_metric<T>(sample: &Sample, convert: fn(&Histogram<u64>) -> T) -> BTreeMap<Metric, T> {
+    sample
+        .latencies
+        .iter()
+        .map(|(metric, histogram)| (metric, convert(histogram)))
+        .collect()
+}
+
+fn summarize(histogram: &Histogram<u64>) -> Latency {
+    let [p50, p90, p99, p99_9, p99_99] =
+        [0.5, 0.9, 0.99, 0.999, 0.9999].map(|quantile| histogram.value_at_quantile(quantile));
+    Latency {
+        count: histogram.len(),
+        mean: histogram.mean().round(),
+        p50,
+        p90,
+        p99,
+        p99_9,
+        p99_99,
+        max: histogram.max(),
+    }
+}
+
+/// The curve ends with the maximum, at the highest percentile that the number of values supports.
+fn percentile_curve(histogram: &Histogram<u64>) -> Vec<(f64, u64)> {
+    let last = ((histogram.len() as f64).log10() * POINTS_PER_NINE) as u32 + 1;
+    let quantiles = (0..=last).map(|step| 1.0 - 10_f64.powf(-f64::from(step) / POINTS_PER_NINE));
+    quantiles
+        .map(|quantile| (quantile * 100.0, histogram.value_at_quantile(quantile)))
+        .collect()
+}
+
+/// The generator's machine, and the cluster.
+fn machine(plan: &Plan, cluster: &Cluster) -> Properties {
+    let field = |path: &str, name: &str| {
+        let text = std::fs::read_to_string(path).ok()?;
+        Some(
+            text.lines()
+                .find_map(|line| line.strip_prefix(name))?
+                .trim_matches([' ', '\t', ':'])
+                .to_owned(),
+        )
+    };
+    let memory_kib = field("/proc/meminfo", "MemTotal")
+        .and_then(|text| text.trim_end_matches(" kB").parse::<f64>().ok());
+    let brokers = if cluster.is_temporary {
+        "a temporary broker on the same machine".to_owned()
+    } else {
+        format!(
+            "{} at {}",
+            plural(cluster.metadata.brokers.len(), "broker"),
+            plan.bootstrap.join(", ")
+        )
+    };
+    let facts = [
+        ("cluster", Some(brokers)),
+        ("cluster_id", Some(cluster.metadata.cluster_id.clone())),
+        ("cpu", field("/proc/cpuinfo", "model name")),
+        (
+            "cores",
+            std::thread::available_parallelism()
+                .ok()
+                .map(|cores| cores.to_string()),
+        ),
+        (
+            "memory",
+            memory_kib.map(|kib| format!("{:.1} GiB", kib / f64::from(1 << 20))),
+        ),
+        (
+            "kernel",
+            field("/proc/sys/kernel/osrelease", "")
+                .map(|release| format!("Linux {release} {}", std::env::consts::ARCH)),
+        ),
+        (
+            "generator",
+            Some(format!("millstream {}", env!("CARGO_PKG_VERSION"))),
+        ),
+    ];
+    facts
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect()
+}

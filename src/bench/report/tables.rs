@@ -1,0 +1,297 @@
+//! The tables that the text and the HTML report share. Cells are plain text.
+
+use super::{Latency, Report, Throughput};
+use crate::Properties;
+use crate::sample::Metric;
+use crate::units::{bytes_per_second, count, micros, percent, plural, seconds};
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// Rows of cells. The first row is the header.
+pub(super) type Table = Vec<Vec<String>>;
+
+type Percentile = (&'static str, fn(&Latency) -> u64);
+pub(super) const P50: Percentile = ("p50", |latency| latency.p50);
+pub(super) const P99: Percentile = ("p99", |latency| latency.p99);
+const P99_9: Percentile = ("p99.9", |latency| latency.p99_9);
+pub(super) const MAX: Percentile = ("max", |latency| latency.max);
+
+pub(super) fn row(label: &str, cells: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
+    [label.to_owned()]
+        .into_iter()
+        .chain(cells.into_iter().map(Into::into))
+        .collect()
+}
+
+/// One line on the load.
+pub(super) fn description(run: &Report) -> String {
+    let setting = |name: &str| run.settings.get(name).map(String::as_str);
+    let counted = |name, noun| {
+        Some(plural(
+            setting(name)?.parse().ok().filter(|number| *number > 0)?,
+            noun,
+        ))
+    };
+    let has_producers = run.delivery.acknowledged > 0;
+    let producing = |name| setting(name).filter(|_| has_producers);
+    let parts = [
+        setting("mode").map(|mode| format!("{mode} for {}", seconds(run.seconds))),
+        counted("topics", "topic").filter(|_| setting("topics") != Some("1")),
+        counted("partitions", "partition"),
+        counted("replication-factor", "replica"),
+        counted("producers", "producer").filter(|_| has_producers),
+        counted("groups", "group"),
+        counted("consumers", "consumer"),
+        producing("record-size").map(|size| format!("record size {size}")),
+        producing("acks").map(|acks| format!("acks={acks}")),
+        producing("linger").map(|linger| format!("linger {linger}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// The main results: a label, a value and a detail each.
+pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
+    let mut lines = Vec::new();
+    let mut add = |label: &str, value, detail| lines.push([label.to_owned(), value, detail]);
+    let rate = |records| format!("{} records/s", count(records));
+    if let Some(highest) = run.max_rate {
+        add(
+            "Highest rate",
+            rate(highest),
+            run.settings.get("p99").map_or("sustained".into(), |limit| {
+                format!("with p99 within {limit}")
+            }),
+        );
+    }
+    for (label, volume) in [("Produced", &run.produced), ("Consumed", &run.consumed)] {
+        if volume.records > 0 {
+            add(
+                label,
+                rate(volume.records_per_second),
+                bytes_per_second(volume.bytes_per_second),
+            );
+        }
+    }
+    if let Some(transactions) = run.transactions_per_second {
+        add(
+            "Committed",
+            format!("{} transactions/s", count(transactions)),
+            format!(
+                "of size {}",
+                run.settings
+                    .get("transaction-records")
+                    .map_or("?", String::as_str)
+            ),
+        );
+    }
+    if let Some(drain) = &run.drain {
+        add(
+            "Backlog drained in",
+            seconds(drain.seconds),
+            format!(
+                "{}, {}",
+                rate(drain.records_per_second),
+                bytes_per_second(drain.bytes_per_second)
+            ),
+        );
+    }
+    if let (Some(missing), Some(duplicates)) = (run.delivery.missing, run.delivery.duplicates) {
+        add(
+            "Delivery",
+            format!("{} missing", count(missing as f64)),
+            format!(
+                "{} in {}",
+                plural(duplicates as usize, "duplicate"),
+                plural(run.delivery.acknowledged as usize, "record")
+            ),
+        );
+    }
+    if let Some(cpu) = &run.broker_cpu {
+        add(
+            "Broker CPU",
+            format!("{} per record", micros(cpu.us_per_record)),
+            format!("{:.2} cores", cpu.cores),
+        );
+    }
+    let generator = &run.generator;
+    add(
+        "Generator busy",
+        format!("{} of the time", percent(generator.busiest_thread)),
+        format!(
+            "{:.2} cores, {}",
+            generator.cores,
+            plural(generator.threads, "thread")
+        ),
+    );
+    lines
+}
+
+pub(super) fn latencies(run: &Report) -> Table {
+    let columns: [Percentile; 6] = [
+        P50,
+        ("p90", |latency| latency.p90),
+        P99,
+        P99_9,
+        ("p99.99", |latency| latency.p99_99),
+        MAX,
+    ];
+    let mut table = vec![row(
+        "Latency",
+        columns.iter().map(|(name, _)| *name).chain(["samples"]),
+    )];
+    for (metric, latency) in &run.latency_us {
+        let cells = columns
+            .iter()
+            .map(|(_, value)| micros(value(latency) as f64));
+        table.push(row(
+            metric.name(),
+            cells.chain([count(latency.count as f64)]),
+        ));
+    }
+    table
+}
+
+pub(super) fn trials(run: &Report) -> Table {
+    let mut table = vec![row(
+        "Target records/s",
+        ["produced", "for", "p99", "generator busy", "result"],
+    )];
+    for trial in &run.trials {
+        let cells = [
+            count(trial.produced_per_second),
+            seconds(trial.seconds),
+            micros(trial.p99_us as f64),
+            percent(trial.generator_busy),
+            trial.outcome().to_owned(),
+        ];
+        table.push(row(&count(trial.rate), cells));
+    }
+    table
+}
+
+/// One number of each run.
+#[derive(Serialize)]
+pub(super) struct Figure {
+    name: String,
+    unit: &'static str,
+    values: Vec<Option<f64>>,
+}
+
+pub(super) fn figures(runs: &[Report]) -> Vec<Figure> {
+    let mut figures = Vec::new();
+    let mut add = |name: &str, unit, value: &dyn Fn(&Report) -> Option<f64>| {
+        figures.push(Figure {
+            name: name.to_owned(),
+            unit,
+            values: runs.iter().map(value).collect(),
+        });
+    };
+    let rate = |volume: &Throughput| (volume.records > 0).then_some(volume.records_per_second);
+    add("highest rate", "/s", &|run| run.max_rate);
+    add("produced records", "/s", &|run| rate(&run.produced));
+    add("consumed records", "/s", &|run| rate(&run.consumed));
+    add("transactions", "/s", &|run| run.transactions_per_second);
+    add("records in the drain", "/s", &|run| {
+        Some(run.drain.as_ref()?.records_per_second)
+    });
+    for metric in cluster_metrics(runs) {
+        for (name, value) in [P50, P99, P99_9, MAX] {
+            add(&format!("{} {name}", metric.name()), "us", &|run| {
+                Some(value(run.latency_us.get(&metric)?) as f64)
+            });
+        }
+    }
+    add("broker CPU per record", "us", &|run| {
+        Some(run.broker_cpu.as_ref()?.us_per_record)
+    });
+    add("missing records", "", &|run| {
+        Some(run.delivery.missing? as f64)
+    });
+    add("duplicate records", "", &|run| {
+        Some(run.delivery.duplicates? as f64)
+    });
+    figures.retain(|figure| figure.values.iter().any(Option::is_some));
+    figures
+}
+
+/// The metrics that any of the runs has, without the generator's own.
+pub(super) fn cluster_metrics(runs: &[Report]) -> BTreeSet<Metric> {
+    runs.iter()
+        .flat_map(|run| run.latency_us.keys().copied())
+        .filter(|metric| *metric != Metric::GeneratorDelay)
+        .collect()
+}
+
+/// Each run after the first has a column with its ratio to the first.
+pub(super) fn comparison(runs: &[Report]) -> Table {
+    let mut table = vec![row(
+        "Result",
+        runs.iter().flat_map(|run| [run.name.as_str(), "ratio"]),
+    )];
+    for Figure { name, unit, values } in figures(runs) {
+        let cells = values.iter().flat_map(|value| {
+            let shown = value.map(|value| {
+                if unit == "us" {
+                    micros(value)
+                } else {
+                    count(value) + unit
+                }
+            });
+            let ratio = value
+                .zip(values[0].filter(|base| *base > 0.0))
+                .map(|(value, base)| format!("{:.2}×", value / base));
+            [
+                shown.unwrap_or_else(|| "-".into()),
+                ratio.unwrap_or_default(),
+            ]
+        });
+        table.push(row(&name, cells));
+    }
+    for cells in &mut table {
+        cells.remove(2);
+    }
+    table
+}
+
+/// The settings and machine facts in which the runs differ.
+pub(super) fn differences(runs: &[Report]) -> Table {
+    let facts: Vec<Properties> = runs
+        .iter()
+        .map(|run| {
+            run.settings
+                .clone()
+                .into_iter()
+                .chain(run.machine.clone())
+                .collect()
+        })
+        .collect();
+    let mut table = vec![row("Difference", runs.iter().map(|run| &run.name))];
+    for name in facts
+        .iter()
+        .flat_map(Properties::keys)
+        .collect::<BTreeSet<_>>()
+    {
+        if name != "cluster_id" && facts.iter().any(|run| run.get(name) != facts[0].get(name)) {
+            table.push(row(
+                name,
+                facts
+                    .iter()
+                    .map(|run| run.get(name).map_or("-", String::as_str)),
+            ));
+        }
+    }
+    table
+}
+
+/// The warnings of all runs, with the run's name if there are several.
+pub(super) fn warnings(runs: &[Report]) -> impl Iterator<Item = String> {
+    runs.iter().flat_map(move |run| {
+        run.warnings.iter().map(move |warning| {
+            if runs.len() > 1 {
+                format!("{}: {warning}", run.name)
+            } else {
+                warning.clone()
+            }
+        })
+    })
+}

@@ -1,0 +1,110 @@
+//! Progress lines and results for a terminal.
+
+use super::tables::{self, Table};
+use super::{Interval, Phase, Report};
+use crate::sample::Metric;
+use crate::settings::Mode;
+use crate::units::{count, micros, percent, printable};
+use crate::{Properties, Result};
+
+impl Interval {
+    pub(crate) fn progress_line(&self, mode: Mode) -> String {
+        let side = |verb, rate, metric| {
+            let latency = self.latency_us.get(&metric);
+            let [p50, p99] = latency.map_or(["-".into(), "-".into()], |latency| {
+                [latency.p50, latency.p99].map(|us| micros(us as f64))
+            });
+            format!(" | {verb} {:>7}/s p50 {p50:>7} p99 {p99:>7}", count(rate))
+        };
+        let mut line = format!("{:>5.0} s {:<7}", self.end_seconds, self.phase.name());
+        if mode != Mode::Consume || self.phase == Phase::Fill {
+            line += &side("produce", self.produced_per_second, Metric::Produce);
+        }
+        if mode != Mode::Produce && self.phase != Phase::Fill {
+            line += &side(
+                "consume",
+                self.consumed_per_second,
+                if mode == Mode::Consume {
+                    Metric::Fetch
+                } else {
+                    Metric::EndToEnd
+                },
+            );
+        }
+        if mode == Mode::Backlog {
+            line += &format!(" | lag {:>9}", count(self.backlog_records as f64));
+        }
+        line + &format!(" | generator {:>4}", percent(self.generator_busy))
+    }
+}
+
+impl Report {
+    pub(crate) fn text(&self) -> String {
+        let headlines = tables::headlines(self).into_iter().map(Vec::from).collect();
+        let sections = [
+            printable(&tables::description(self)) + "\n",
+            columns(&headlines, 3),
+            columns(&tables::latencies(self), 1),
+        ];
+        sections.join("\n") + &warnings(std::slice::from_ref(self))
+    }
+}
+
+pub(super) fn comparison(runs: &[Report]) -> String {
+    let sections = [
+        (tables::comparison(runs), 1),
+        (tables::differences(runs), usize::MAX),
+    ];
+    let sections = sections
+        .iter()
+        .filter(|(table, _)| table.len() > 1)
+        .map(|(table, left)| columns(table, *left));
+    sections.collect::<Vec<_>>().join("\n") + &warnings(runs)
+}
+
+pub(crate) fn settings(settings: &Properties, as_json: bool) -> Result<String> {
+    if as_json {
+        return Ok(serde_json::to_string(settings)? + "\n");
+    }
+    Ok(columns(
+        &settings
+            .iter()
+            .map(|(name, value)| tables::row(name, [value]))
+            .collect(),
+        2,
+    ))
+}
+
+fn warnings(runs: &[Report]) -> String {
+    let lines: String = tables::warnings(runs)
+        .map(|warning| "\nNote: ".to_owned() + &printable(&warning))
+        .collect();
+    if lines.is_empty() {
+        lines
+    } else {
+        lines + "\n"
+    }
+}
+
+/// Aligns the first `left` columns to the left and the others to the right.
+fn columns(table: &Table, left: usize) -> String {
+    let mut text = String::new();
+    for row in table {
+        let cells = row.iter().enumerate().map(|(column, cell)| {
+            let width = table
+                .iter()
+                .map(|row| row[column].chars().count())
+                .max()
+                .unwrap_or(0)
+                .min(80);
+            if column < left {
+                format!("{cell:<width$}")
+            } else {
+                format!("{cell:>width$}")
+            }
+        });
+        text += printable(&cells.collect::<Vec<_>>().join("  ")).trim_end();
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,557 @@
+//! The phases of a run. The runner samples the generator once a second.
+//!
+//! Rates count what completed during the measurement. Latencies count every record that was due during it, so the
+//! runner waits for those that are still in flight at its end.
+
+use crate::cluster::Cluster;
+use crate::generator::{Generator, Status};
+use crate::report::{BrokerStages, Delivery, Drain, HistogramLog, Interval, Phase, Report, Trial};
+use crate::sample::{Metric, Sample};
+use crate::settings::{Mode, Rate, Settings};
+use crate::units::{count, micros, seconds};
+use crate::workload::Plan;
+use crate::{Result, StageProbe, interrupt, progress, search};
+use millstream_client::NEVER;
+use millstream_client::admin::OffsetSpec;
+use millstream_client::clock::{
+    MILLISECOND_NS, SECOND_NS, nanoseconds, now_ns, process_time, wall_ms,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a condition is checked, and how often Ctrl-C is when there is none.
+const CONDITION_POLL_NS: u64 = 2 * MILLISECOND_NS;
+const IDLE_POLL_NS: u64 = 100 * MILLISECOND_NS;
+/// How long producers may take after the end of a measurement to send what was due during it.
+const OVERDUE_GRACE_NS: u64 = 2 * SECOND_NS;
+/// How long consumers may receive nothing before the records that they lack are taken to be lost.
+const CONSUMER_SILENCE_NS: u64 = 3 * SECOND_NS;
+const WARMUP_SECONDS_MAX: usize = 60;
+const TEMPORARY_WARMUP_SECONDS_MAX: usize = 10;
+/// How often the rate that the search found is lowered by a tenth if it does not hold for the whole duration.
+const CONFIRMATIONS_MAX: usize = 5;
+
+/// One measured period.
+#[derive(Default)]
+pub(crate) struct Measurement {
+    pub(crate) target_rate: Option<f64>,
+    pub(crate) sample: Sample,
+    pub(crate) log: HistogramLog,
+    /// Records that were due but never sent.
+    pub(crate) unsent: u64,
+    pub(crate) kept_up: bool,
+    pub(crate) broker_cpu: Option<Duration>,
+    pub(crate) stages: Vec<BrokerStages>,
+    pub(crate) drain: Option<Drain>,
+}
+
+/// What happened over the whole run.
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) started_ms: i64,
+    pub(crate) intervals: Vec<Interval>,
+    pub(crate) trials: Vec<Trial>,
+    pub(crate) delivery: Delivery,
+    pub(crate) warnings: Vec<String>,
+}
+
+pub(crate) fn run(
+    plan: &Plan,
+    cluster: &mut Cluster,
+    probe: &mut dyn StageProbe,
+) -> Result<Report> {
+    let mut runner = Runner {
+        generator: Generator::start(plan, cluster)?,
+        plan,
+        settings: &plan.settings,
+        cluster,
+        probe,
+        start_ns: now_ns(),
+        progress_ns: now_ns(),
+        current: Measurement::default(),
+        history: History {
+            started_ms: wall_ms(),
+            ..History::default()
+        },
+    };
+    let measurement = runner.run();
+    let Runner {
+        generator, history, ..
+    } = runner;
+    generator.close(&mut cluster.admin);
+    Ok(Report::new(plan, cluster, measurement?, history))
+}
+
+struct Runner<'a> {
+    plan: &'a Plan,
+    settings: &'a Settings,
+    cluster: &'a mut Cluster,
+    probe: &'a mut dyn StageProbe,
+    generator: Generator,
+    start_ns: u64,
+    /// When a record was last acknowledged or consumed, or none was awaited.
+    progress_ns: u64,
+    current: Measurement,
+    history: History,
+}
+
+impl Runner<'_> {
+    fn run(&mut self) -> Result<Measurement> {
+        if !self.wait(self.timeout_ns(), |_, status| !status.is_starting)? {
+            return Err(self.stalled("the producers and consumers did not start"));
+        }
+        self.start_ns = now_ns();
+        let Settings {
+            mode,
+            rate,
+            duration,
+            ..
+        } = *self.settings;
+        if mode != Mode::Consume {
+            self.warm_up()?;
+        }
+        let measurement = match (mode, rate) {
+            (Mode::Consume, _) => self.consume()?,
+            (Mode::Backlog, _) => self.measure(rate, u64::MAX, Runner::build_and_drain_backlog)?,
+            (_, Rate::PerSecond(start)) if self.settings.max_rate => self.search(start)?,
+            _ => self.measure(rate, u64::MAX, |runner| {
+                runner.finish_after(Phase::Measure, duration)
+            })?,
+        };
+        self.verify()?;
+        Ok(measurement)
+    }
+
+    fn warm_up(&mut self) -> Result<()> {
+        if self.settings.warmup == Some(Duration::ZERO) {
+            return Ok(());
+        }
+        self.begin(self.settings.rate, u64::MAX);
+        if let Some(time) = self.settings.warmup {
+            return self.observe(Phase::Warmup, nanoseconds(time), None);
+        }
+        let limit = if self.cluster.is_temporary {
+            TEMPORARY_WARMUP_SECONDS_MAX
+        } else {
+            WARMUP_SECONDS_MAX
+        };
+        for _ in 0..limit {
+            self.observe(Phase::Warmup, SECOND_NS, None)?;
+            let rates = self
+                .history
+                .intervals
+                .iter()
+                .map(|interval| interval.produced_per_second);
+            if search::is_stable(&rates.collect::<Vec<_>>()) {
+                return Ok(());
+            }
+        }
+        self.history.warnings.push(format!(
+            "The rate was not stable after a warm-up of {limit} s. Set a longer one with --warmup."
+        ));
+        Ok(())
+    }
+
+    fn search(&mut self, start: f64) -> Result<Measurement> {
+        let Settings {
+            trial, duration, ..
+        } = *self.settings;
+        self.drain()?;
+        let found = search::highest_rate(start, |rate| -> Result<bool> {
+            let (holds, measurement) = self.try_rate(rate, trial, Phase::Search)?;
+            // One latency spike must not end the search, so a rate that was sustained gets a second trial.
+            Ok(holds || measurement.kept_up && self.try_rate(rate, trial, Phase::Search)?.0)
+        })?;
+        let mut rate = found.ok_or_else(|| {
+            format!(
+                "no rate down to {} records/s holds the limit; raise --p99 or lower --linger",
+                search::RATE_MIN
+            )
+        })?;
+        for _ in 0..CONFIRMATIONS_MAX {
+            let first = self.history.intervals.len();
+            if let (true, measurement) = self.try_rate(rate, duration, Phase::Measure)? {
+                return Ok(measurement);
+            }
+            self.history.intervals[first..]
+                .iter_mut()
+                .for_each(|interval| interval.phase = Phase::Search);
+            rate *= 0.9;
+        }
+        Ok(self.try_rate(rate, duration, Phase::Measure)?.1)
+    }
+
+    fn try_rate(&mut self, rate: f64, time: Duration, phase: Phase) -> Result<(bool, Measurement)> {
+        let rate = rate.round();
+        let measurement = self.measure(Rate::PerSecond(rate), u64::MAX, |runner| {
+            runner.finish_after(phase, time)
+        })?;
+        let sample = &measurement.sample;
+        let p99_us = sample.latencies.quantile_us(self.main_metric(), 0.99);
+        let is_fast = self
+            .settings
+            .p99
+            .is_none_or(|limit| p99_us.is_some_and(|p99| Duration::from_micros(p99) <= limit));
+        let holds = measurement.kept_up && is_fast;
+        let trial = Trial {
+            rate,
+            produced_per_second: sample.per_second(sample.produced.records),
+            seconds: time.as_secs_f64(),
+            p99_us: p99_us.unwrap_or(0),
+            generator_busy: sample.busiest_thread(),
+            kept_up: measurement.kept_up,
+            holds,
+        };
+        progress(&format!(
+            "{} records/s, p99 {}: {}",
+            count(rate),
+            micros(trial.p99_us as f64),
+            trial.outcome()
+        ));
+        self.history.trials.push(trial);
+        Ok((holds, measurement))
+    }
+
+    fn consume(&mut self) -> Result<Measurement> {
+        if self.cluster.topics.iter().any(|topic| topic.has_producers) {
+            self.begin(
+                Rate::Unlimited,
+                self.backlog_target()
+                    .div_ceil(self.settings.fan_out() as u64),
+            );
+            let mut is_filled = |runner: &Self| {
+                matches!(
+                    runner.generator.status(),
+                    Status {
+                        has_due_records: false,
+                        is_sending: false,
+                        ..
+                    }
+                )
+            };
+            self.observe(Phase::Fill, NEVER, Some(&mut is_filled))?;
+        }
+        let spec = if self.settings.reads_committed() {
+            OffsetSpec::LastStable
+        } else {
+            OffsetSpec::Latest
+        };
+        let ends: Arc<[_]> = self.cluster.all_offsets(spec)?.into();
+        let filled = self.generator.status().acknowledged;
+        if filled == 0 && self.generator.has_consumed(ends.clone()) {
+            return Err(
+                "there are no records to consume; without --topic, a new topic is filled first"
+                    .into(),
+            );
+        }
+        self.measure(Rate::Unlimited, 0, |runner| {
+            runner.generator.pause_consumers(false);
+            let mut is_read = |runner: &Self| {
+                runner.generator.has_consumed(ends.clone())
+                    && runner.backlog(runner.generator.status()) == 0
+            };
+            runner.observe(
+                Phase::Measure,
+                nanoseconds(runner.settings.duration),
+                Some(&mut is_read),
+            )
+        })
+    }
+
+    fn build_and_drain_backlog(&mut self) -> Result<()> {
+        let target = self.backlog_target();
+        self.generator.pause_consumers(true);
+        self.observe(
+            Phase::Backlog,
+            NEVER,
+            Some(&mut |runner| runner.backlog(runner.generator.status()) >= target),
+        )?;
+        let (before, start_ns) = (self.generator.status(), now_ns());
+        self.generator.pause_consumers(false);
+        // Consumers at the end of the log still lag by the records of a few milliseconds.
+        let in_transit =
+            self.current.target_rate.unwrap_or(0.0) * self.settings.fan_out() as f64 / 100.0;
+        let goal = (target as f64 * (1.0 - self.settings.drain_ratio))
+            .max(in_transit.min(target as f64 / 10.0)) as u64;
+        let (mut lowest, mut lowest_ns, mut is_drained) = (before, start_ns, false);
+        let mut is_over = |runner: &Self| {
+            let status = runner.generator.status();
+            if runner.backlog(status) < runner.backlog(lowest) {
+                (lowest, lowest_ns) = (status, now_ns());
+            }
+            let stalled_ns = now_ns() - lowest_ns;
+            // Records that the cluster has lost never leave the backlog.
+            is_drained =
+                runner.backlog(status) <= goal || stalled_ns > SECOND_NS && !status.is_lagging;
+            is_drained || stalled_ns > runner.timeout_ns()
+        };
+        self.observe(Phase::Drain, NEVER, Some(&mut is_over))?;
+        if !is_drained {
+            return Err(
+                self.stalled("the consumers are slower than --rate: the backlog did not shrink")
+            );
+        }
+        let seconds = (lowest_ns - start_ns).max(1) as f64 / 1e9;
+        let records_per_second = (lowest.consumed - before.consumed) as f64 / seconds;
+        let bytes_per_second = records_per_second * self.plan.payloads.mean_bytes;
+        self.current.drain = Some(Drain {
+            backlog_records: self.backlog(before),
+            seconds,
+            records_per_second,
+            bytes_per_second,
+        });
+        self.finish_after(Phase::Measure, self.settings.duration)
+    }
+
+    fn begin(&mut self, rate: Rate, records: u64) {
+        self.current = Measurement {
+            target_rate: rate.per_second(),
+            ..Measurement::default()
+        };
+        self.generator.produce(rate, records);
+        self.progress_ns = now_ns();
+    }
+
+    fn measure(
+        &mut self,
+        rate: Rate,
+        records: u64,
+        phases: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<Measurement> {
+        self.probe.read();
+        self.begin(rate, records);
+        let cpu_before = self.broker_cpu();
+        phases(self)?;
+        let broker_cpu = self
+            .broker_cpu()
+            .zip(cpu_before)
+            .and_then(|(after, before)| after.checked_sub(before));
+        let unsent = self.drain()?;
+        let tail = self.generator.take_sample();
+        self.history.delivery.retries += tail.retries;
+        let mut measurement = std::mem::take(&mut self.current);
+        measurement.log.append(&tail)?;
+        let sample = &mut measurement.sample;
+        sample.latencies.add(&tail.latencies);
+        // A sustained load completes nearly all of its records in time, or the rest right after its end.
+        let due = rate.per_second().unwrap_or(0.0) * sample.seconds * 0.98;
+        let is_on_time = sample.produced.records as f64 >= due
+            && sample.consumed.records as f64 >= due * self.settings.fan_out() as f64;
+        let has_short_tail =
+            tail.seconds <= 0.02 * sample.seconds + self.expected_tail(sample).as_secs_f64() + 0.02;
+        let kept_up = unsent == 0 && (is_on_time || has_short_tail);
+        Ok(Measurement {
+            unsent,
+            kept_up,
+            broker_cpu,
+            stages: self.probe.read(),
+            ..measurement
+        })
+    }
+
+    /// How long the last records may take without being a backlog. A measurement that starts with nothing in flight
+    /// completes fewer records than were due even at a constant latency, which its fastest records reveal.
+    fn expected_tail(&self, sample: &Sample) -> Duration {
+        let Settings {
+            linger,
+            max_rate,
+            warmup,
+            p99,
+            ..
+        } = *self.settings;
+        if !max_rate && warmup != Some(Duration::ZERO) {
+            return linger;
+        }
+        let unqueued_us = sample
+            .latencies
+            .quantile_us(self.main_metric(), 0.05)
+            .unwrap_or(0);
+        (linger + Duration::from_micros(3 * unqueued_us)).max(p99.unwrap_or_default())
+    }
+
+    fn main_metric(&self) -> Metric {
+        if self.settings.mode == Mode::Produce {
+            Metric::Produce
+        } else {
+            Metric::EndToEnd
+        }
+    }
+
+    fn finish_after(&mut self, phase: Phase, time: Duration) -> Result<()> {
+        self.generator
+            .stop_at(self.generator.sampled_ns() + nanoseconds(time));
+        self.observe(phase, nanoseconds(time), None)
+    }
+
+    /// Samples once a second until `limit_ns` has elapsed or `is_done`.
+    fn observe(
+        &mut self,
+        phase: Phase,
+        limit_ns: u64,
+        mut is_done: Option<&mut dyn FnMut(&Self) -> bool>,
+    ) -> Result<()> {
+        let poll_ns = if is_done.is_some() {
+            CONDITION_POLL_NS
+        } else {
+            IDLE_POLL_NS
+        };
+        let mut tick_ns = self.generator.sampled_ns();
+        let end_ns = tick_ns.saturating_add(limit_ns);
+        while tick_ns < end_ns {
+            tick_ns = end_ns.min(tick_ns + SECOND_NS);
+            while let Some(left_ns) = tick_ns.checked_sub(now_ns()) {
+                self.sleep(left_ns.min(poll_ns))?;
+                if is_done.as_mut().is_some_and(|is_done| is_done(self)) {
+                    return self.record_interval(phase);
+                }
+            }
+            // Ticks that were missed while this process was suspended are merged into one interval.
+            if tick_ns == end_ns || now_ns() < tick_ns + SECOND_NS / 2 {
+                self.record_interval(phase)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn record_interval(&mut self, phase: Phase) -> Result<()> {
+        let sample = self.generator.take_sample();
+        let status = self.generator.status();
+        let end = (self.generator.sampled_ns() - self.start_ns) as f64 / 1e9;
+        let interval = Interval::new(
+            phase,
+            end,
+            &sample,
+            self.current.target_rate,
+            self.backlog(status),
+        );
+        progress(&interval.progress_line(self.settings.mode));
+        if let Some(error) = self
+            .generator
+            .last_retried_error()
+            .filter(|_| sample.retries > 0)
+        {
+            progress(&format!("        retrying: {error}"));
+        }
+        self.history.intervals.push(interval);
+        self.history.delivery.retries += sample.retries;
+        self.current.log.append(&sample)?;
+        self.current.sample.add(&sample);
+        if sample.produced.records + sample.consumed.records > 0
+            || !status.is_sending && sample.retries == 0
+        {
+            self.progress_ns = now_ns();
+        } else if now_ns() > self.progress_ns + self.timeout_ns() {
+            return Err(self.stalled("no record was acknowledged or consumed"));
+        }
+        Ok(())
+    }
+
+    /// Stops producing and waits for the records in flight. Returns how many due records were never sent.
+    fn drain(&mut self) -> Result<u64> {
+        self.generator.stop_at(now_ns());
+        let grace_end_ns = now_ns() + OVERDUE_GRACE_NS;
+        self.wait(NEVER, |_, status| {
+            !status.has_due_records || now_ns() > grace_end_ns
+        })?;
+        let unsent = self.generator.abandon();
+        if !self.wait(self.timeout_ns(), |_, status| !status.is_sending)? {
+            let status = self.generator.status();
+            return Err(self.stalled(&match status.appended - status.acknowledged {
+                0 => "the last requests did not complete".to_owned(),
+                records => format!("{} records were not acknowledged", count(records as f64)),
+            }));
+        }
+        let patience_ns = CONSUMER_SILENCE_NS + nanoseconds(self.settings.fetch_max_wait);
+        let is_consumed = self.wait(patience_ns, |runner, status| runner.backlog(status) == 0)?;
+        if !is_consumed {
+            self.wait_for_log_end()?;
+        }
+        Ok(unsent)
+    }
+
+    fn wait_for_log_end(&mut self) -> Result<()> {
+        let ends: Arc<[_]> = self.cluster.all_offsets(OffsetSpec::Latest)?.into();
+        if self.wait(self.timeout_ns(), |runner, _| {
+            runner.generator.has_consumed(ends.clone())
+        })? {
+            return Ok(());
+        }
+        Err(self.stalled("the consumers did not reach the end of the log"))
+    }
+
+    fn verify(&mut self) -> Result<()> {
+        if self.settings.fan_out() > 0 && self.generator.status().acknowledged > 0 {
+            self.wait_for_log_end()?;
+            let (missing, duplicates) = self.generator.audit();
+            self.history.delivery.missing = Some(missing);
+            self.history.delivery.duplicates = Some(duplicates);
+        }
+        let (status, delivery) = (self.generator.status(), &mut self.history.delivery);
+        delivery.acknowledged = status.acknowledged;
+        delivery.consumed = status.consumed;
+        delivery.deleted_unread = status.skipped;
+        delivery.last_error = self
+            .generator
+            .last_retried_error()
+            .filter(|_| delivery.retries > 0);
+        Ok(())
+    }
+
+    /// Waits for a condition. Returns false if no record was acknowledged or consumed for `patience_ns`.
+    fn wait(&self, patience_ns: u64, is_done: impl Fn(&Self, Status) -> bool) -> Result<bool> {
+        let (mut records, mut since_ns) = (0, now_ns());
+        loop {
+            let status = self.generator.status();
+            self.generator.check()?;
+            if is_done(self, status) {
+                return Ok(true);
+            }
+            if status.acknowledged + status.consumed != records {
+                (records, since_ns) = (status.acknowledged + status.consumed, now_ns());
+            } else if now_ns() - since_ns > patience_ns {
+                return Ok(false);
+            }
+            self.sleep(CONDITION_POLL_NS)?;
+        }
+    }
+
+    fn sleep(&self, time_ns: u64) -> Result<()> {
+        interrupt::sleep(Duration::from_nanos(time_ns))?;
+        self.generator.check()
+    }
+
+    fn stalled(&self, what: &str) -> crate::Error {
+        let cause = self
+            .generator
+            .last_retried_error()
+            .map(|error| format!("; last error: {error}"));
+        format!(
+            "{what} within {} (--timeout){}",
+            seconds(self.plan.client.timeout.as_secs_f64()),
+            cause.unwrap_or_default()
+        )
+        .into()
+    }
+
+    fn timeout_ns(&self) -> u64 {
+        nanoseconds(self.plan.client.timeout + self.settings.linger)
+    }
+
+    /// Acknowledged records that have not been consumed, summed over the groups.
+    fn backlog(&self, status: Status) -> u64 {
+        (status.acknowledged * self.settings.fan_out() as u64)
+            .saturating_sub(status.consumed + status.skipped)
+    }
+
+    fn backlog_target(&self) -> u64 {
+        (self.settings.backlog as f64 / self.plan.payloads.mean_bytes).ceil() as u64
+    }
+
+    fn broker_cpu(&self) -> Option<Duration> {
+        let pids = &self.settings.broker_pid;
+        pids.iter()
+            .map(|pid| process_time(*pid))
+            .sum::<Option<Duration>>()
+            .filter(|_| !pids.is_empty())
+    }
+}

@@ -1,0 +1,144 @@
+//! The counters and histograms of an interval. Threads and intervals are merged by adding histograms; percentiles
+//! are never averaged.
+
+use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
+
+/// An error of at most 0.1 %.
+const SIGNIFICANT_DIGITS: u8 = 3;
+
+/// What a histogram measures.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Metric {
+    Produce,
+    EndToEnd,
+    Commit,
+    Fetch,
+    GeneratorDelay,
+}
+
+impl Metric {
+    pub(crate) const ALL: [Metric; 5] = [
+        Metric::Produce,
+        Metric::EndToEnd,
+        Metric::Commit,
+        Metric::Fetch,
+        Metric::GeneratorDelay,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Metric::Produce => "produce",
+            Metric::EndToEnd => "end-to-end",
+            Metric::Commit => "commit",
+            Metric::Fetch => "fetch",
+            Metric::GeneratorDelay => "generator-delay",
+        }
+    }
+
+    pub(crate) fn definition(self) -> &'static str {
+        match self {
+            Metric::Produce => "from a record's due time to its acknowledgement",
+            Metric::EndToEnd => "from a record's due time until a consumer has it",
+            Metric::Commit => "from a transaction's last record to the response to EndTxn",
+            Metric::Fetch => "from a fetch request to the end of its response",
+            Metric::GeneratorDelay => "how late the generator acted on its own timers",
+        }
+    }
+}
+
+/// Histograms in microseconds, by metric.
+#[derive(Default)]
+pub(crate) struct Latencies([Option<Histogram<u64>>; Metric::ALL.len()]);
+
+impl Latencies {
+    pub(crate) fn record(&mut self, metric: Metric, elapsed_ns: u64) {
+        self.histogram(metric)
+            .record(elapsed_ns / 1000)
+            .expect("the histogram resizes");
+    }
+
+    pub(crate) fn add(&mut self, other: &Latencies) {
+        for (metric, histogram) in other.iter() {
+            self.histogram(metric)
+                .add(histogram)
+                .expect("the histogram resizes");
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Metric, &Histogram<u64>)> {
+        Metric::ALL
+            .into_iter()
+            .zip(&self.0)
+            .filter_map(|(metric, histogram)| Some((metric, histogram.as_ref()?)))
+    }
+
+    pub(crate) fn quantile_us(&self, metric: Metric, quantile: f64) -> Option<u64> {
+        Some(
+            self.0[metric as usize]
+                .as_ref()?
+                .value_at_quantile(quantile),
+        )
+    }
+
+    fn histogram(&mut self, metric: Metric) -> &mut Histogram<u64> {
+        self.0[metric as usize]
+            .get_or_insert_with(|| Histogram::new(SIGNIFICANT_DIGITS).expect("at most five digits"))
+    }
+}
+
+/// Records and the bytes of their values.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Volume {
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Volume {
+    pub(crate) fn add(&mut self, other: Volume) {
+        self.records += other.records;
+        self.bytes += other.bytes;
+    }
+}
+
+/// What completed in an interval.
+#[derive(Default)]
+pub(crate) struct Sample {
+    pub(crate) seconds: f64,
+    pub(crate) produced: Volume,
+    pub(crate) consumed: Volume,
+    pub(crate) transactions: u64,
+    pub(crate) retries: u64,
+    pub(crate) latencies: Latencies,
+    /// Of all generator threads.
+    pub(crate) cpu_seconds: f64,
+    /// By generator thread, the time in which it had work. That includes waiting for a core.
+    pub(crate) busy_seconds: Vec<f64>,
+}
+
+impl Sample {
+    pub(crate) fn add(&mut self, other: &Sample) {
+        self.seconds += other.seconds;
+        self.produced.add(other.produced);
+        self.consumed.add(other.consumed);
+        self.transactions += other.transactions;
+        self.cpu_seconds += other.cpu_seconds;
+        self.retries += other.retries;
+        self.latencies.add(&other.latencies);
+        self.busy_seconds
+            .resize(self.busy_seconds.len().max(other.busy_seconds.len()), 0.0);
+        for (sum, seconds) in self.busy_seconds.iter_mut().zip(&other.busy_seconds) {
+            *sum += seconds;
+        }
+    }
+
+    pub(crate) fn per_second(&self, count: u64) -> f64 {
+        count as f64 / self.seconds
+    }
+
+    /// The share of the time in which the busiest generator thread had work.
+    pub(crate) fn busiest_thread(&self) -> f64 {
+        (self.busy_seconds.iter().copied().fold(0.0, f64::max) / self.seconds).min(1.0)
+    }
+}

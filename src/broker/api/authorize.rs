@@ -1,0 +1,340 @@
+//! The one place where a handler asks whether its caller may use a resource.
+//!
+//! The `authorize` methods are for resources that the client named: a denial goes to the audit log. The `may` methods
+//! filter listings and try alternatives, and log nothing. Without an authorizer everything is allowed.
+
+use super::Context;
+use crate::metadata::{AclIndex, Resource, Topic};
+use crate::security::{
+    AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
+    TopicFilter,
+};
+use crate::sorted::SortedSet;
+use crate::types::TopicId;
+use crate::wire::{ApiKey, Body, ErrorCode, RecoveryStateRequest};
+use std::cell::{Cell, RefCell, RefMut};
+use std::fmt;
+use std::sync::{Arc, Weak};
+
+/// A connection logs this many denials in a window, so that one request cannot fill the log.
+const DENIALS_LOGGED_MAX: u32 = 100;
+const DENIAL_WINDOW_US: u64 = 10_000_000;
+
+/// A connection's principal, and the state of its authorization.
+#[derive(Debug)]
+pub(super) struct Caller {
+    principal: Principal,
+    /// The API of the latest request, for the audit log.
+    pub(super) api: ApiKey,
+    grants: RefCell<Grants>,
+    /// The end of the current window in microseconds, and the denials in it.
+    denials: Cell<(u64, u32)>,
+}
+
+/// Operations on topics that are known to be allowed.
+#[derive(Debug, Default)]
+struct Grants {
+    /// The ACLs that allowed them. The reference keeps the address from being reused.
+    acls: Weak<AclIndex>,
+    epoch: u64,
+    latest: Option<(TopicId, Operation)>,
+    topics: SortedSet<(TopicId, Operation)>,
+}
+
+impl Grants {
+    #[cold]
+    fn reset(&mut self, acls: Weak<AclIndex>) {
+        *self = Grants {
+            acls,
+            epoch: self.epoch + 1,
+            ..Grants::default()
+        };
+    }
+}
+
+impl Caller {
+    pub(super) fn new(principal: Principal) -> Caller {
+        Caller {
+            principal,
+            api: ApiKey::API_VERSIONS,
+            grants: RefCell::default(),
+            denials: Cell::default(),
+        }
+    }
+
+    pub(super) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    pub(super) fn set_principal(&mut self, principal: Principal) {
+        self.principal = principal;
+        self.grants.get_mut().reset(Weak::new());
+    }
+}
+
+impl<'a> Context<'a> {
+    /// The topic of that name. A caller without the right does not learn whether it exists.
+    pub(super) fn topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<&'a Arc<Topic>, ErrorCode> {
+        let Some(topic) = self.image.topic(name) else {
+            self.authorize(operation, ResourceType::Topic, name)?;
+            return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        };
+        self.authorize_topic(operation, topic).map(|()| topic)
+    }
+
+    /// The topic with that id.
+    pub(super) fn topic_by_id(
+        &self,
+        operation: Operation,
+        id: TopicId,
+    ) -> Result<&'a Arc<Topic>, ErrorCode> {
+        let topic = self
+            .image
+            .topic_by_id(id)
+            .ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        self.authorize_topic(operation, topic).map(|()| topic)
+    }
+
+    #[inline]
+    pub(super) fn authorize_topic(
+        &self,
+        operation: Operation,
+        topic: &Topic,
+    ) -> Result<(), ErrorCode> {
+        if self.may_use_topic(operation, topic) {
+            return Ok(());
+        }
+        self.authorize(operation, ResourceType::Topic, &topic.name)
+    }
+
+    pub(super) fn authorize_group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.authorize(operation, ResourceType::Group, id)
+    }
+
+    pub(super) fn authorize_transactional_id(
+        &self,
+        operation: Operation,
+        id: &str,
+    ) -> Result<(), ErrorCode> {
+        self.authorize(operation, ResourceType::TransactionalId, id)
+    }
+
+    pub(super) fn authorize_cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Topics and groups guard their own configurations; all others belong to the cluster.
+    pub(super) fn authorize_config(
+        &self,
+        operation: Operation,
+        resource: &Resource,
+    ) -> Result<(), ErrorCode> {
+        match resource.kind {
+            Resource::TOPIC => self.authorize(operation, ResourceType::Topic, &resource.name),
+            Resource::GROUP => self.authorize_group(operation, &resource.name),
+            _ => self.authorize_cluster(operation),
+        }
+    }
+
+    /// Creating a topic needs Create on the cluster or on the topic.
+    pub(super) fn authorize_topic_creation(&self, name: &str) -> Result<(), ErrorCode> {
+        if self.may_on_cluster(Operation::Create) {
+            return Ok(());
+        }
+        self.authorize(Operation::Create, ResourceType::Topic, name)
+    }
+
+    /// A producer id needs IdempotentWrite on the cluster, or Write on any topic.
+    pub(super) fn authorize_idempotent_write(&self) -> Result<(), ErrorCode> {
+        match self.authorizer() {
+            Some(authorizer) if authorizer.allows_on_any(Operation::Write, ResourceType::Topic) => {
+                Ok(())
+            }
+            _ => self.authorize_cluster(Operation::IdempotentWrite),
+        }
+    }
+
+    pub(super) fn authorize(
+        &self,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Result<(), ErrorCode> {
+        let Some(authorizer) = self.authorizer() else {
+            return Ok(());
+        };
+        let rule = authorizer.decide(operation, resource_type, name);
+        self.audit_decision(operation, resource_type, name, rule);
+        if rule.allows() {
+            Ok(())
+        } else {
+            Err(resource_type.authorization_error())
+        }
+    }
+
+    pub(super) fn may(
+        &self,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.authorizer()
+            .is_none_or(|authorizer| authorizer.decide(operation, resource_type, name).allows())
+    }
+
+    pub(super) fn may_on_cluster(&self, operation: Operation) -> bool {
+        self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Like [`Context::may`], and cached until the ACLs or the principal change.
+    #[inline]
+    pub(super) fn may_use_topic(&self, operation: Operation, topic: &Topic) -> bool {
+        if self.config.authorizer.is_none() || self.grants().latest == Some((topic.id, operation)) {
+            return true;
+        }
+        self.find_grant(operation, topic)
+    }
+
+    #[inline(never)]
+    fn find_grant(&self, operation: Operation, topic: &Topic) -> bool {
+        let (mut grants, grant) = (self.grants(), (topic.id, operation));
+        if !grants.topics.contains(&grant) {
+            let Some(authorizer) = self.authorizer() else {
+                return true;
+            };
+            let rule = authorizer.decide(operation, ResourceType::Topic, &topic.name);
+            if !rule.allows() {
+                return false;
+            }
+            self.audit_decision(operation, ResourceType::Topic, &topic.name, rule);
+            // Grants for deleted topics would otherwise accumulate.
+            if grants.topics.len() > 4 * self.image.topic_count() {
+                grants.topics.clear();
+            }
+            grants.topics.insert(grant);
+        }
+        grants.latest = Some(grant);
+        true
+    }
+
+    /// Changes whenever earlier decisions for this connection may be outdated.
+    #[inline]
+    pub(super) fn grants_epoch(&self) -> u64 {
+        if self.config.authorizer.is_some() {
+            self.grants().epoch
+        } else {
+            0
+        }
+    }
+
+    /// The allowed operations as a bit field (KIP-430).
+    pub(super) fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+        let operations = resource_type.operations().iter();
+        let allowed = operations.filter(|operation| self.may(**operation, resource_type, name));
+        allowed.fold(0, |bits, operation| bits | 1 << operation.code())
+    }
+
+    /// The field `cluster_authorized_operations`.
+    pub(super) fn cluster_operations(&self, is_requested: bool) -> i32 {
+        if !is_requested {
+            i32::MIN
+        } else if self.may_on_cluster(Operation::Describe) {
+            self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
+        } else {
+            0
+        }
+    }
+
+    /// Whether no ACL can deny the caller anything.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.authorizer()
+            .is_none_or(|authorizer| authorizer.is_super_user())
+    }
+
+    /// `None` if the caller may describe every topic.
+    pub(super) fn topic_filter(&self) -> Option<TopicFilter> {
+        let authorizer = self
+            .authorizer()
+            .filter(|authorizer| !authorizer.is_super_user())?;
+        Some(TopicFilter {
+            client: self.requester(),
+            allow_if_no_acl: authorizer.allow_if_no_acl,
+        })
+    }
+
+    /// Changes are audited unless the node has no security that could tell clients apart.
+    pub(super) fn is_audited(&self) -> bool {
+        self.config.authorizer.is_some() || *self.session.principal() != Principal::anonymous()
+    }
+
+    pub(super) fn requester(&self) -> Requester {
+        Requester {
+            principal: self.session.principal().clone(),
+            address: self.session.peer,
+        }
+    }
+
+    /// Logs a change outside of the metadata log. Names in it must be quoted with `{:?}`.
+    pub(super) fn audit_change(&self, change: fmt::Arguments<'_>) {
+        if self.is_audited() {
+            self.requester().audit(change);
+        }
+    }
+
+    fn audit_decision(
+        &self,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+        rule: Rule<'_>,
+    ) {
+        let caller = &self.session.caller;
+        let client = self.requester();
+        if rule.allows() {
+            tracing::debug!(target: AUDIT, "audit: {client} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}");
+            return;
+        }
+        let (end_us, count) = match caller.denials.get() {
+            (end_us, count) if self.now.monotonic_us < end_us => (end_us, count.saturating_add(1)),
+            _ => (self.now.monotonic_us + DENIAL_WINDOW_US, 1),
+        };
+        caller.denials.set((end_us, count));
+        if count <= DENIALS_LOGGED_MAX {
+            let api = if caller.api == RecoveryStateRequest::KEY {
+                "RecoveryState"
+            } else {
+                caller.api.name()
+            };
+            tracing::info!(target: AUDIT, "audit: {client} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}");
+        } else if count == DENIALS_LOGGED_MAX + 1 {
+            let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);
+            tracing::info!(target: AUDIT, "audit: {client}: further denials on this connection are not logged for {seconds} s");
+        }
+    }
+
+    fn authorizer(&self) -> Option<Authorizer<'_>> {
+        let config = self.config.authorizer.as_ref()?;
+        Some(Authorizer {
+            acls: self.image.acl_index(),
+            super_users: &config.super_users,
+            allow_if_no_acl: config.allow_if_no_acl,
+            principal: self.session.principal(),
+            address: self.session.peer,
+        })
+    }
+
+    /// The connection's grants under the current ACLs.
+    #[inline]
+    fn grants(&self) -> RefMut<'_, Grants> {
+        let mut grants = self.session.caller.grants.borrow_mut();
+        let acls = self.image.acl_index();
+        if !std::ptr::eq(grants.acls.as_ptr(), Arc::as_ptr(acls)) {
+            grants.reset(Arc::downgrade(acls));
+        }
+        grants
+    }
+}

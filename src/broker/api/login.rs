@@ -1,0 +1,399 @@
+//! The SASL phases of a connection.
+//!
+//! ```text
+//! Connected --SaslHandshake--> Exchanging --tokens--> Authenticated
+//!                                   ^------SaslHandshake------'        if the session expires (KIP-368)
+//! ```
+//!
+//! A transition takes the phase out of the session and leaves `Failed`, from which nothing leads on. Requests reach
+//! the fast paths and the other handlers only while [`Login::is_valid`]; otherwise [`intercept`] gets them.
+
+use super::{Context, Head, Pending, Progress, Session, api_versions, table};
+use crate::io::Pieces;
+use crate::metadata::Image;
+use crate::net::Reply;
+use crate::security::{AUDIT, Principal};
+use crate::types::Now;
+use crate::wire::{ApiKey, ErrorCode};
+use bytes::Bytes;
+use millstream_auth::sasl::{
+    CredentialStore, Mechanism, ScramCredential, ScramMechanism, ServerConfig, ServerExchange,
+    ServerStep, TokenOwner,
+};
+
+const NEVER_US: u64 = u64::MAX;
+
+/// The authentication state of a connection.
+#[derive(Debug)]
+pub(super) struct Login {
+    /// Requests are served before this monotonic time. It is 0 in every phase but `Authenticated`.
+    valid_until_us: u64,
+    /// `None` on a listener without SASL.
+    sasl: Option<Box<Sasl>>,
+}
+
+#[derive(Debug)]
+struct Sasl {
+    config: ServerConfig,
+    phase: Phase,
+    /// The mechanism of the first successful login, which a re-authentication must keep.
+    established: Option<Mechanism>,
+    /// The client sent SaslHandshake v0, after which tokens are frames without a header.
+    has_bare_tokens: bool,
+    is_failure_reported: bool,
+}
+
+#[derive(Debug, Default)]
+enum Phase {
+    Connected,
+    Exchanging(ServerExchange),
+    Authenticated,
+    #[default]
+    Failed,
+}
+
+/// A SASL request that is answered with an error.
+pub(super) struct LoginError {
+    pub(super) code: ErrorCode,
+    /// For the client.
+    pub(super) message: String,
+    /// For the log. `None` if the request was only superfluous, and the connection stays usable.
+    cause: Option<String>,
+}
+
+/// The server's part of one round of the exchange.
+pub(super) struct Round {
+    pub(super) token: Vec<u8>,
+    /// 0 before the last round, and if the session does not expire.
+    pub(super) session_lifetime_ms: i64,
+}
+
+impl Login {
+    pub(super) const NOT_REQUIRED: Login = Login {
+        valid_until_us: NEVER_US,
+        sasl: None,
+    };
+
+    /// Whether requests may be served.
+    #[inline]
+    pub(super) fn is_valid(&self, now: Now) -> bool {
+        now.monotonic_us < self.valid_until_us
+    }
+
+    /// Whether the listener uses SASL.
+    pub(super) fn is_required(&self) -> bool {
+        self.sasl.is_some()
+    }
+
+    /// The mechanisms enabled on the listener.
+    pub(super) fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
+        self.sasl.iter().flat_map(|sasl| sasl.config.mechanisms())
+    }
+
+    /// Starts an exchange.
+    pub(super) fn select_mechanism(
+        &mut self,
+        name: &str,
+        has_bare_tokens: bool,
+    ) -> Result<(), LoginError> {
+        let Some(sasl) = self
+            .sasl
+            .as_mut()
+            .filter(|_| self.valid_until_us != NEVER_US)
+        else {
+            return Err(LoginError::superfluous(ApiKey::SASL_HANDSHAKE));
+        };
+        self.valid_until_us = 0;
+        let (Phase::Connected | Phase::Authenticated) = std::mem::take(&mut sasl.phase) else {
+            return Err(LoginError::fatal(
+                ErrorCode::ILLEGAL_SASL_STATE,
+                "SaslHandshake during an exchange".into(),
+            ));
+        };
+        let exchange = sasl.config.start(name).ok_or_else(|| {
+            let name = &name[..name.floor_char_boundary(32)];
+            let cause = format!("the mechanism {name:?} is not in sasl.enabled.mechanisms");
+            LoginError::fatal(ErrorCode::UNSUPPORTED_SASL_MECHANISM, cause)
+        })?;
+        sasl.phase = Phase::Exchanging(exchange);
+        sasl.has_bare_tokens = has_bare_tokens;
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Makes a new connection log in before it is served.
+    pub fn require_sasl(&mut self, config: ServerConfig) {
+        let sasl = Sasl {
+            config,
+            phase: Phase::Connected,
+            established: None,
+            has_bare_tokens: false,
+            is_failure_reported: false,
+        };
+        self.login = Login {
+            valid_until_us: 0,
+            sasl: Some(Box::new(sasl)),
+        };
+    }
+
+    /// Whether the client has completed its first SASL login, or needs none.
+    pub fn is_authenticated(&self) -> bool {
+        self.login
+            .sasl
+            .as_ref()
+            .is_none_or(|sasl| sasl.established.is_some())
+    }
+}
+
+/// Handles a frame from a connection without a valid session. No quota applies, because the user is not known.
+#[cold]
+pub(super) fn intercept(context: &mut Context<'_>, frame: Pieces) -> Progress {
+    let phase = context
+        .session
+        .login
+        .sasl
+        .as_ref()
+        .map(|sasl| (&sasl.phase, sasl.has_bare_tokens));
+    let (is_connected, has_expired) = match phase {
+        None | Some((Phase::Failed, _)) => return Progress::Disconnect(FAILED.into()),
+        Some((Phase::Exchanging(_), true)) => return bare_token(context, &frame.to_vec()),
+        Some((phase, _)) => (
+            matches!(phase, Phase::Connected),
+            matches!(phase, Phase::Authenticated),
+        ),
+    };
+    // The decoding error is not logged: the frame may be a password.
+    let Ok(head) = super::head(context, &frame) else {
+        return fail(
+            context,
+            "the client did not send a Kafka request",
+            Reply::default(),
+        );
+    };
+    if has_expired && head.key != ApiKey::SASL_HANDSHAKE {
+        context.metrics.counters.authentications.expired += 1;
+        let principal = context.session.principal().as_str();
+        return Progress::Disconnect(format!(
+            "the SASL session of {principal:?} expired without re-authentication"
+        ));
+    }
+    let api = table::find(context, head.key).filter(|api| {
+        api.allowed_before_login && (is_connected || api.key != ApiKey::API_VERSIONS)
+    });
+    match api {
+        Some(api) if (api.parsed_from..=api.advertised.1).contains(&head.version) => {
+            api.take(context, &head, frame)
+        }
+        Some(api) if api.key == ApiKey::API_VERSIONS => {
+            api_versions::unsupported(&Head { version: 0, ..head })
+        }
+        Some(_) => head.not_served(),
+        None => {
+            let cause = format!(
+                "{} request before the SASL login; check the client's security.protocol",
+                head.key.name()
+            );
+            fail(context, &cause, Reply::default())
+        }
+    }
+}
+
+/// Bare tokens cannot carry an error, so a failure only closes the connection.
+fn bare_token(context: &mut Context<'_>, token: &[u8]) -> Progress {
+    match evaluate(context, token) {
+        Ok(Round { token, .. }) => {
+            let size = (token.len() as u32).to_be_bytes();
+            Progress::Reply(Bytes::from([&size[..], &token].concat()).into())
+        }
+        Err(error) => error.respond(context, Progress::NoReply),
+    }
+}
+
+/// Passes the client's token to the exchange, and sets the principal when that succeeds.
+pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round, LoginError> {
+    let rejected = |cause| LoginError::fatal(ErrorCode::SASL_AUTHENTICATION_FAILED, cause);
+    let previous = context.session.principal().clone();
+    let login = &mut context.session.login;
+    let Some(sasl) = login
+        .sasl
+        .as_mut()
+        .filter(|sasl| !matches!(sasl.phase, Phase::Authenticated))
+    else {
+        return Err(LoginError::superfluous(ApiKey::SASL_AUTHENTICATE));
+    };
+    let Phase::Exchanging(exchange) = std::mem::take(&mut sasl.phase) else {
+        return Err(LoginError::fatal(
+            ErrorCode::ILLEGAL_SASL_STATE,
+            "SaslAuthenticate before SaslHandshake".into(),
+        ));
+    };
+    let mechanism = exchange.mechanism();
+    if let Some(established) = sasl
+        .established
+        .filter(|established| *established != mechanism)
+    {
+        return Err(rejected(format!(
+            "Cannot change the mechanism during re-authentication from {established} to {mechanism}"
+        )));
+    }
+    let step = exchange.step(token, &Credentials(context.image), context.now.wall.0).map_err(|rejection| {
+        let stage = if sasl.established.is_some() { "re-authentication" } else { "authentication" };
+        let message = rejection.message.unwrap_or_else(|| {
+            format!("Authentication failed during {stage} due to invalid credentials with SASL mechanism {mechanism}")
+        });
+        LoginError { message, ..rejected(format!("{mechanism}: {}", rejection.cause)) }
+    })?;
+    let (token, authenticated) = match step {
+        ServerStep::Done(token, authenticated) => (token, authenticated),
+        ServerStep::Challenge(token, exchange) => {
+            let cause = exchange
+                .rejection()
+                .map(|rejection| format!("{mechanism}: {}", rejection.cause));
+            sasl.phase = Phase::Exchanging(exchange);
+            if let Some(cause) = cause {
+                report_failure(context, &cause);
+            }
+            return Ok(Round {
+                token,
+                session_lifetime_ms: 0,
+            });
+        }
+    };
+
+    let principal = Principal::user(&authenticated.user).with_token(authenticated.by_token);
+    let counters = &mut context.metrics.counters.authentications;
+    match sasl.established.replace(mechanism) {
+        None => counters.successful += 1,
+        Some(_) if principal == previous => counters.successful_reauthentications += 1,
+        Some(_) => {
+            let (from, to) = (previous.as_str(), principal.as_str());
+            return Err(rejected(format!(
+                "Cannot change principals during re-authentication from {from:?} to {to:?}"
+            )));
+        }
+    }
+    sasl.phase = Phase::Authenticated;
+    login.valid_until_us = authenticated.session_lifetime_ms.map_or(NEVER_US, |ms| {
+        let lifetime_us = ms.unsigned_abs().saturating_mul(1000);
+        context
+            .now
+            .monotonic_us
+            .saturating_add(lifetime_us)
+            .min(NEVER_US - 1)
+    });
+    let address = context.session.peer.to_canonical();
+    tracing::debug!(target: AUDIT, "audit: {:?} from {address} authenticated with {mechanism}", principal.as_str());
+    context.session.set_principal(principal);
+    Ok(Round {
+        token,
+        session_lifetime_ms: authenticated.session_lifetime_ms.unwrap_or(0),
+    })
+}
+
+impl LoginError {
+    fn fatal(code: ErrorCode, cause: String) -> LoginError {
+        LoginError {
+            code,
+            message: cause.clone(),
+            cause: Some(cause),
+        }
+    }
+
+    fn superfluous(api: ApiKey) -> LoginError {
+        let message = format!(
+            "{} request received after successful authentication",
+            api.name()
+        );
+        LoginError {
+            code: ErrorCode::ILLEGAL_SASL_STATE,
+            message,
+            cause: None,
+        }
+    }
+
+    /// Sends the response that reports this error; a fatal error delays it and ends the connection.
+    pub(super) fn respond(&self, context: &mut Context<'_>, response: Progress) -> Progress {
+        match (&self.cause, response) {
+            (None, response) => response,
+            (Some(cause), Progress::Reply(reply)) => fail(context, cause, reply),
+            (Some(cause), _) => fail(context, cause, Reply::default()),
+        }
+    }
+}
+
+const FAILED: &str = "SASL authentication failed";
+
+/// A failed login whose response is delayed, which slows guessing and hides how long the check took.
+pub struct FailedLogin {
+    pub(super) deadline_us: u64,
+    reply: Box<Reply>,
+}
+
+impl FailedLogin {
+    pub(super) fn finish(self) -> Progress {
+        Progress::ReplyAndDisconnect(self.reply, FAILED)
+    }
+}
+
+fn fail(context: &mut Context<'_>, cause: &str, reply: Reply) -> Progress {
+    report_failure(context, cause);
+    if let Some(sasl) = &mut context.session.login.sasl {
+        sasl.phase = Phase::Failed;
+    }
+    let delay_ms = context.config.failed_authentication_delay_ms();
+    let deadline_us = context.now.monotonic_us + delay_ms * 1000;
+    Progress::Wait(Pending::FailedLogin(FailedLogin {
+        deadline_us,
+        reply: Box::new(reply),
+    }))
+}
+
+/// Counts and audits the first failure on a connection.
+fn report_failure(context: &mut Context<'_>, cause: &str) {
+    let Some(sasl) = context
+        .session
+        .login
+        .sasl
+        .as_mut()
+        .filter(|sasl| !sasl.is_failure_reported)
+    else {
+        return;
+    };
+    sasl.is_failure_reported = true;
+    let counters = &mut context.metrics.counters.authentications;
+    let (counter, stage) = match sasl.established {
+        None => (&mut counters.failed, "authentication"),
+        Some(_) => (&mut counters.failed_reauthentications, "re-authentication"),
+    };
+    *counter += 1;
+    let address = context.session.peer.to_canonical();
+    tracing::info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
+}
+
+struct Credentials<'a>(&'a Image);
+
+impl CredentialStore for Credentials<'_> {
+    fn scram_credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
+        let stored = self
+            .0
+            .scram()
+            .get(&(mechanism.id(), user.to_owned()))?
+            .clone();
+        Some(ScramCredential {
+            salt: stored.salt,
+            stored_key: stored.stored_key,
+            server_key: stored.server_key,
+            iterations: stored.iterations,
+        })
+    }
+
+    fn token_owner(&self, token_id: &str) -> Option<TokenOwner> {
+        let token = self.0.tokens().get(token_id)?;
+        let user = token.owner.strip_prefix("User:")?.to_owned();
+        Some(TokenOwner {
+            user,
+            expires_ms: token.expires.min(token.expires_max),
+        })
+    }
+}

@@ -1,0 +1,29 @@
+//! SaslAuthenticate: one round of the exchange that SaslHandshake has started.
+
+use super::{Context, Head, Progress, login};
+use crate::io::Pieces;
+use crate::wire::{DecodeError, ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
+
+pub(super) fn begin(
+    context: &mut Context<'_>,
+    head: &Head,
+    frame: Pieces,
+) -> Result<Progress, DecodeError> {
+    let request: SaslAuthenticateRequest<'_> = head.decode(&frame)?;
+    Ok(match login::evaluate(context, &request.auth_bytes) {
+        Ok(round) => head.reply(&SaslAuthenticateResponse {
+            error_code: ErrorCode::NONE,
+            error_message: Some("".into()),
+            auth_bytes: round.token.into(),
+            session_lifetime_ms: round.session_lifetime_ms,
+        }),
+        Err(error) => {
+            let response = head.reply(&SaslAuthenticateResponse {
+                error_code: error.code,
+                error_message: Some(error.message.as_str().into()),
+                ..Default::default()
+            });
+            error.respond(context, response)
+        }
+    })
+}

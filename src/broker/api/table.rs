@@ -1,0 +1,332 @@
+//! The table of APIs: versions, listeners, forwarding, and the rights that each request needs.
+
+use super::*;
+use crate::security::Operation::{self, *};
+use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
+use crate::wire::RecoveryStateRequest;
+
+type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
+
+/// An API that this node serves.
+pub struct Api {
+    /// Kafka's number for it.
+    pub key: ApiKey,
+    /// The file of its handler in `api/`; for [`APIS`] also of its messages in `wire/` and its tests in `tests/api/`.
+    pub file: &'static str,
+    /// The versions that ApiVersions names (`first`, `last`).
+    pub advertised: (i16, i16),
+    /// The first version that is really parsed. Produce advertises 0 because librdkafka turns
+    /// compression off otherwise (KAFKA-18659); a request below this closes the connection.
+    pub parsed_from: i16,
+    /// The listeners that serve it.
+    pub listeners: Listeners,
+    /// The rights that a request needs.
+    pub access: Access,
+    /// Whether a SASL listener serves it before the client has authenticated.
+    pub allowed_before_login: bool,
+    pub(super) forwarding: Forwarding,
+    pub(super) begin: Handler,
+}
+
+/// The listeners that serve an API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Listeners {
+    /// Those for clients and other brokers.
+    Broker,
+    /// Those in `controller.listener.names`.
+    Controller,
+    /// All.
+    Both,
+    /// Like `Broker`, but ApiVersions does not list the API.
+    BrokerUnadvertised,
+}
+
+/// The rights that a request needs.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub enum Access {
+    /// None.
+    Open,
+    /// An operation on the cluster, checked before the handler runs. The function answers a denied request.
+    Cluster(
+        Operation,
+        fn(&Head, &Pieces) -> Result<Progress, DecodeError>,
+    ),
+    /// Operations that the handler checks, because the request names the resources.
+    Resources(&'static [(Operation, ResourceType)]),
+}
+
+/// Whether a broker forwards a request to a remote controller, which then authorizes it (KIP-590).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Forwarding {
+    Never,
+    Always,
+    /// The handler validates the request first.
+    ByHandler,
+}
+
+/// Every API. [`APIS`] come first, by key.
+///
+/// GetTelemetrySubscriptions and PushTelemetry are not among them: Kafka advertises them only where a
+/// plugin receives the metrics of clients (KIP-714), which by default is nowhere, and here never.
+/// Subscriptions can be configured all the same, as there.
+#[rustfmt::skip]
+pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
+    Api::new(ApiKey::PRODUCE, "produce", (0, 13), produce::begin,
+        Access::Resources(&[(Write, Topic), (Write, TransactionalId)])).parsed_from(3),
+    Api::new(ApiKey::FETCH, "fetch", (4, 18), fetch::begin,
+        Access::Resources(&[(Read, Topic), (ClusterAction, Cluster)])),
+    Api::new(ApiKey::LIST_OFFSETS, "list_offsets", (0, 11), list_offsets::begin,
+        Access::Resources(&[(Describe, Topic)])),
+    Api::new(ApiKey::METADATA, "metadata", (0, 13), metadata::begin,
+        Access::Resources(&[(Describe, Topic), (Create, Topic), (Create, Cluster)])),
+    Api::new(ApiKey::OFFSET_COMMIT, "offset_commit", (1, 10), offset_commit::begin,
+        Access::Resources(&[(Read, Group), (Read, Topic)])),
+    Api::new(ApiKey::OFFSET_FETCH, "offset_fetch", (1, 10), offset_fetch::begin,
+        Access::Resources(&[(Describe, Group), (Describe, Topic)])),
+    Api::new(ApiKey::FIND_COORDINATOR, "find_coordinator", (0, 6), find_coordinator::begin,
+        Access::Resources(&[(Describe, Group), (Describe, TransactionalId)])),
+    Api::new(ApiKey::JOIN_GROUP, "join_group", (0, 9), join_group::begin,
+        Access::Resources(&[(Read, Group)])),
+    Api::new(ApiKey::HEARTBEAT, "heartbeat", (0, 4), heartbeat::begin,
+        Access::Resources(&[(Read, Group)])),
+    Api::new(ApiKey::LEAVE_GROUP, "leave_group", (0, 5), leave_group::begin,
+        Access::Resources(&[(Read, Group)])),
+    Api::new(ApiKey::SYNC_GROUP, "sync_group", (0, 5), sync_group::begin,
+        Access::Resources(&[(Read, Group)])),
+    Api::new(ApiKey::DESCRIBE_GROUPS, "describe_groups", (0, 6), describe_groups::begin,
+        Access::Resources(&[(Describe, Group)])),
+    Api::new(ApiKey::LIST_GROUPS, "list_groups", (0, 5), list_groups::begin,
+        Access::Resources(&[(Describe, Group), (Describe, Cluster)])),
+    Api::new(ApiKey::SASL_HANDSHAKE, "sasl_handshake", (0, 1), sasl_handshake::begin,
+        Access::Open).on_controllers_too().before_login(),
+    Api::new(ApiKey::API_VERSIONS, "api_versions", (0, 5), api_versions::begin,
+        Access::Open).on_controllers_too().before_login(),
+    Api::new(ApiKey::CREATE_TOPICS, "create_topics", (2, 7), create_topics::begin,
+        Access::Resources(&[(Create, Topic), (Create, Cluster)])).forwarded(),
+    Api::new(ApiKey::DELETE_TOPICS, "delete_topics", (1, 6), delete_topics::begin,
+        Access::Resources(&[(Delete, Topic), (Delete, Cluster)])).forwarded(),
+    Api::new(ApiKey::DELETE_RECORDS, "delete_records", (0, 2), delete_records::begin,
+        Access::Resources(&[(Delete, Topic)])),
+    Api::new(ApiKey::INIT_PRODUCER_ID, "init_producer_id", (0, 5), init_producer_id::begin,
+        Access::Resources(&[(Write, TransactionalId), (Write, Topic), (IdempotentWrite, Cluster)])),
+    Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, "offset_for_leader_epoch", (2, 4), offset_for_leader_epoch::begin,
+        Access::Resources(&[(Describe, Topic), (ClusterAction, Cluster)])),
+    Api::new(ApiKey::ADD_PARTITIONS_TO_TXN, "add_partitions_to_txn", (0, 5), add_partitions_to_txn::begin,
+        Access::Resources(&[(Write, TransactionalId), (Write, Topic), (ClusterAction, Cluster)])),
+    Api::new(ApiKey::ADD_OFFSETS_TO_TXN, "add_offsets_to_txn", (0, 4), add_offsets_to_txn::begin,
+        Access::Resources(&[(Write, TransactionalId), (Read, Group)])),
+    Api::new(ApiKey::END_TXN, "end_txn", (0, 5), end_txn::begin,
+        Access::Resources(&[(Write, TransactionalId)])),
+    Api::new(ApiKey::WRITE_TXN_MARKERS, "write_txn_markers", (1, 2), write_txn_markers::begin,
+        Access::Resources(&[(ClusterAction, Cluster), (Alter, Cluster)])),
+    Api::new(ApiKey::TXN_OFFSET_COMMIT, "txn_offset_commit", (0, 6), txn_offset_commit::begin,
+        Access::Resources(&[(Write, TransactionalId), (Read, Group), (Read, Topic)])),
+    Api::new(ApiKey::DESCRIBE_ACLS, "describe_acls", (1, 3), describe_acls::begin,
+        Access::Cluster(Describe, denied::describe_acls)).on_controllers_too(),
+    Api::new(ApiKey::CREATE_ACLS, "create_acls", (1, 3), create_acls::begin,
+        Access::Cluster(Alter, denied::create_acls)).forwarded(),
+    Api::new(ApiKey::DELETE_ACLS, "delete_acls", (1, 3), delete_acls::begin,
+        Access::Cluster(Alter, denied::delete_acls)).forwarded(),
+    Api::new(ApiKey::DESCRIBE_CONFIGS, "describe_configs", (1, 4), describe_configs::begin,
+        Access::Resources(&[(DescribeConfigs, Topic), (DescribeConfigs, Group), (DescribeConfigs, Cluster)]))
+        .on_controllers_too(),
+    Api::new(ApiKey::ALTER_CONFIGS, "alter_configs", (0, 2), alter_configs::begin,
+        Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
+        .forwarded_by_handler(),
+    Api::new(ApiKey::ALTER_REPLICA_LOG_DIRS, "alter_replica_log_dirs", (1, 2), alter_replica_log_dirs::begin,
+        Access::Cluster(Alter, denied::alter_replica_log_dirs)),
+    Api::new(ApiKey::DESCRIBE_LOG_DIRS, "describe_log_dirs", (0, 5), describe_log_dirs::begin,
+        Access::Cluster(Describe, denied::describe_log_dirs)),
+    Api::new(ApiKey::SASL_AUTHENTICATE, "sasl_authenticate", (0, 2), sasl_authenticate::begin,
+        Access::Open).on_controllers_too().before_login(),
+    Api::new(ApiKey::CREATE_PARTITIONS, "create_partitions", (0, 3), create_partitions::begin,
+        Access::Resources(&[(Alter, Topic)])).forwarded(),
+    Api::new(ApiKey::CREATE_DELEGATION_TOKEN, "create_delegation_token", (1, 3), create_delegation_token::begin,
+        Access::Resources(&[(CreateTokens, ResourceType::User)])).forwarded_by_handler(),
+    Api::new(ApiKey::RENEW_DELEGATION_TOKEN, "renew_delegation_token", (1, 2), renew_delegation_token::begin,
+        Access::Open).forwarded_by_handler(),
+    Api::new(ApiKey::EXPIRE_DELEGATION_TOKEN, "expire_delegation_token", (1, 2), expire_delegation_token::begin,
+        Access::Open).forwarded_by_handler(),
+    Api::new(ApiKey::DESCRIBE_DELEGATION_TOKEN, "describe_delegation_token", (1, 3), describe_delegation_token::begin,
+        Access::Resources(&[(Describe, ResourceType::DelegationToken), (DescribeTokens, ResourceType::User)])),
+    Api::new(ApiKey::DELETE_GROUPS, "delete_groups", (0, 3), delete_groups::begin,
+        Access::Resources(&[(Delete, Group)])),
+    Api::new(ApiKey::ELECT_LEADERS, "elect_leaders", (0, 2), elect_leaders::begin,
+        Access::Cluster(Alter, denied::elect_leaders)).forwarded(),
+    Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, "incremental_alter_configs", (0, 1), incremental_alter_configs::begin,
+        Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
+        .forwarded_by_handler(),
+    Api::new(ApiKey::ALTER_PARTITION_REASSIGNMENTS, "alter_partition_reassignments", (0, 1),
+        alter_partition_reassignments::begin,
+        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded(),
+    Api::new(ApiKey::LIST_PARTITION_REASSIGNMENTS, "list_partition_reassignments", (0, 0),
+        list_partition_reassignments::begin,
+        Access::Cluster(Describe, denied::list_partition_reassignments)).forwarded(),
+    Api::new(ApiKey::OFFSET_DELETE, "offset_delete", (0, 0), offset_delete::begin,
+        Access::Resources(&[(Delete, Group), (Read, Topic)])),
+    Api::new(ApiKey::DESCRIBE_CLIENT_QUOTAS, "describe_client_quotas", (0, 1), describe_client_quotas::begin,
+        Access::Cluster(DescribeConfigs, denied::describe_client_quotas)),
+    Api::new(ApiKey::ALTER_CLIENT_QUOTAS, "alter_client_quotas", (0, 1), alter_client_quotas::begin,
+        Access::Cluster(AlterConfigs, denied::alter_client_quotas)).forwarded(),
+    Api::new(ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS, "describe_user_scram_credentials", (0, 0),
+        describe_user_scram_credentials::begin,
+        Access::Cluster(Describe, denied::describe_user_scram_credentials)),
+    Api::new(ApiKey::ALTER_USER_SCRAM_CREDENTIALS, "alter_user_scram_credentials", (0, 0),
+        alter_user_scram_credentials::begin,
+        Access::Cluster(Alter, alter_user_scram_credentials::denied)).forwarded(),
+    Api::new(ApiKey::DESCRIBE_QUORUM, "describe_quorum", (0, 2), describe_quorum::begin,
+        Access::Cluster(Describe, denied::describe_quorum)).forwarded(),
+    Api::new(ApiKey::UPDATE_FEATURES, "update_features", (0, 2), update_features::begin,
+        Access::Cluster(Alter, denied::update_features)).forwarded(),
+    Api::new(ApiKey::DESCRIBE_CLUSTER, "describe_cluster", (0, 2), describe_cluster::begin,
+        Access::Open),
+    Api::new(ApiKey::DESCRIBE_PRODUCERS, "describe_producers", (0, 0), describe_producers::begin,
+        Access::Resources(&[(Read, Topic)])),
+    Api::new(ApiKey::UNREGISTER_BROKER, "unregister_broker", (0, 0), unregister_broker::begin,
+        Access::Cluster(Alter, denied::unregister_broker)).forwarded(),
+    Api::new(ApiKey::DESCRIBE_TRANSACTIONS, "describe_transactions", (0, 0), describe_transactions::begin,
+        Access::Resources(&[(Describe, TransactionalId), (Describe, Topic)])),
+    Api::new(ApiKey::LIST_TRANSACTIONS, "list_transactions", (0, 2), list_transactions::begin,
+        Access::Resources(&[(Describe, TransactionalId)])),
+    Api::new(ApiKey::CONSUMER_GROUP_HEARTBEAT, "consumer_group_heartbeat", (0, 1), consumer_group_heartbeat::begin,
+        Access::Resources(&[(Read, Group), (Describe, Topic)])),
+    Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, "consumer_group_describe", (0, 1), consumer_group_describe::begin,
+        Access::Resources(&[(Describe, Group), (Describe, Topic)])),
+    Api::new(ApiKey::LIST_CONFIG_RESOURCES, "list_config_resources", (0, 1), list_config_resources::begin,
+        Access::Cluster(DescribeConfigs, denied::list_config_resources)),
+    Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, "describe_topic_partitions", (0, 0), describe_topic_partitions::begin,
+        Access::Resources(&[(Describe, Topic)])),
+    // -- controller listeners only
+    Api::of_controller(ApiKey::FETCH, (17, 18), quorum::fetch,
+        Access::Cluster(ClusterAction, denied::fetch)),
+    Api::of_controller(ApiKey::ALTER_PARTITION, (2, 3), quorum::decide,
+        Access::Cluster(ClusterAction, denied::alter_partition)),
+    Api::of_controller(ApiKey::ENVELOPE, (0, 0), quorum::envelope,
+        Access::Cluster(ClusterAction, denied::envelope)),
+    Api::of_controller(ApiKey::FETCH_SNAPSHOT, (0, 1), quorum::fetch_snapshot,
+        Access::Cluster(ClusterAction, denied::fetch_snapshot)),
+    Api::of_controller(ApiKey::DESCRIBE_CLUSTER, (1, 2), quorum::describe_cluster,
+        Access::Cluster(Alter, denied::describe_cluster)),
+    Api::of_controller(ApiKey::BROKER_REGISTRATION, (0, 4), quorum::decide,
+        Access::Cluster(ClusterAction, denied::broker_registration)),
+    Api::of_controller(ApiKey::BROKER_HEARTBEAT, (0, 2), quorum::decide,
+        Access::Cluster(ClusterAction, denied::broker_heartbeat)),
+    Api::of_controller(ApiKey::ALLOCATE_PRODUCER_IDS, (0, 0), quorum::decide,
+        Access::Cluster(ClusterAction, denied::allocate_producer_ids)),
+    Api::of_controller(ApiKey::ASSIGN_REPLICAS_TO_DIRS, (0, 0), quorum::decide,
+        Access::Cluster(ClusterAction, denied::assign_replicas_to_dirs)),
+    // -- Millstream's own
+    Api::recovery(Access::Cluster(ClusterAction, denied::recovery_state)),
+];
+
+/// The APIs that a broker listener advertises, by key.
+pub const APIS: &[Api] = {
+    let mut count = 0;
+    while matches!(
+        APIS_OF_ALL_LISTENERS[count].listeners,
+        Listeners::Broker | Listeners::Both
+    ) {
+        count += 1;
+    }
+    APIS_OF_ALL_LISTENERS.split_at(count).0
+};
+
+/// The API of that key on the connection's listener.
+pub(super) fn find(context: &Context<'_>, key: ApiKey) -> Option<&'static Api> {
+    let on_controller = context.is_for_controllers();
+    APIS_OF_ALL_LISTENERS
+        .iter()
+        .find(|api| api.key == key && api.is_served(on_controller))
+}
+
+/// The APIs of a controller listener, by key.
+pub(super) fn of_controllers() -> Vec<&'static Api> {
+    let mut apis: Vec<_> = APIS_OF_ALL_LISTENERS
+        .iter()
+        .filter(|api| api.is_served(true))
+        .collect();
+    apis.sort_by_key(|api| api.key);
+    apis
+}
+
+impl Api {
+    const fn new(
+        key: ApiKey,
+        file: &'static str,
+        versions: (i16, i16),
+        begin: Handler,
+        access: Access,
+    ) -> Api {
+        Api {
+            key,
+            file,
+            advertised: versions,
+            parsed_from: versions.0,
+            listeners: Listeners::Broker,
+            access,
+            allowed_before_login: false,
+            forwarding: Forwarding::Never,
+            begin,
+        }
+    }
+
+    const fn of_controller(
+        key: ApiKey,
+        versions: (i16, i16),
+        begin: Handler,
+        access: Access,
+    ) -> Api {
+        Api {
+            listeners: Listeners::Controller,
+            ..Api::new(key, "quorum", versions, begin, access)
+        }
+    }
+
+    const fn recovery(access: Access) -> Api {
+        Api {
+            listeners: Listeners::BrokerUnadvertised,
+            ..Api::new(
+                RecoveryStateRequest::KEY,
+                "recovery",
+                (0, 0),
+                recovery::begin,
+                access,
+            )
+        }
+    }
+
+    const fn parsed_from(mut self, version: i16) -> Api {
+        self.parsed_from = version;
+        self
+    }
+
+    const fn on_controllers_too(mut self) -> Api {
+        self.listeners = Listeners::Both;
+        self
+    }
+
+    const fn forwarded(mut self) -> Api {
+        self.forwarding = Forwarding::Always;
+        self.on_controllers_too()
+    }
+
+    const fn forwarded_by_handler(mut self) -> Api {
+        self.forwarding = Forwarding::ByHandler;
+        self.on_controllers_too()
+    }
+
+    const fn before_login(mut self) -> Api {
+        self.allowed_before_login = true;
+        self
+    }
+
+    fn is_served(&self, on_controller: bool) -> bool {
+        match self.listeners {
+            Listeners::Both => true,
+            Listeners::Controller => on_controller,
+            Listeners::Broker | Listeners::BrokerUnadvertised => !on_controller,
+        }
+    }
+}

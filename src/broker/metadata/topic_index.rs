@@ -1,0 +1,86 @@
+//! The topics of an image, with the indexes that spare a change from walking all of them.
+
+use super::image::Topic;
+use super::shared_map::SharedMap;
+use crate::sorted::SortedMap;
+use crate::types::{NodeId, TopicId};
+use std::sync::Arc;
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Topics {
+    pub(super) by_id: SharedMap<TopicId, Arc<Topic>>,
+    pub(super) by_name: SharedMap<Arc<str>, TopicId>,
+    /// Names with a period or an underscore, each after its [`collision_key`].
+    collisions: SharedMap<(Arc<str>, Arc<str>), ()>,
+    /// Only brokers that have replicas.
+    loads: SortedMap<NodeId, BrokerLoad>,
+}
+
+/// The replicas that are assigned to a broker.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct BrokerLoad {
+    pub(crate) replicas: u32,
+    pub(crate) preferred_leaders: u32,
+}
+
+/// Names with the same key would share their metrics in Kafka, which therefore rejects the second.
+pub(super) fn collision_key(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
+}
+
+impl Topics {
+    /// Adds a topic without partitions.
+    pub(super) fn add(&mut self, name: Arc<str>, id: TopicId) {
+        if let Some(key) = collision_key(&name) {
+            self.collisions.insert((key.into(), name.clone()), ());
+        }
+        self.by_name.insert(name.clone(), id);
+        let partitions = SortedMap::new();
+        self.by_id.insert(
+            id,
+            Arc::new(Topic {
+                id,
+                name,
+                partitions,
+            }),
+        );
+    }
+
+    pub(super) fn remove(&mut self, topic: &Topic) {
+        if let Some(key) = collision_key(&topic.name) {
+            self.collisions.remove(&(key.into(), topic.name.clone()));
+        }
+        self.by_name.remove(&topic.name);
+        self.by_id.remove(&topic.id);
+        for partition in topic.partitions.values() {
+            self.reassigned(&partition.replicas, &[]);
+        }
+    }
+
+    /// Accounts for a partition whose replicas have changed.
+    pub(super) fn reassigned(&mut self, before: &[NodeId], after: &[NodeId]) {
+        for (position, node) in after.iter().enumerate() {
+            let load = self.loads.entry(*node).or_default();
+            load.replicas += 1;
+            load.preferred_leaders += u32::from(position == 0);
+        }
+        for (position, node) in before.iter().enumerate() {
+            let load = self.loads.get_mut(node).expect("every replica is counted");
+            load.replicas -= 1;
+            load.preferred_leaders -= u32::from(position == 0);
+            if load.replicas == 0 {
+                self.loads.remove(node);
+            }
+        }
+    }
+
+    pub(super) fn load(&self, node: NodeId) -> BrokerLoad {
+        self.loads.get(&node).copied().unwrap_or_default()
+    }
+
+    /// A topic with that collision key.
+    pub(super) fn colliding(&self, key: &str) -> Option<&str> {
+        let ((found, name), ()) = self.collisions.after(&(key.into(), "".into())).next()?;
+        (**found == *key).then_some(&**name)
+    }
+}

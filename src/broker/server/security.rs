@@ -1,0 +1,120 @@
+//! Loads the listeners' keys and logins at start-up, and reloads their TLS stores while the node runs.
+
+use super::StartError;
+use crate::cluster::StoredMetadata;
+use crate::config::{BrokerConfig, ListenerSpec};
+use crate::metadata::Image;
+use crate::shard::effective;
+use crate::sys::{self, Files};
+use millstream_auth::SecurityProtocol;
+use millstream_auth::tls::{KeyUpdates, ReloadableTls};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+/// How often store files and dynamic settings are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Loads what the secured listeners need, and warns of unsecured ones. It writes nothing.
+pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
+    if config
+        .listener_specs()
+        .iter()
+        .any(|spec| spec.protocol != SecurityProtocol::Plaintext)
+    {
+        // After a rotation with `kafka-configs`, the stores in the properties file may be gone or expired.
+        let current = effective(
+            &Arc::new(config.clone()),
+            StoredMetadata::read(config, &Files).image(),
+        );
+        // OAuth starts threads, which must inherit blocked signals. The main thread does not block them yet.
+        let loader = thread::Builder::new().spawn(move || {
+            sys::signals::block().map_err(|error| format!("signals: {error}"))?;
+            current.load_security()
+        });
+        let loader =
+            loader.map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
+        loader
+            .join()
+            .expect("a panic ends the process")
+            .map_err(StartError)?;
+    }
+    for (spec, tls) in tls_listeners(config) {
+        tls.set_key_updates(KeyUpdates {
+            after_records: config.tls_records_per_key(),
+            schedule: sys::schedule_key_update,
+        });
+        log_certificate("loaded", spec, tls);
+    }
+    for warning in config.exposure_warnings() {
+        tracing::warn!("{warning}");
+    }
+    Ok(())
+}
+
+/// Starts the thread that applies changed stores, if any listener uses TLS.
+pub(super) fn start_reloading(
+    config: &BrokerConfig,
+    image: impl Fn() -> Option<Arc<Image>> + Send + 'static,
+) -> Result<(), StartError> {
+    if tls_listeners(config).next().is_none() {
+        return Ok(());
+    }
+    let from_file = Arc::new(config.clone());
+    let spawned = thread::Builder::new()
+        .name("tls-reload".into())
+        .spawn(move || {
+            let mut applied: Option<Arc<BrokerConfig>> = None;
+            loop {
+                thread::sleep(RELOAD_INTERVAL);
+                // A broker's image is empty until it has caught up with its controller.
+                if let Some(image) = image().filter(|image| image.metadata_version() > 0) {
+                    let current = effective(applied.as_ref().unwrap_or(&from_file), &image);
+                    if applied
+                        .as_ref()
+                        .is_none_or(|applied| !Arc::ptr_eq(applied, &current))
+                    {
+                        reconfigure(applied.insert(current));
+                    }
+                }
+                refresh(&from_file);
+            }
+        });
+    spawned
+        .map(drop)
+        .map_err(|error| StartError(format!("cannot start a thread: {error}")))
+}
+
+fn reconfigure(config: &BrokerConfig) {
+    for (spec, tls) in tls_listeners(config) {
+        match config.tls_settings(spec) {
+            Ok(settings) => tls.reconfigure(settings),
+            Err(cause) => tracing::warn!("listener {} keeps its TLS settings: {cause}", spec.name),
+        }
+    }
+}
+
+fn refresh(config: &BrokerConfig) {
+    for (spec, tls) in tls_listeners(config) {
+        match tls.refresh() {
+            Ok(true) => log_certificate("reloaded", spec, tls),
+            Ok(false) => {}
+            Err(cause) => tracing::warn!("listener {} keeps its TLS stores: {cause}", spec.name),
+        }
+    }
+}
+
+fn log_certificate(verb: &str, spec: &ListenerSpec, tls: &ReloadableTls) {
+    let certificate = tls.describe_certificate().unwrap_or_else(|| "none".into());
+    tracing::info!(
+        "{verb} the TLS stores of listener {}; certificate: {certificate}",
+        spec.name
+    );
+}
+
+fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = (&ListenerSpec, &ReloadableTls)> {
+    config
+        .listener_specs()
+        .iter()
+        .filter_map(|spec| Some((&**spec, spec.tls()?)))
+}

@@ -1,0 +1,74 @@
+//! The little that shards share: memory budgets, quota ledgers and utilization. No shard ever blocks on any of it.
+
+use super::utilization::Utilization;
+use crate::config::BrokerConfig;
+use crate::io::Semaphore;
+use crate::limits;
+use crate::net::Budget;
+use crate::shard::SharedLimits;
+
+/// The default request budget grows by this much with each shard beyond [`limits::REQUEST_BUDGET_BYTES`].
+const REQUEST_BYTES_PER_SHARD: usize = 16 << 20;
+
+/// Receive buffers that all shards together keep on each of their pools' lists, and the least that one does.
+const POOL_PIECES: usize = 4096;
+const POOL_PIECES_PER_SHARD_MIN: usize = 64;
+
+/// One broker's shared state. Clones refer to the same.
+#[derive(Clone)]
+pub(super) struct Shared {
+    pub(super) requests: SharedBudget,
+    /// For the responses of other brokers.
+    pub(super) responses: SharedBudget,
+    pub(super) limits: SharedLimits,
+    pub(super) utilization: Utilization,
+}
+
+/// Half of a budget is divided among the shards, which use their parts without synchronization. They borrow the rest.
+#[derive(Clone)]
+pub(super) struct SharedBudget {
+    per_shard: usize,
+    overflow: Option<Semaphore>,
+}
+
+impl Shared {
+    pub(super) fn new(config: &BrokerConfig) -> Shared {
+        let shards = usize::from(config.shards);
+        let default = limits::REQUEST_BUDGET_BYTES.max(shards * REQUEST_BYTES_PER_SHARD);
+        let requests = config
+            .queued_request_bytes_max
+            .map_or(default, |bytes| bytes as usize);
+        let responses = default.min(shards * limits::PEER_BUDGET_BYTES);
+        Shared {
+            requests: SharedBudget::new(requests, config.socket_request_bytes_max as usize, shards),
+            responses: SharedBudget::new(responses, limits::PEER_BUDGET_BYTES, shards),
+            limits: SharedLimits::new(config),
+            utilization: Utilization::new(config.shards),
+        }
+    }
+}
+
+impl SharedBudget {
+    /// There is always room for one frame of `frame_max` bytes.
+    fn new(total: usize, frame_max: usize, shards: usize) -> SharedBudget {
+        if shards == 1 {
+            return SharedBudget {
+                per_shard: total.max(frame_max),
+                overflow: None,
+            };
+        }
+        SharedBudget {
+            per_shard: (total / 2 / shards).max(1),
+            overflow: Some(Semaphore::new((total / 2).max(frame_max))),
+        }
+    }
+
+    pub(super) fn for_shard(&self, headroom: usize) -> Budget {
+        Budget::with_headroom(self.per_shard, headroom).with_overflow(self.overflow.clone())
+    }
+}
+
+/// How many receive buffers a shard keeps for reuse.
+pub(super) fn pool_pieces(shards: u16) -> usize {
+    (POOL_PIECES / usize::from(shards)).clamp(POOL_PIECES_PER_SHARD_MIN, limits::POOL_PIECES_KEPT)
+}

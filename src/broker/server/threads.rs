@@ -1,0 +1,80 @@
+//! Places the shards on CPUs, and gives each NUMA node task pools that are sized for its shards.
+
+use super::boot::StartError;
+use crate::config::BrokerConfig;
+use crate::store::Task;
+use crate::sys::topology::Topology;
+use crate::sys::{Files, PoolSizes, TaskThreads};
+use std::sync::Arc;
+
+/// Bounds of each pool whose threads wait for disks.
+const DISK_THREADS_MIN: usize = 4;
+const DISK_THREADS_MAX: usize = 256;
+
+pub(super) struct Threads {
+    pub(super) topology: Topology,
+    /// By NUMA node.
+    pools: Vec<(usize, TaskThreads<Task>)>,
+}
+
+impl Threads {
+    /// Starts the pools. Logs are recovered by at least `recovery_threads` threads in all.
+    pub(super) fn start(
+        config: &BrokerConfig,
+        recovery_threads: usize,
+    ) -> Result<Threads, StartError> {
+        let topology = Topology::of_this_process();
+        let cpus = usize::from(config.shards).min(topology.cpu_count());
+        let mut nodes: Vec<usize> = (0..cpus)
+            .map(|shard| topology.cpu_of_shard(shard).node)
+            .collect();
+        nodes.sort_unstable();
+        let mut pools = Vec::new();
+        let mut threads = 0;
+        for shards in nodes.chunk_by(|a, b| a == b) {
+            let share = |total: usize| (total * shards.len()).div_ceil(cpus);
+            let sizes = pool_sizes(
+                shards.len(),
+                share(config.log_dirs.len()),
+                share(recovery_threads),
+            );
+            threads += sizes.bulk;
+            let pool = TaskThreads::with_sizes(
+                sizes,
+                &topology.affinity_of_node(shards[0]),
+                &(Arc::new(Files) as _),
+            )
+            .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
+            pools.push((shards[0], pool));
+        }
+        tracing::info!(threads, "loading the logs");
+        Ok(Threads { topology, pools })
+    }
+
+    pub(super) fn tasks_of_node(&self, node: usize) -> &TaskThreads<Task> {
+        &self
+            .pools
+            .iter()
+            .find(|(id, _)| *id == node)
+            .expect("every node with a shard has pools")
+            .1
+    }
+}
+
+fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {
+    let bounded = |threads: usize| {
+        threads
+            .max(recovery_threads)
+            .clamp(DISK_THREADS_MIN, DISK_THREADS_MAX)
+    };
+    PoolSizes {
+        // A second thread keeps one huge batch from delaying all others.
+        cpu: cpus.max(2),
+        // Concurrent syncs share a journal commit and fill the queue of an SSD.
+        disk: bounded((2 * cpus).max(4 * disks)),
+        bulk: bounded(cpus.max(2 * disks)),
+        control: 2,
+        lookup: 4,
+        handshake: cpus.max(2),
+    }
+}

@@ -1,0 +1,147 @@
+//! Opens, drives and closes the client connections of a shard.
+
+use super::{Live, Worker};
+use crate::api::{Asks, Session};
+use crate::config::FetchColdMode;
+use crate::io::Socket;
+use crate::net::{ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect};
+use crate::shard::{Mail, Outbox};
+use crate::types::{Now, ShardId};
+use smallvec::SmallVec;
+use std::net::SocketAddr;
+
+impl Worker {
+    pub(super) fn welcome(
+        &mut self,
+        now: Now,
+        socket: Socket,
+        peer: SocketAddr,
+        listener: usize,
+        out: &mut Outbox,
+    ) {
+        let id = self.connections.open();
+        let settings = ConnectionSettings {
+            request_bytes_max: self.config.socket_request_bytes_max as usize,
+            idle_us: self
+                .config
+                .connections_idle_ms_max
+                .map(|ms| ms.saturating_mul(1000)),
+            cold_mode: match self.config.fetch_cold_mode {
+                FetchColdMode::Read => ColdMode::Read,
+                FetchColdMode::Splice => ColdMode::Splice,
+            },
+        };
+        self.random = self
+            .random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        let session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
+        let connection = Connection::new(id, socket, peer, settings, now);
+        let mut live = Live {
+            connection,
+            session,
+            tickets: SmallVec::new(),
+            timer: None,
+            is_answered: false,
+            migrates_to: None,
+        };
+        let secured = live.secure(&self.config, now);
+        self.metrics.counters.connections_opened += 1;
+        self.connections.put(id, live);
+        self.with_connection(now, id, out, |connection, context| match secured {
+            Ok(()) => connection.start(context),
+            Err(why) => connection.close(Disconnect::Refused(why), context),
+        });
+        if self.draining.is_some() {
+            self.with_connection(now, id, out, |connection, context| {
+                connection.close(Disconnect::Drained, context);
+            });
+        }
+    }
+
+    /// Lends a connection what it works with, then sees to its timer and its end.
+    pub(super) fn with_connection(
+        &mut self,
+        now: Now,
+        id: u64,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut Connection, &mut ConnectionContext<'_, crate::store::Task>),
+    ) {
+        let Some(live) = self.connections.get_mut(id) else {
+            return;
+        };
+        let mut context = ConnectionContext {
+            now,
+            came_us: self.came_us,
+            pool: &mut self.pool,
+            budget: &mut self.budget,
+            metrics: &mut self.metrics,
+            operations: &mut out.operations,
+            frames: &mut self.frames,
+        };
+        act(&mut live.connection, &mut context);
+        if live.connection.is_finished() {
+            self.finish(now, id, out);
+            return;
+        }
+        if let Some(target) = live.migrates_to
+            && live.connection.is_quiescent()
+        {
+            return self.emigrate(id, target, out);
+        }
+        // A timer that comes too early finds nothing due and is set again: only a later-than-wanted
+        // one has to be moved.
+        if live.timer.is_some() && !live.connection.may_hurry() {
+            return;
+        }
+        if let Some(wanted) = live.connection.poll_timeout()
+            && live.timer.is_none_or(|set| wanted < set)
+        {
+            if let Some(set) = live.timer.replace(wanted) {
+                self.timers.remove(&(set, id));
+            }
+            self.timers.insert((wanted, id));
+        }
+    }
+
+    fn finish(&mut self, now: Now, id: u64, out: &mut Outbox) {
+        let mut live = self.connections.remove(id).expect("it has just been used");
+        self.metrics.counters.connections_closed += 1;
+        if let Some(timer) = live.timer {
+            self.timers.remove(&(timer, id));
+        }
+        for ticket in std::mem::take(&mut live.tickets) {
+            let request = self
+                .pending
+                .remove(ticket)
+                .expect("its requests are pending");
+            if let Some(deadline) = request.pending.deadline_us() {
+                self.deadlines.remove(&(deadline, ticket));
+            }
+            if let Some(lent) = request.lent {
+                self.orphans.insert(ticket, lent);
+            }
+            let mut asks = Asks::default();
+            let mut context = context_of!(self, now, live, asks);
+            request.pending.abandon(&mut context);
+            self.send_asks(now, ticket, &mut asks, out);
+        }
+        let peer = live.connection.peer();
+        let left = Mail::LeftListener {
+            listener: live.session.listener,
+            address: peer.ip(),
+        };
+        out.mail.push_back((ShardId(0), left));
+        if let Some(why) = live.connection.disconnect() {
+            let client = live.session.client_id.as_deref().unwrap_or("");
+            if let Some((file, error)) = why.unreadable_file() {
+                self.shard.report_unreadable(file, error, out);
+            }
+            if why.is_ordinary() {
+                tracing::debug!(%peer, client, "connection ended: {why}");
+            } else if self.complaints.may_say(now) {
+                tracing::warn!(%peer, client, "connection ended: {why}");
+            }
+        }
+    }
+}

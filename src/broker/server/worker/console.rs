@@ -1,0 +1,86 @@
+//! Answers the console: metrics, metadata and record timestamps.
+
+use super::{Times, Worker};
+use crate::api::Pending;
+use crate::metrics::{LogReport, Replicated, Report, Traffic};
+use crate::shard::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, TimePart};
+use crate::sorted::SortedMap;
+use crate::types::{Desk, InSyncChanges, Now};
+use crossbeam_channel::Sender;
+
+impl Worker {
+    /// The shard's figures, for the console.
+    pub fn report(&mut self, now: Now) -> Report {
+        let image = self.shard.image();
+        let name = |id| Some(image.topic_by_id(id)?.name.clone());
+        let (bytes_out, bytes_out_gone) = self.metrics.bytes_out_by_topic(name);
+        let mut connections = vec![0; self.identity.advertised.len()];
+        let mut fetch_sessions = 0;
+        for (_, live) in self.connections.iter() {
+            connections[live.session.listener] += 1;
+            fetch_sessions += u64::from(live.session.fetch_session.is_some());
+        }
+        let waiting = |is: fn(&Pending) -> bool| {
+            let pending = self.pending.iter();
+            pending.filter(|(_, request)| is(&request.pending)).count() as u64
+        };
+        let mut rows = self.metrics.rows();
+        rows.extend(self.shard.stages());
+        let mut report = Report {
+            shard: self.shard.id(),
+            at_us: now.monotonic_us,
+            counters: self.metrics.counters,
+            connections,
+            produces_waiting: waiting(|it| matches!(it, Pending::Produce(_))),
+            fetches_waiting: waiting(|it| matches!(it, Pending::Fetch(_))),
+            fetch_sessions,
+            rows,
+            apis: self.metrics.apis(),
+            topics: SortedMap::new(),
+            gone: Traffic {
+                bytes_out: bytes_out_gone,
+                ..Traffic::default()
+            },
+            logs: Vec::new(),
+            segments_deleted: 0,
+            replicated: Replicated::default(),
+            in_sync_changes: InSyncChanges::default(),
+            member: None,
+            cluster: None,
+        };
+        for (topic, bytes) in bytes_out {
+            report.topics.entry(topic).or_default().bytes_out += bytes;
+        }
+        self.shard.report(now, &mut report);
+        report
+    }
+
+    /// The figures of its logs alone, without the cost of histograms.
+    pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
+        self.shard.log_reports(now)
+    }
+
+    /// Has the shard look up times; the answer goes to `to`.
+    pub(super) fn ask_times(&mut self, parts: Vec<TimePart>, to: Sender<Times>, out: &mut Outbox) {
+        let ticket = self.next_ticket;
+        self.next_ticket += 1;
+        self.times_asked.insert(ticket, to);
+        let shard = self.shard.id();
+        let from = ReturnTo {
+            shard,
+            desk: Desk::Console,
+            ticket,
+        };
+        let ask = Ask::Inspect(InspectAsk::Times(parts));
+        out.mail.push_back((shard, Mail::Ask { from, ask }));
+    }
+
+    /// The console may have stopped waiting.
+    pub(super) fn answer_console(&mut self, ticket: u64, answer: Answer) {
+        if let Answer::Inspected(Inspected::Times(times)) = answer
+            && let Some(to) = self.times_asked.remove(&ticket)
+        {
+            let _ = to.send(times);
+        }
+    }
+}

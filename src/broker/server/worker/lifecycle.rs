@@ -1,0 +1,121 @@
+//! Start-up, cluster membership and controlled shutdown.
+
+use super::{Worker, numbers};
+use crate::api;
+use crate::cluster::{Cluster, PeerContext, Phase};
+use crate::net::Disconnect;
+use crate::shard::{Mail, Outbox, Shard, StopStep};
+use crate::types::{Now, ShardId};
+
+/// How long a clean stop waits for clients to take what they are owed.
+const DRAIN_US_MAX: u64 = 10_000_000;
+
+/// How long controllers may take to give a stopping broker's partitions other leaders.
+const LEAVE_US_MAX: u64 = 30_000_000;
+
+impl Worker {
+    /// Joins the cluster; connections are accepted once the node is ready.
+    pub fn start(&mut self, now: Now, out: &mut Outbox) {
+        self.shard.take_roles(now, out);
+        let (joining, config) = (self.joining.take(), self.config.clone());
+        if joining.is_none() && !self.shard.has_controller() {
+            self.shard.acceptor_mut().open(out);
+        }
+        self.with_cluster(now, out, |cluster, shard, context| {
+            match joining.map(|boxed| *boxed) {
+                Some((joining, stored)) => cluster.join_from(&config, joining, stored, context),
+                None if shard.has_controller() => cluster.observe(shard),
+                None => {}
+            }
+            cluster.take_news(shard, context);
+        });
+        self.settle(now, out);
+    }
+
+    /// Whether the node has started and accepts connections. Known to shard 0.
+    pub fn is_ready(&self) -> bool {
+        self.shard.is_accepting()
+    }
+
+    /// Why the broker stops by itself, if it does. Known to shard 0.
+    pub fn failure(&self) -> Option<&str> {
+        self.shard.failure().or_else(|| self.cluster.failure())
+    }
+
+    /// Whether the clean stop is complete.
+    pub fn is_stopped(&self) -> bool {
+        self.shard.has_ended()
+    }
+
+    /// Lends the cluster what it works with, and does what has become of the broker's place in it. Kept out of its
+    /// callers, which every request passes: their frames would grow by it.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn with_cluster(
+        &mut self,
+        now: Now,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut Cluster, &mut Shard, &mut PeerContext<'_>),
+    ) {
+        let mut context = PeerContext {
+            now,
+            pool: &mut self.pool,
+            metrics: &mut self.metrics,
+            out,
+        };
+        act(&mut self.cluster, &mut self.shard, &mut context);
+        match self.cluster.phase() {
+            _ if self.stop_asked => {}
+            _ if !self.shard.is_accepting() && self.cluster.is_ready() => {
+                self.shard.acceptor_mut().open(out);
+                self.shard.resume_controller();
+            }
+            Some(Phase::Gone) => self.stop(out),
+            _ => {}
+        }
+    }
+
+    /// The broker is to stop, after others have taken over what it leads.
+    pub(super) fn leave(&mut self, now: Now, out: &mut Outbox) {
+        // A controller that does not listen yet would wait for the other brokers' heartbeats in vain.
+        let leads = matches!(self.cluster.phase(), Some(Phase::Joining | Phase::Serving))
+            && (self.is_ready() || self.cluster.has_controllers());
+        if !leads || !self.config.replication.hands_leaders_over {
+            return self.stop(out);
+        }
+        self.leave_until_us = Some(now.monotonic_us + LEAVE_US_MAX);
+        self.with_cluster(now, out, |cluster, shard, context| {
+            cluster.leave(shard, context);
+        });
+    }
+
+    /// Has all shards begin the clean stop.
+    pub(super) fn stop(&mut self, out: &mut Outbox) {
+        self.stop_asked = true;
+        self.leave_until_us = None;
+        if let Some(epoch) = self.cluster.shutdown_epoch() {
+            self.shard.set_broker_epoch(epoch);
+        }
+        for shard in 0..self.shards {
+            let drain = Mail::Stop(StopStep::Drain);
+            out.mail.push_back((ShardId(shard), drain));
+        }
+    }
+
+    pub(super) fn drain(&mut self, now: Now, out: &mut Outbox) {
+        if self.draining.is_some() {
+            return;
+        }
+        self.draining = Some(now.monotonic_us + DRAIN_US_MAX);
+        self.shard.acceptor_mut().close(out);
+        // Long polls are answered with what there is.
+        for ticket in numbers(&self.pending) {
+            self.resume(now, ticket, api::Event::Timeout, out);
+        }
+        for id in numbers(&self.connections) {
+            self.with_connection(now, id, out, |connection, context| {
+                connection.drain(Disconnect::Drained, context);
+            });
+        }
+    }
+}

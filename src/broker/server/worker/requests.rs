@@ -1,0 +1,287 @@
+//! A request from its frame to its response: runs the handler, sends its asks, and resumes it.
+
+use super::{Lent, Request, Worker};
+use crate::api::{self, Asks, Pending, Progress, WatchAsk};
+use crate::metrics::Meter;
+use crate::net::{Disconnect, Frame, Reply, SlotId};
+use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
+use crate::types::{Desk, Few, Now, ShardId};
+
+impl Worker {
+    pub(super) fn begin(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
+        let Frame {
+            connection: id,
+            slot,
+            pieces,
+            came_us,
+        } = frame;
+        let mut asks = Asks::default();
+        let Some(live) = self.connections.get_mut(id) else {
+            return;
+        };
+        // What came behind a refused request is dropped with it.
+        if !live.connection.awaits(slot) {
+            return;
+        }
+        self.load_estimate.expect(pieces.len() as u64);
+        let ticket = self.pending.open();
+        live.session.request = ReturnTo::request(self.shard.id(), ticket);
+        let mut context = context_of!(self, now, live, asks);
+        let (api, progress) = api::begin(&mut context, pieces);
+        let meter = match api {
+            Some((key, version)) => self.metrics.begun(key.0, version, came_us, now),
+            None => Meter::default(),
+        };
+        let waits = matches!(progress, Progress::Wait(_));
+        let reservation = live.connection.begun(slot, meter, waits);
+        let lent = match (&progress, reservation) {
+            (Progress::Wait(pending), Some(reservation)) if pending.lends_pieces() => Some(Lent {
+                reservation,
+                answers: asks.asks.len(),
+            }),
+            (_, Some(reservation)) => {
+                self.budget.release(reservation);
+                None
+            }
+            (_, None) => None,
+        };
+        if let Some(until_us) = live.session.held_until_us.take() {
+            live.connection.hold_back(until_us);
+            self.metrics.held_back(meter, until_us - now.monotonic_us);
+        }
+        self.send_asks(now, ticket, &mut asks, out);
+        let Progress::Wait(pending) = progress else {
+            return self.go_on(now, (ticket, id, slot), lent, progress, out);
+        };
+        match self.answered_at_once(ticket, out) {
+            // Most fetches are answered at once, and need not be kept.
+            Some(answer) => {
+                let event = api::Event::Answer(answer);
+                self.tell(now, (ticket, id, slot), pending, lent, event, out);
+            }
+            None => self.wait((ticket, id, slot), pending, lent),
+        }
+    }
+
+    /// Stores one shard's results in a waiting produce. Only the last shard's resume it.
+    #[inline(always)]
+    pub(super) fn handle_produced(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        parts: Few<(u32, Produced)>,
+        out: &mut Outbox,
+    ) {
+        if let Some(Request {
+            pending: Pending::Produce(produce),
+            lent: Some(lent),
+            ..
+        }) = self.pending.get_mut(ticket)
+            && produce.awaits_more_than(parts.len())
+        {
+            lent.answers -= 1;
+            return produce.record(parts);
+        }
+        self.resume(now, ticket, api::Event::Answer(Answer::Produce(parts)), out);
+    }
+
+    /// Resumes a waiting request. If its connection has ended, only the memory of its frame is accounted
+    /// for.
+    pub(super) fn resume(&mut self, now: Now, ticket: u64, event: api::Event, out: &mut Outbox) {
+        let Some(request) = self.pending.take(ticket) else {
+            return self.answered_orphan(ticket, &event);
+        };
+        let Request {
+            connection: id,
+            slot,
+            pending,
+            lent,
+        } = request;
+        if let Some(deadline) = pending.deadline_us() {
+            self.deadlines.remove(&(deadline, ticket));
+        }
+        self.tell(now, (ticket, id, slot), pending, lent, event, out);
+    }
+
+    /// Gives a request the event that it waited for, and goes on with it. Inlined: a call would move the request
+    /// and the answer once more.
+    #[inline(always)]
+    fn tell(
+        &mut self,
+        now: Now,
+        (ticket, id, slot): (u64, u64, SlotId),
+        pending: Pending,
+        mut lent: Option<Lent>,
+        event: api::Event,
+        out: &mut Outbox,
+    ) {
+        if let (Some(lent), api::Event::Answer(_)) = (&mut lent, &event) {
+            lent.answers -= 1;
+        }
+        let mut asks = Asks::default();
+        let live = self
+            .connections
+            .get_mut(id)
+            .expect("requests end with their connection");
+        // What is answered at once is not in the list.
+        if let Some(at) = live.tickets.iter().position(|it| *it == ticket) {
+            live.tickets.remove(at);
+        }
+        let mut context = context_of!(self, now, live, asks);
+        let progress = pending.handle(&mut context, event);
+        if let Some(lent) = &mut lent {
+            lent.answers += asks.asks.len();
+        }
+        if let Some(until_us) = live.session.held_until_us.take() {
+            live.connection.hold_back(until_us);
+            let meter = live.connection.meter(slot);
+            self.metrics.held_back(meter, until_us - now.monotonic_us);
+        }
+        // Most requests wait once.
+        if !asks.is_empty() {
+            self.send_asks(now, ticket, &mut asks, out);
+        }
+        self.go_on(now, (ticket, id, slot), lent, progress, out);
+    }
+
+    /// The answer to the ask that this request has just made, if this shard gave it at once.
+    fn answered_at_once(&self, ticket: u64, out: &mut Outbox) -> Option<Answer> {
+        let own = self.shard.id();
+        let is_answer = |(to, mail): &mut (ShardId, Mail)| match mail {
+            Mail::Answer {
+                desk: Desk::Requests,
+                ticket: of,
+                ..
+            } => *of == ticket && *to == own,
+            _ => false,
+        };
+        match out.mail.pop_front_if(is_answer) {
+            Some((_, Mail::Answer { answer, .. })) => Some(answer),
+            _ => None,
+        }
+    }
+
+    fn answered_orphan(&mut self, ticket: u64, event: &api::Event) {
+        if let Some(lent) = self.orphans.get_mut(&ticket)
+            && matches!(event, api::Event::Answer(_))
+        {
+            lent.answers -= 1;
+            if lent.answers == 0 {
+                let lent = self.orphans.remove(&ticket).expect("just seen");
+                self.budget.release(lent.reservation);
+            }
+        }
+    }
+
+    fn go_on(
+        &mut self,
+        now: Now,
+        (ticket, id, slot): (u64, u64, SlotId),
+        lent: Option<Lent>,
+        progress: Progress,
+        out: &mut Outbox,
+    ) {
+        let lent = match progress {
+            Progress::Wait(_) => lent,
+            _ => {
+                self.pending.close(ticket);
+                if let Some(lent) = lent {
+                    self.budget.release(lent.reservation);
+                }
+                None
+            }
+        };
+        match progress {
+            Progress::Wait(pending) => self.wait((ticket, id, slot), pending, lent),
+            Progress::Reply(mut reply) => {
+                self.load_estimate.answered(reply.len());
+                if let Some(refusal) = reply.refusal.take() {
+                    self.refused(now, id, &refusal);
+                }
+                self.answer(now, id, slot, reply);
+            }
+            Progress::NoReply => self.answer(now, id, slot, Reply::default()),
+            Progress::ReplyAndDisconnect(reply, why) => {
+                self.answer(now, id, slot, *reply);
+                self.with_connection(now, id, out, |connection, context| {
+                    connection.drain(Disconnect::Refused(why.into()), context);
+                });
+            }
+            Progress::Disconnect(why) => {
+                self.with_connection(now, id, out, |it, context| {
+                    it.refuse(slot, Disconnect::Refused(why), context);
+                });
+            }
+        }
+    }
+
+    /// Keeps a request until its answers or its deadline come.
+    fn wait(
+        &mut self,
+        (ticket, id, slot): (u64, u64, SlotId),
+        pending: Pending,
+        lent: Option<Lent>,
+    ) {
+        if let Some(deadline) = pending.deadline_us() {
+            self.deadlines.insert((deadline, ticket));
+        }
+        let request = Request {
+            connection: id,
+            slot,
+            pending,
+            lent,
+        };
+        self.pending.put(ticket, request);
+        if let Some(live) = self.connections.get_mut(id) {
+            live.tickets.push(ticket);
+        }
+    }
+
+    /// The answer leaves with others of its connection: [`Worker::send_answers`].
+    fn answer(&mut self, now: Now, id: u64, slot: SlotId, reply: Reply) {
+        let Some(live) = self.connections.get_mut(id) else {
+            return;
+        };
+        if live.connection.is_logging_in() && live.session.is_authenticated() {
+            live.connection.complete_login();
+        }
+        live.connection
+            .reply(slot, reply, now, &mut self.metrics, &mut self.budget);
+        if !std::mem::replace(&mut live.is_answered, true) {
+            self.answered.push(id);
+        }
+        if live.session.affinity.is_due(now) {
+            self.review_affinity(now, id);
+        }
+    }
+
+    pub(super) fn send_asks(&mut self, now: Now, ticket: u64, asks: &mut Asks, out: &mut Outbox) {
+        let from = ReturnTo::request(self.shard.id(), ticket);
+        for to in asks.unwatches.drain(..) {
+            out.mail.push_back((to, Mail::Unwatch { from }));
+        }
+        for (to, ask) in asks.asks.drain(..) {
+            // With no mail queued before it, an ask to our own shard is handled at once.
+            if to == from.shard && out.mail.is_empty() {
+                self.handle_ask(now, from, ask, out);
+            } else {
+                out.mail.push_back((to, Mail::Ask { from, ask }));
+            }
+        }
+        for watch in asks.watches.drain(..) {
+            let WatchAsk {
+                shard,
+                isolation,
+                seen,
+                bytes,
+            } = watch;
+            let watch = Mail::Watch {
+                from,
+                isolation,
+                seen,
+                bytes,
+            };
+            out.mail.push_back((shard, watch));
+        }
+    }
+}

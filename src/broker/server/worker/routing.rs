@@ -1,0 +1,182 @@
+//! Delivers each completion and message to the part of the shard that handles it.
+
+use super::Worker;
+use crate::api;
+use crate::cluster::Proposal;
+use crate::io::{Completion, Outcome, Token};
+use crate::shard::{AdminAsk, Answer, Ask, InspectAsk, Mail, Outbox, ReturnTo, StopStep};
+use crate::store::TaskOutcome;
+use crate::types::{Desk, Now, ShardId};
+
+impl Worker {
+    /// Keeps messages for other shards out of the outbox, until [`Worker::flush_mail`] takes them.
+    pub fn batch_mail(&mut self) {
+        self.post.is_batching = true;
+    }
+
+    /// Passes the messages that have gathered to `send`, one batch per target.
+    #[inline]
+    pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
+        self.keep_routed(out);
+        self.post.flush(&mut self.metrics.counters, send);
+    }
+
+    /// Handles a batch that another shard has flushed.
+    pub fn handle_batch(
+        &mut self,
+        now: Now,
+        from: ShardId,
+        mut batch: Vec<Mail>,
+        out: &mut Outbox,
+    ) {
+        for mail in batch.drain(..) {
+            self.keep_routed(out);
+            self.handle_mail(now, from, mail, out);
+            self.settle(now, out);
+        }
+        self.post.recycle(batch);
+    }
+
+    pub(super) fn handle_completion(
+        &mut self,
+        now: Now,
+        completion: Completion<TaskOutcome>,
+        out: &mut Outbox,
+    ) {
+        match completion.token {
+            Token::Listener(index) => match completion.outcome {
+                Outcome::Accepted(result) => {
+                    if let Err((peer, why)) = self.shard.accepted(now, index as usize, result, out)
+                        && self.complaints.may_say(now)
+                    {
+                        tracing::warn!(%peer, "connection refused: {why}");
+                    }
+                }
+                // The listener was shut down for the clean stop.
+                Outcome::ShutDown => {}
+                outcome => unreachable!("a listener does not end with {outcome:?}"),
+            },
+            Token::Connection(id) if matches!(completion.outcome, Outcome::Done(_)) => {
+                self.handshake_stepped(now, id, completion.outcome, out);
+            }
+            Token::Connection(id) => {
+                self.with_connection(now, id, out, |connection, context| {
+                    connection.handle(completion.outcome, context);
+                });
+            }
+            Token::Caller(token) => {
+                self.with_cluster(now, out, |cluster, shard, context| {
+                    cluster.handle(token, completion.outcome, shard, context);
+                });
+            }
+            Token::Partition { .. } | Token::Ticket(_) => {
+                self.shard.handle_completion(now, completion, out);
+            }
+        }
+    }
+
+    pub(super) fn handle_mail(&mut self, now: Now, from: ShardId, mail: Mail, out: &mut Outbox) {
+        if let Mail::Answer {
+            answer: Answer::Produce(_),
+            ..
+        } = &mail
+            && from != self.shard.id()
+        {
+            self.post.give_credit_back(from);
+        }
+        match mail {
+            Mail::Connection {
+                socket,
+                peer,
+                listener,
+            } => {
+                self.welcome(now, socket, peer, listener, out);
+            }
+            Mail::Migrate(connection) => self.immigrate(now, from, connection, out),
+            Mail::Left { address } => self.shard.acceptor_mut().left(from, 0, address),
+            Mail::LeftListener { listener, address } => {
+                self.shard.acceptor_mut().left(from, listener, address)
+            }
+            Mail::Stop(StopStep::Drain) => {
+                self.shard.begin_leaving(out);
+                self.drain(now, out);
+            }
+            Mail::Answer {
+                desk: Desk::Requests,
+                ticket,
+                answer: Answer::Produce(parts),
+            } if self.shards > 1 => self.handle_produced(now, ticket, parts, out),
+            Mail::Answer {
+                desk: Desk::Requests,
+                ticket,
+                answer,
+            } => self.resume(now, ticket, api::Event::Answer(answer), out),
+            Mail::Answer {
+                desk: Desk::Console,
+                ticket,
+                answer,
+            } => self.answer_console(ticket, answer),
+            Mail::Answer {
+                desk: Desk::Cluster,
+                answer,
+                ..
+            } => self.with_cluster(now, out, |cluster, shard, context| {
+                cluster.answered(answer, shard, context);
+            }),
+            Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
+            Mail::Missing {
+                partition,
+                is_missing,
+            } => self.with_cluster(now, out, |cluster, shard, context| {
+                cluster.set_offline(partition, is_missing, shard, context);
+            }),
+            Mail::Moved { ticket } => self.resume(now, ticket, api::Event::Moved, out),
+            mail => self.shard.handle_mail(now, mail, out),
+        }
+    }
+
+    /// Requests that need the link to the controller go to the cluster, all others to the shard.
+    #[inline(always)]
+    pub(super) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        let is_for_cluster = match &ask {
+            Ask::Forward { .. }
+            | Ask::ChangeInSyncSet { .. }
+            | Ask::NoteDirectory { .. }
+            | Ask::Inspect(InspectAsk::CommittedMetadata)
+            | Ask::Admin(AdminAsk::ProducerId) => true,
+            Ask::Admin(_) => !self.shard.has_controller(),
+            _ => false,
+        };
+        if is_for_cluster {
+            self.ask_cluster(now, from, ask, out);
+        } else {
+            self.shard.handle_ask(now, from, ask, out);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn ask_cluster(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        self.with_cluster(now, out, |cluster, shard, context| match ask {
+            Ask::ChangeInSyncSet { id, change } => {
+                cluster.propose(Proposal { from, id, change }, shard, context)
+            }
+            Ask::NoteDirectory { id, directory } => {
+                cluster.note_directory(id, directory, shard, context)
+            }
+            ask => cluster.decide(from, ask, shard, context),
+        });
+    }
+}
+
+/// Whether the sender's shard serves a message, whichever shard it names: each has its own quota leases.
+#[inline]
+pub(super) fn is_served_locally(mail: &Mail) -> bool {
+    matches!(
+        mail,
+        Mail::Ask {
+            ask: Ask::Charge(_) | Ask::ChargeReplicas { .. },
+            ..
+        }
+    )
+}

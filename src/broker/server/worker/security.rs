@@ -1,0 +1,79 @@
+//! Secures accepted connections as their listener demands.
+
+use super::{Live, Worker};
+use crate::config::BrokerConfig;
+use crate::io::Outcome;
+use crate::security::Principal;
+use crate::shard::Outbox;
+use crate::store::TaskOutcome;
+use crate::types::Now;
+use millstream_auth::SecurityProtocol;
+use millstream_auth::tls::ReloadableTls;
+
+impl Live {
+    /// Sets up TLS and SASL before the connection starts.
+    ///
+    /// # Errors
+    /// Why the connection must be closed unread.
+    pub(super) fn secure(&mut self, config: &BrokerConfig, now: Now) -> Result<(), String> {
+        let listener = config.listener(self.session.listener);
+        if listener.protocol == SecurityProtocol::Plaintext {
+            return Ok(());
+        }
+        let credentials = listener.credentials()?;
+        let tls = credentials
+            .tls
+            .as_ref()
+            .map(ReloadableTls::accept)
+            .transpose();
+        let tls = tls.map_err(|error| error.to_string())?;
+        let mut sasl_frame_bytes_max = None;
+        if let Some(sasl) = &credentials.sasl_server {
+            self.session.require_sasl(sasl.clone());
+            sasl_frame_bytes_max = Some(config.sasl_frame_bytes_max(listener));
+        }
+        self.connection.secure(
+            tls,
+            sasl_frame_bytes_max,
+            now.monotonic_us + config.login_timeout_us(),
+        );
+        Ok(())
+    }
+}
+
+impl Worker {
+    /// Completes a step of a TLS handshake. The principal is set before any request that came with it is handled.
+    #[cold]
+    pub(super) fn handshake_stepped(
+        &mut self,
+        now: Now,
+        id: u64,
+        outcome: Outcome<TaskOutcome>,
+        out: &mut Outbox,
+    ) {
+        if let (Some(live), Outcome::Done(TaskOutcome::TlsHandshake(step))) =
+            (self.connections.get_mut(id), &outcome)
+        {
+            let counters = &mut self.metrics.counters.authentications;
+            let is_login = !self
+                .config
+                .listener(live.session.listener)
+                .protocol
+                .uses_sasl();
+            match &step.result {
+                Err(_) => counters.failed += 1,
+                Ok(name) if is_login && step.session.is_established() => {
+                    counters.successful += 1;
+                    live.session.set_principal(
+                        name.as_deref()
+                            .map_or_else(Principal::anonymous, Principal::user),
+                    );
+                }
+                Ok(_) => {}
+            }
+        }
+        self.with_connection(now, id, out, |connection, context| {
+            connection.handle(outcome, context)
+        });
+    }
+}

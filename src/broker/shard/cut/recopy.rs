@@ -1,0 +1,104 @@
+//! Copies a compacted replica again when it may have missed tombstones.
+//!
+//! The old log waits in quarantine. If the replica wins an unclean election before the copy is complete, it leads with
+//! the old log, as a Kafka replica would that had not fetched yet.
+
+use crate::io::Pieces;
+use crate::log::Cut;
+use crate::replica::Marks;
+use crate::shard::{Outbox, Shard};
+use crate::sorted::SortedMap;
+use crate::store::quarantine::{OutdatedLog, Swap};
+use crate::types::{Now, PartitionId};
+use crate::wire::ErrorCode;
+
+#[derive(Default)]
+pub(in crate::shard) struct Recopies {
+    /// The newest outdated log of each partition.
+    pub(in crate::shard) outdated: SortedMap<PartitionId, OutdatedLog>,
+    /// Swaps that take the place of a truncation in progress.
+    pub(super) swaps: SortedMap<PartitionId, Swap>,
+}
+
+impl Shard {
+    /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
+    /// the leader has already removed.
+    pub(crate) fn may_miss_tombstones(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        records: &Pieces,
+    ) -> bool {
+        self.partitions.serving(id).is_ok_and(|(_, partition)| {
+            let retention_ms = partition.config.delete_retention_ms;
+            partition.config.cleanup_policy.compact
+                && partition
+                    .store
+                    .may_miss_tombstones(records, retention_ms, now)
+        })
+    }
+
+    /// Registers an outdated log that was found at start-up.
+    pub(crate) fn note_outdated_log(&mut self, id: PartitionId, log: &OutdatedLog) {
+        let outdated = &mut self.partitions.recopies.outdated;
+        if outdated
+            .get(&id)
+            .is_none_or(|known| known.since() < log.since())
+        {
+            outdated.insert(id, log.clone());
+        }
+    }
+
+    /// Restarts the replica at the leader's log start. A copy that starts over keeps its original fallback.
+    pub(crate) fn recopy(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        leader: Marks,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
+        let (slot, partition) = self.partitions.serving(id)?;
+        let store = &partition.store;
+        let outdated = OutdatedLog::new(
+            store.directory(),
+            store.log(),
+            partition.epoch,
+            leader.high_watermark,
+            now.wall,
+        );
+        self.truncate(id, Cut::All(leader.log_start), out)?;
+        let fallback = self.take_fallback(slot);
+        let recopies = &mut self.partitions.recopies;
+        if fallback.is_none() {
+            recopies.swaps.insert(id, Swap::SetAside(outdated.clone()));
+        }
+        recopies.outdated.insert(id, fallback.unwrap_or(outdated));
+        Ok(())
+    }
+
+    /// Begins to restore the outdated log if the copy is incomplete. Returns whether the partition is reopening.
+    pub(in crate::shard) fn restore_outdated_log(&mut self, slot: u32, out: &mut Outbox) -> bool {
+        let Some(outdated) = self.take_fallback(slot) else {
+            return false;
+        };
+        let partition = self.partitions.slot(slot);
+        let (id, start) = (partition.id, partition.store.log().log_start());
+        let is_reopening = self.truncate(id, Cut::All(start), out).is_ok();
+        if is_reopening {
+            self.partitions
+                .recopies
+                .swaps
+                .insert(id, Swap::Restore(outdated));
+        }
+        is_reopening
+    }
+
+    fn take_fallback(&mut self, slot: u32) -> Option<OutdatedLog> {
+        let id = self.partitions.slot(slot).id;
+        let outdated = self.partitions.recopies.outdated.remove(&id)?;
+        let store = &self.partitions.slot(slot).store;
+        outdated
+            .is_fallback_for(store.directory(), store.log())
+            .then_some(outdated)
+    }
+}

@@ -1,0 +1,31 @@
+//! The limits that hold for all shards of a broker together.
+
+use super::Shard;
+use super::compaction::{Cleaner, RESOURCE_UNITS};
+use super::quotas::Quotas;
+use crate::config::BrokerConfig;
+use crate::io::Semaphore;
+
+/// The quota ledgers and the cleaner's resources. Clones refer to the same.
+#[derive(Clone)]
+pub(crate) struct SharedLimits {
+    quotas: Quotas,
+    cleaner: Semaphore,
+}
+
+impl SharedLimits {
+    pub(crate) fn new(config: &BrokerConfig) -> SharedLimits {
+        SharedLimits {
+            quotas: Quotas::new(config),
+            cleaner: Semaphore::new(RESOURCE_UNITS),
+        }
+    }
+}
+
+impl Shard {
+    /// Replaces the shard's own limits. Call it before the first event.
+    pub(crate) fn share_limits(&mut self, limits: SharedLimits) {
+        self.quotas = limits.quotas;
+        self.cleaner = Cleaner::new(limits.cleaner);
+    }
+}

@@ -1,0 +1,235 @@
+//! Fetch sessions at the shard that owns their partitions. Reading a partition subscribes the session to it, and the
+//! owner publishes every later change to the session's [`SessionFeed`]. An idle partition is not read again.
+//!
+//! Code that moves an offset of a log calls [`Partitions::wake_readers`]. Code that changes anything else in the outcome
+//! of a read (the role, the leader epoch, the store) calls [`Partitions::wake_watchers`].
+//!
+//! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
+//! closed sessions are dropped before a partition's list grows.
+
+use super::commit::Leadership;
+use super::feed::{LogOffsets, PartitionChange, SessionFeed};
+use super::mail::{ReadPart, ReadResult, ReplicaPart, Replicas};
+use super::{Outbox, Partition, Partitions, ReturnTo, fetch};
+use crate::log::{Log, ReadEnd};
+use crate::mutation::{Mutation, planted};
+use crate::store::{Found, Want};
+use crate::types::{Few, Now};
+use std::sync::{Arc, Weak};
+
+/// The weight of a change that wakes a request whatever its `min_bytes`.
+const URGENT: u64 = u64::MAX;
+
+/// Changes that a subscription publishes before the session has to renew it by a read. This bounds the feed.
+const CHANGES_MAX: u8 = 32;
+
+/// Reads partitions for a fetch session, and subscribes it to them.
+#[derive(Debug)]
+pub struct SessionRead {
+    pub(crate) feed: Arc<SessionFeed>,
+    /// Each part's index is the session's id for the partition.
+    pub(crate) parts: Few<ReplicaPart>,
+    /// The request has just arrived, so a follower's offsets count as its progress.
+    pub(crate) is_first: bool,
+}
+
+/// A session's subscription to one partition.
+pub(super) struct Subscription {
+    feed: Weak<SessionFeed>,
+    part: ReadPart,
+    /// The state of the log at the last read or publication.
+    read_end: ReadEnd,
+    offsets: LogOffsets,
+    /// Changes since the last read.
+    published: u8,
+}
+
+impl Partitions {
+    pub(super) fn read_session(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        read: SessionRead,
+        out: &mut Outbox,
+    ) {
+        let SessionRead {
+            feed,
+            parts,
+            is_first,
+        } = read;
+        let params = &feed.params;
+        match params.follower.filter(|_| is_first) {
+            Some(follower) => self.read_replica(now, from, follower, parts.clone(), out),
+            None => {
+                let parts = parts.iter().map(|replica| replica.part).collect();
+                self.read(from, parts, params.isolation, &params.replicas, out);
+            }
+        }
+        for replica in parts {
+            self.subscribe(&feed, replica.part);
+        }
+    }
+
+    fn subscribe(&mut self, feed: &Arc<SessionFeed>, part: ReadPart) {
+        let Some(slot) = self.roster.get(part.partition).map(|slot| slot as usize) else {
+            return;
+        };
+        let partition = self.slots[slot].as_mut();
+        let Some(partition) = partition.filter(|partition| !partition.store.is_shut()) else {
+            return;
+        };
+        if let Some(follower) = feed.params.follower
+            && let Leadership::Leading(leadership) = &mut partition.leadership
+        {
+            leadership.track_session(follower, &feed.last_fetch);
+        }
+        if self.subscriptions.len() <= slot {
+            self.subscriptions.resize_with(slot + 1, Vec::new);
+        }
+        let subscriptions = &mut self.subscriptions[slot];
+        let log = partition.store.log();
+        debug_assert!(
+            subscriptions
+                .iter()
+                .all(|subscription| subscription.is_current(log)),
+            "a change of {:?} was not published",
+            part.partition
+        );
+        let (read_end, offsets) = (log.read_end(feed.params.isolation), offsets_of(log));
+        let is_own =
+            |subscription: &&mut Subscription| subscription.feed.as_ptr() == Arc::as_ptr(feed);
+        if let Some(own) = subscriptions.iter_mut().find(is_own) {
+            (own.part, own.read_end, own.offsets) = (part, read_end, offsets);
+            own.published = 0;
+            return;
+        }
+        if subscriptions.len() == subscriptions.capacity() {
+            subscriptions.retain(|subscription| subscription.feed.strong_count() > 0);
+        }
+        subscriptions.push(Subscription {
+            feed: Arc::downgrade(feed),
+            part,
+            read_end,
+            offsets,
+            published: 0,
+        });
+    }
+
+    #[inline]
+    pub(super) fn has_subscriptions(&self, slot: u32) -> bool {
+        self.subscriptions
+            .get(slot as usize)
+            .is_some_and(|list| !list.is_empty())
+    }
+
+    /// Publishes the new records and offsets of a partition that has subscriptions.
+    #[inline(never)]
+    pub(super) fn publish_changes(&mut self, slot: u32, out: &mut Outbox) {
+        let partition = self.slots[slot as usize].as_mut().expect("a slot in use");
+        let offsets = offsets_of(partition.store.log());
+        self.subscriptions[slot as usize]
+            .retain_mut(|subscription| subscription.publish(partition, offsets, out));
+    }
+
+    /// Ends a partition's subscriptions, and has their sessions read it again.
+    pub(super) fn invalidate_subscriptions(&mut self, slot: u32, out: &mut Outbox) {
+        let Some(subscriptions) = self.subscriptions.get_mut(slot as usize) else {
+            return;
+        };
+        for Subscription { feed, part, .. } in std::mem::take(subscriptions) {
+            if let Some(feed) = feed.upgrade()
+                && let Some(request) = feed.publish(part.index, PartitionChange::Stale, URGENT)
+            {
+                fetch::wake(request, out);
+            }
+        }
+    }
+}
+
+impl Subscription {
+    /// Publishes what has changed, if anything. Returns whether the subscription continues.
+    fn publish(
+        &mut self,
+        partition: &mut Partition,
+        offsets: LogOffsets,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(feed) = self.feed.upgrade() else {
+            return false;
+        };
+        let mut bytes = partition
+            .store
+            .log()
+            .more_since(&mut self.read_end, feed.params.isolation);
+        let before = std::mem::replace(&mut self.offsets, offsets);
+        let wait = feed.current_wait();
+        if (bytes == 0 && before == offsets)
+            || (planted(Mutation::SessionNotNotified) && wait.is_none())
+        {
+            return true;
+        }
+        self.published += 1;
+        let ends = self.published == CHANGES_MAX
+            || self.part.offset < offsets.log_start
+            || (bytes > 0 && wait.is_none());
+        let change = if ends {
+            // A request may have begun to wait meanwhile, and would miss the changes after this one.
+            bytes = URGENT;
+            PartitionChange::Stale
+        } else if bytes == 0 {
+            PartitionChange::Offsets(offsets)
+        } else if let Some((result, wait)) = self.locate(&feed, partition, out).zip(wait) {
+            PartitionChange::Records(result, wait)
+        } else {
+            PartitionChange::Stale
+        };
+        if feed.params.follows_commits && before.high_watermark != offsets.high_watermark {
+            bytes = URGENT;
+        }
+        if let Some(request) = feed.publish(self.part.index, change, bytes) {
+            fetch::wake(request, out);
+        }
+        !ends
+    }
+
+    /// The records for a waiting request, which saves it a round trip. `None` if they take a disk read or the choice of
+    /// a replica. A request waits only after successful reads, whose checks hold until the subscription is invalidated.
+    fn locate(
+        &self,
+        feed: &SessionFeed,
+        partition: &mut Partition,
+        out: &mut Outbox,
+    ) -> Option<ReadResult> {
+        let may_redirect = matches!(feed.params.replicas, Replicas::InRack(_))
+            && partition.leadership.waits_for_others();
+        if may_redirect || partition.store.is_shut() {
+            return None;
+        }
+        let want = Want {
+            offset: self.part.offset,
+            bytes_max: self.part.bytes_max,
+            isolation: feed.params.isolation,
+        };
+        match partition.store.find(&want, &mut out.operations) {
+            Found::Slice(slice) if !partition.store.log().may_hold_emptied(slice.segment) => {
+                Some(fetch::read(partition, &want, slice))
+            }
+            _ => None,
+        }
+    }
+
+    fn is_current(&self, log: &Log) -> bool {
+        self.feed.upgrade().is_none_or(|feed| {
+            self.offsets == offsets_of(log)
+                && log.more_since(&mut { self.read_end }, feed.params.isolation) == 0
+        })
+    }
+}
+
+fn offsets_of(log: &Log) -> LogOffsets {
+    LogOffsets {
+        high_watermark: log.high_watermark(),
+        last_stable: log.last_stable(),
+        log_start: log.log_start(),
+    }
+}

@@ -1,0 +1,79 @@
+//! A leader's appends: a batch gets its offsets and joins the write queue.
+
+use super::{Admitted, Queued, Rejected, Store};
+use crate::batch::{Checked, TimestampType};
+use crate::io::Pieces;
+use crate::log::AppendOrigin;
+use crate::mutation::{Mutation, planted};
+use crate::types::{LeaderEpoch, Now, Timestamp};
+
+impl Store {
+    /// Accepts one checked batch: gives it offsets, stamps them in, queues it for [`Store::drive`].
+    pub fn append(
+        &mut self,
+        checked: &Checked,
+        pieces: Pieces,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Admitted, Rejected> {
+        self.append_from(AppendOrigin::Client, checked, pieces, epoch, now)
+    }
+
+    /// Like [`Store::append`], without the checks of sequence numbers.
+    pub fn append_from_coordinator(
+        &mut self,
+        checked: &Checked,
+        pieces: Pieces,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Admitted, Rejected> {
+        self.append_from(AppendOrigin::Coordinator, checked, pieces, epoch, now)
+    }
+
+    /// Inlined, so that the produce path does not branch on the origin.
+    #[inline(always)]
+    pub(crate) fn append_from(
+        &mut self,
+        origin: AppendOrigin,
+        checked: &Checked,
+        mut pieces: Pieces,
+        epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Admitted, Rejected> {
+        if self.is_shut {
+            return Err(match self.offline {
+                true => Rejected::Offline,
+                false => Rejected::Closing,
+            });
+        }
+        let size = checked.size as u32;
+        let staged = self
+            .log
+            .stage_from(
+                origin,
+                &checked.header,
+                size,
+                checked.max_timestamp,
+                epoch,
+                now.wall,
+            )
+            .map_err(Rejected::Refused)?;
+        let base = match self.queue.back() {
+            Some(before) if planted(Mutation::WrongOffsetPatched) => before.staged.base_offset,
+            _ => staged.base_offset,
+        };
+        let stamp = checked.stamp(base, epoch);
+        pieces.patch_at(0, stamp.bytes());
+        let append_time = match checked.timestamp_type {
+            TimestampType::CreateTime => Timestamp::NONE,
+            TimestampType::LogAppendTime => checked.max_timestamp,
+        };
+        self.queue.push_back(Queued { staged, pieces });
+        self.touched = true;
+        Ok(Admitted {
+            base: staged.base_offset,
+            last: staged.last_offset,
+            append_time,
+        })
+    }
+}

@@ -1,0 +1,167 @@
+//! Keeps an outdated replica's whole log while it is copied again, so that an unclean election can fall back to it.
+
+use super::{Reason, name, warn};
+use crate::io::Disk;
+use crate::log::Log;
+use crate::store::{LoadFault, LogToLoad, OpenedLog, files};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
+use std::io::Result;
+use std::path::{Path, PathBuf};
+
+/// In the entry: `<log end> <high watermark> <leader epoch> <leader's high watermark>`.
+const STATE_FILE: &str = "millstream.outdated";
+
+/// A quarantined log, and the position at which its copy supersedes it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct OutdatedLog {
+    since: Timestamp,
+    entry: PathBuf,
+    end: Offset,
+    high_watermark: Offset,
+    leader_epoch: LeaderEpoch,
+    target: Offset,
+}
+
+impl OutdatedLog {
+    /// Describes the log in `directory`, whose leader of that epoch has committed up to `target`.
+    pub(crate) fn new(
+        directory: &Path,
+        log: &Log,
+        leader_epoch: LeaderEpoch,
+        target: Offset,
+        now: Timestamp,
+    ) -> OutdatedLog {
+        OutdatedLog {
+            since: now,
+            entry: name::beside(directory, &name::suffix(now, Reason::Outdated)),
+            end: log.log_end(),
+            high_watermark: log.high_watermark(),
+            leader_epoch,
+            target,
+        }
+    }
+
+    /// `None` unless the entry has a readable state file.
+    pub(crate) fn read(disk: &dyn Disk, entry: PathBuf, since: Timestamp) -> Option<OutdatedLog> {
+        let text = files::read_if_there(disk, &entry.join(STATE_FILE)).ok()??;
+        let mut numbers = str::from_utf8(&text).ok()?.split_whitespace();
+        let mut next = || {
+            numbers
+                .next()?
+                .parse::<i64>()
+                .ok()
+                .filter(|number| *number >= 0)
+        };
+        Some(OutdatedLog {
+            since,
+            entry,
+            end: Offset(next()?),
+            high_watermark: Offset(next()?),
+            leader_epoch: LeaderEpoch(next()?.try_into().ok()?),
+            target: Offset(next()?),
+        })
+    }
+
+    pub(crate) fn since(&self) -> Timestamp {
+        self.since
+    }
+
+    /// Whether this log may hold keys that the copy in `directory` lacks. Passing this log's end is not enough: the
+    /// leader has removed the old values of keys whose new values come later.
+    pub(crate) fn is_fallback_for(&self, directory: &Path, copy: &Log) -> bool {
+        let has_newer_epoch =
+            copy.log_start() < copy.log_end() && copy.last_fetched_epoch() > self.leader_epoch;
+        copy.log_end() < self.target
+            && copy.log_start() < self.end
+            && !has_newer_epoch
+            && self.entry.parent() == directory.parent()
+    }
+
+    pub(crate) fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    fn set_aside(&self, disk: &dyn Disk, directory: &Path) -> Result<()> {
+        let state = format!(
+            "{} {} {} {}\n",
+            self.end.0, self.high_watermark.0, self.leader_epoch.0, self.target.0
+        );
+        files::write_whole(disk, &directory.join(STATE_FILE), state.as_bytes())?;
+        disk.sync_directory(directory)?;
+        disk.rename(directory, &self.entry)
+    }
+
+    /// Returns whether the entry still existed.
+    fn restore(&self, disk: &dyn Disk, directory: &Path, now: Timestamp) -> Result<bool> {
+        if files::read_if_there(disk, &self.entry.join(STATE_FILE))?.is_none() {
+            return Ok(false);
+        }
+        super::admit_all(disk, &[(directory.to_owned(), Reason::Truncated)], now)?;
+        disk.rename(&self.entry, directory)?;
+        sync_parent(disk, directory)?;
+        files::unlink_if_there(disk, &directory.join(STATE_FILE))?;
+        Ok(true)
+    }
+}
+
+/// What happens to a closed log's directory before it is opened again.
+#[derive(Clone, Debug)]
+pub(crate) enum Swap {
+    /// It enters the quarantine, and an empty log takes its place.
+    SetAside(OutdatedLog),
+    /// It is an incomplete copy, and the outdated log returns.
+    Restore(OutdatedLog),
+}
+
+/// Exchanges a partition's directory with a quarantine entry, then opens the log.
+#[derive(Debug)]
+pub struct SwapAndLoad {
+    pub(crate) swap: Swap,
+    pub(crate) load: LogToLoad,
+}
+
+impl SwapAndLoad {
+    pub(in crate::store) fn run(
+        self,
+        disk: &dyn Disk,
+    ) -> std::result::Result<OpenedLog, LoadFault> {
+        let SwapAndLoad { swap, mut load } = self;
+        let directory = &load.directory;
+        let lowered = load
+            .cut
+            .map_or(load.remembered, |cut| load.remembered.without(cut));
+        match swap {
+            Swap::SetAside(outdated) => match outdated.set_aside(disk, directory) {
+                Ok(()) => {
+                    sync_parent(disk, directory)?;
+                    warn(directory, &outdated.entry, Reason::Outdated);
+                    load.remembered = lowered;
+                }
+                Err(error) => tracing::warn!(
+                    "failed to set {} aside, truncating it instead: {error}",
+                    directory.display()
+                ),
+            },
+            Swap::Restore(outdated) => {
+                load.cut = None;
+                if outdated.restore(disk, directory, load.now)? {
+                    tracing::warn!(
+                        "restored {} from quarantine: the replica was elected before its copy was complete",
+                        directory.display()
+                    );
+                    load.remembered = lowered;
+                    load.remembered.recovery_point = outdated.end;
+                }
+            }
+        }
+        let mut opened = load.run(disk)?;
+        opened.has_quarantined = true;
+        Ok(opened)
+    }
+}
+
+fn sync_parent(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    directory
+        .parent()
+        .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))
+}

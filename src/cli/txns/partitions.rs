@@ -1,0 +1,129 @@
+//! The transactions that are open in a topic's partitions, matched with their coordinators' state.
+
+use super::coordinators::{self, Transaction};
+use super::retry;
+use crate::client::{Client, To};
+use crate::failure::Failure;
+use millstream::sorted::{SortedMap, SortedSet};
+use millstream::types::Timestamp;
+use millstream::wire::{
+    DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic, DescribedProducer,
+    ErrorCode, ListTransactionsRequest,
+};
+
+/// A producer's records in one partition that no marker follows.
+pub(super) struct OpenTransaction {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) producer: DescribedProducer,
+    /// The transactional id that has the producer id.
+    pub(super) owner: Option<Transaction>,
+}
+
+impl OpenTransaction {
+    /// The transaction whose coordinator will write the marker. Without one, this transaction is hanging.
+    pub(super) fn coordinated(&self) -> Option<&Transaction> {
+        self.owner.as_ref().filter(|owner| {
+            let partitions = owner.partitions.get(&self.topic);
+            owner.open_since.is_some()
+                && partitions.is_some_and(|partitions| partitions.contains(&self.partition))
+        })
+    }
+
+    pub(super) fn state(&self) -> &str {
+        self.coordinated()
+            .map_or("Hanging", |transaction| &transaction.state)
+    }
+
+    /// When it started or, if it is hanging, the timestamp of its last record.
+    pub(super) fn since(&self) -> Timestamp {
+        let started = self
+            .coordinated()
+            .and_then(|transaction| transaction.open_since);
+        started.unwrap_or(Timestamp(self.producer.last_timestamp))
+    }
+}
+
+/// The open transactions of a topic or of one of its partitions, by partition and start offset.
+pub(super) fn open_transactions(
+    client: &mut Client,
+    topic: &str,
+    partition: Option<i32>,
+) -> Result<Vec<OpenTransaction>, Failure> {
+    let producers = producers_in_transactions(client, topic, partition)?;
+    if producers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ids: SortedSet<i64> = producers
+        .values()
+        .map(|producer| producer.producer_id)
+        .collect();
+    let filters = ListTransactionsRequest {
+        producer_id_filters: ids.iter().copied().collect(),
+        ..Default::default()
+    };
+    let owners = coordinators::list(client, &filters)?;
+    // A transaction that has ended between the two requests would look hanging.
+    let still_open = producers_in_transactions(client, topic, partition)?;
+    let open = producers
+        .into_iter()
+        .filter(|(key, _)| still_open.contains_key(key))
+        .map(|((partition, _), producer)| OpenTransaction {
+            topic: topic.to_owned(),
+            partition,
+            owner: owners
+                .iter()
+                .find(|owner| owner.producer_id == producer.producer_id)
+                .cloned(),
+            producer,
+        });
+    Ok(open.collect())
+}
+
+fn producers_in_transactions(
+    client: &mut Client,
+    name: &str,
+    only: Option<i32>,
+) -> Result<SortedMap<(i32, i64), DescribedProducer>, Failure> {
+    retry(client, &format!("topic '{name}'"), |client| {
+        let topic = client.topic(name, false)?;
+        let partitions = match only {
+            Some(index) => std::slice::from_ref(topic.partition(index)?),
+            None => &topic.partitions[..],
+        };
+        let mut by_leader = SortedMap::<_, Vec<i32>>::new();
+        for partition in partitions {
+            let Some(leader) = partition.leader else {
+                return Ok(Err(ErrorCode::LEADER_NOT_AVAILABLE));
+            };
+            by_leader.entry(leader).or_default().push(partition.index);
+        }
+        let mut open = SortedMap::new();
+        for (leader, partition_indexes) in by_leader {
+            let topics = vec![DescribeProducersTopic {
+                name: name.into(),
+                partition_indexes,
+            }];
+            let reply = client.call(To::Node(leader), &DescribeProducersRequest { topics })?;
+            let response: DescribeProducersResponse = reply.body()?;
+            for partition in response
+                .topics
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+            {
+                if !partition.error_code.is_none() {
+                    return Ok(Err(partition.error_code));
+                }
+                for producer in partition.active_producers {
+                    if producer.current_txn_start_offset >= 0 {
+                        open.insert(
+                            (partition.partition_index, producer.current_txn_start_offset),
+                            producer,
+                        );
+                    }
+                }
+            }
+        }
+        Ok(Ok(open))
+    })
+}

@@ -1,0 +1,160 @@
+//! The blocking driver: one connection with one request in flight.
+
+use crate::clock::{nanoseconds, now_ns};
+use crate::handshake::ApiVersions;
+use crate::{Config, Error, Response, Result};
+use millstream_formats::wire::{ApiKey, Body};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+/// Short enough to get through a list of bootstrap servers while a user waits.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A response that owns its frame.
+pub struct Reply {
+    api: ApiKey,
+    version: i16,
+    frame: Vec<u8>,
+}
+
+impl Reply {
+    /// The frame with its API and version.
+    pub fn response(&self) -> Response<'_> {
+        Response {
+            api: self.api,
+            version: self.version,
+            frame: &self.frame,
+        }
+    }
+
+    /// Decodes the body.
+    pub fn body<'a, R: Body<'a>>(&'a self) -> Result<R> {
+        self.response().body()
+    }
+}
+
+/// An authenticated connection to a broker.
+pub struct Connection {
+    stream: TcpStream,
+    core: crate::Connection,
+    timeout: Duration,
+}
+
+impl Connection {
+    /// Connects to `host:port` and completes the handshake.
+    pub fn open(config: &Config, address: &str) -> Result<Connection> {
+        let stream = connect(address, config.timeout.min(CONNECT_TIMEOUT))?;
+        let core = crate::Connection::new(config, address)?;
+        stream
+            .set_nodelay(true)
+            .and_then(|()| stream.set_write_timeout(Some(config.timeout)))
+            .map_err(|error| core.io_error(&error))?;
+        let mut connection = Connection {
+            stream,
+            core,
+            timeout: config.timeout,
+        };
+        connection.complete_handshake()?;
+        Ok(connection)
+    }
+
+    /// The API versions that the broker supports.
+    pub fn versions(&self) -> &ApiVersions {
+        self.core.versions()
+    }
+
+    /// Sends a request and waits for its response.
+    pub fn call<'a, Q: Body<'a>>(&mut self, request: &Q, cap: i16) -> Result<Reply> {
+        self.send(request, cap)?;
+        self.receive()
+    }
+
+    /// Sends a request in the highest common version up to `cap`.
+    pub fn send<'a, Q: Body<'a>>(&mut self, request: &Q, cap: i16) -> Result<()> {
+        self.send_as(self.core.version::<Q>(cap)?, request)
+    }
+
+    /// Sends a request in this version. If the response to the previous request was not received, that request
+    /// is taken to have none, as a Produce with `acks=0`.
+    pub fn send_as<'a, Q: Body<'a>>(&mut self, version: i16, request: &Q) -> Result<()> {
+        self.core.expect_no_response();
+        if !self.core.poll_ready(now_ns())? {
+            self.complete_handshake()?;
+        }
+        self.core.send_as(version, request, &[])?;
+        self.flush()
+    }
+
+    /// Waits for the response to the last request.
+    pub fn receive(&mut self) -> Result<Reply> {
+        let deadline_ns = now_ns() + nanoseconds(self.timeout);
+        loop {
+            if let Some(Response {
+                api,
+                version,
+                frame,
+            }) = self.core.poll_response(now_ns())?
+            {
+                return Ok(Reply {
+                    api,
+                    version,
+                    frame: frame.to_vec(),
+                });
+            }
+            self.read(deadline_ns)?;
+        }
+    }
+
+    fn complete_handshake(&mut self) -> Result<()> {
+        let deadline_ns = now_ns() + nanoseconds(self.timeout);
+        while !self.core.is_established() {
+            self.flush()?;
+            self.read(deadline_ns)?;
+            self.core.poll_response(now_ns())?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        if self.core.write_to(&self.stream)? {
+            Ok(())
+        } else {
+            Err(self.core.timed_out())
+        }
+    }
+
+    fn read(&mut self, deadline_ns: u64) -> Result<()> {
+        let left = Duration::from_nanos(deadline_ns.saturating_sub(now_ns()));
+        if left.is_zero() {
+            return Err(self.core.timed_out());
+        }
+        self.stream
+            .set_read_timeout(Some(left))
+            .map_err(|error| self.core.io_error(&error))?;
+        self.core.read_from(&self.stream).map(drop)
+    }
+}
+
+pub(crate) fn resolve(address: &str) -> Result<Vec<SocketAddr>> {
+    let resolved = address.to_socket_addrs().map(Iterator::collect);
+    resolved.map_err(|error| Error::Network(format!("{address} is not a host and port: {error}")))
+}
+
+/// Connects to the first reachable address of a host.
+fn connect(address: &str, timeout: Duration) -> Result<TcpStream> {
+    let mut reason = "it has no address".to_owned();
+    for target in resolve(address)? {
+        reason = match TcpStream::connect_timeout(&target, timeout) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => match error.kind() {
+                ErrorKind::ConnectionRefused => "nobody listens there".to_owned(),
+                ErrorKind::TimedOut | ErrorKind::WouldBlock => {
+                    format!("no connection within {} s", timeout.as_secs_f64())
+                }
+                _ => error.to_string(),
+            },
+        };
+    }
+    Err(Error::Network(format!("{address}: {reason}")))
+}

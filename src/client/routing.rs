@@ -1,0 +1,102 @@
+//! What producers and consumers need from a driver, and what they report to it.
+
+use crate::clock::MILLISECOND_NS;
+use crate::{Connection, Error, Metadata, NEWEST, PartitionMetadata, Result};
+use millstream_formats::types::Uuid;
+
+/// A deadline that never passes.
+pub const NEVER: u64 = u64::MAX;
+
+/// The delay before a failed request is sent again.
+pub(crate) const RETRY_BACKOFF_NS: u64 = 50 * MILLISECOND_NS;
+
+/// One of a client's connections. Coordinators have their own, because a broker answers in order and would hold
+/// a heartbeat behind a waiting fetch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Peer {
+    /// For Produce, Fetch and ListOffsets to this node.
+    Leader(i32),
+    /// For group and transaction requests to this node.
+    Coordinator(i32),
+}
+
+/// The connections of one client.
+pub trait Transport {
+    /// The connection, if it is ready for a request. Otherwise the driver connects, and polls the client again
+    /// when that has succeeded or failed.
+    fn connection(&mut self, peer: Peer) -> Option<&mut Connection>;
+}
+
+/// Retriable errors since the driver last took them.
+#[derive(Default, Debug)]
+pub struct Retries {
+    /// How many.
+    pub count: u64,
+    /// The latest.
+    pub last_error: Option<Error>,
+    /// Whether the driver should fetch metadata.
+    pub needs_metadata: bool,
+}
+
+impl Retries {
+    /// Records a retriable error, and returns any other.
+    pub(crate) fn absorb(&mut self, error: Error) -> Result<()> {
+        if !error.is_retriable() {
+            return Err(error);
+        }
+        self.count += 1;
+        self.last_error = Some(error);
+        self.needs_metadata = true;
+        Ok(())
+    }
+}
+
+/// The leaders of one topic. Its id and partition count are fixed when the client is created.
+pub(crate) struct Route {
+    pub(crate) topic: String,
+    pub(crate) topic_id: Uuid,
+    pub(crate) partitions: Vec<PartitionMetadata>,
+    pub(crate) brokers: Vec<i32>,
+}
+
+impl Route {
+    pub(crate) fn new(topic: &str, metadata: &Metadata) -> Result<Route> {
+        let known = metadata
+            .topics
+            .get(topic)
+            .filter(|known| !known.partitions.is_empty());
+        let known = known.ok_or_else(|| {
+            Error::Protocol(format!("the metadata has no partitions of topic {topic}"))
+        })?;
+        Ok(Route {
+            topic: topic.to_owned(),
+            topic_id: known.id,
+            partitions: known.partitions.clone(),
+            brokers: metadata.brokers.keys().copied().collect(),
+        })
+    }
+
+    /// Ignores leaders of older epochs, which a lagging broker may report.
+    pub(crate) fn update(&mut self, metadata: &Metadata) {
+        self.brokers = metadata.brokers.keys().copied().collect();
+        let reported = metadata
+            .topics
+            .get(&self.topic)
+            .into_iter()
+            .flat_map(|topic| &topic.partitions);
+        for (known, reported) in self.partitions.iter_mut().zip(reported) {
+            if reported.leader_epoch >= known.leader_epoch || reported.leader_epoch < 0 {
+                *known = *reported;
+            }
+        }
+    }
+
+    /// Produce and Fetch identify topics by id from version 13 on.
+    pub(crate) fn version_cap(&self) -> i16 {
+        if self.topic_id == Uuid::default() {
+            12
+        } else {
+            NEWEST
+        }
+    }
+}

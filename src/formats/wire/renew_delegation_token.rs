@@ -1,0 +1,26 @@
+//! RenewDelegationToken (39): extends the lifetime of a token (KIP-48).
+
+use super::message::*;
+use super::{ErrorCode, Octets};
+
+message! {
+    /// Names a token and its remaining lifetime.
+    RenewDelegationTokenRequest<'a> key 39 versions [1-2] flexible [2+] {
+        /// The token's HMAC.
+        hmac:             Octets<'a>  [0+];
+        /// The remaining lifetime; -1 for the broker's default.
+        renew_period_ms:  i64         [0+];
+    }
+}
+
+message! {
+    /// The token's expiry time.
+    RenewDelegationTokenResponse key 39 versions [1-2] flexible [2+] {
+        /// Error of the request.
+        error_code:           ErrorCode  [0+];
+        /// When the token expires.
+        expiry_timestamp_ms:  i64        [0+];
+        /// How long the client is throttled.
+        throttle_time_ms:     i32        [0+];
+    }
+}

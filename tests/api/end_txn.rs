@@ -1,0 +1,133 @@
+//! EndTxn, and the other ways in which a transaction ends.
+
+use crate::broker::{self, Broker, Directory};
+use crate::members::until;
+use crate::records::{builder, now_ms};
+use crate::transactor::{Transactor, fenced};
+use millstream::types::Timestamp;
+use millstream::wire::*;
+
+const OK: ErrorCode = ErrorCode::NONE;
+pub const SMALL: [&str; 3] = [
+    "num.shards=2",
+    "offsets.topic.num.partitions=1",
+    "transaction.state.log.num.partitions=2",
+];
+
+#[test]
+fn old_versions_keep_the_epoch_and_accept_a_retry() {
+    let broker = broker::of_groups();
+    for version in 0..=4 {
+        let topic = broker.topic(&format!("end-v{version}"), 1);
+        let [mut zombie, mut producer] = [(); 2].map(|()| Transactor::new(broker, &topic.name));
+        assert_eq!((zombie.epoch, producer.epoch), (0, 1));
+        assert_eq!(producer.end(version, false), ErrorCode::INVALID_TXN_STATE);
+        for (sequence, committed) in [(0, true), (1, false)] {
+            assert_eq!(producer.add(3, &topic.name, &[0]), [OK]);
+            assert_eq!(producer.produce(11, &topic, sequence), OK);
+            assert_eq!(zombie.end(version, committed), fenced(version));
+            assert_eq!(producer.end(version, committed), OK);
+            assert_eq!(producer.end(version, committed), OK);
+            assert_eq!(
+                producer.end(version, !committed),
+                ErrorCode::INVALID_TXN_STATE
+            );
+        }
+        assert_eq!(producer.stable(&topic), (4, vec![2]));
+    }
+}
+
+#[test]
+fn version_5_bumps_the_epoch_and_rotates_an_exhausted_producer_id() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &SMALL);
+    let topic = broker.topic("t", 1);
+    // The coordinator loads a state with few epochs left.
+    let log = broker.topic("__transaction_state", 1);
+    let state = TransactionLogValue {
+        producer_id: 1_000_000,
+        producer_epoch: 32_760,
+        transaction_last_update_timestamp_ms: now_ms(),
+        ..Default::default()
+    };
+    let mut writer = Writer::new();
+    state.encode(&mut writer, 0).unwrap();
+    let value = [&[0, 0][..], &writer.finish().0[..]].concat();
+    let mut batch = builder();
+    batch.push(Timestamp(now_ms()), Some(b"\0\0\0\x01a"), Some(&value), &[]);
+    broker
+        .client_named("__admin_client")
+        .append(&log, 0, batch.finish());
+    broker.stop();
+    let broker = Broker::start(&directory, &SMALL);
+    let mut producer = Transactor::new(&broker, "a");
+    let first_id = producer.id;
+    for (offset, epoch) in (0..).zip((32_761..=32_766).chain(0..2)) {
+        assert_eq!(
+            (producer.epoch, producer.id == first_id),
+            (epoch, epoch > 1)
+        );
+        assert_eq!(producer.produce(12, &topic, 0), OK);
+        assert_eq!(producer.commit_offset(5, &topic, offset), OK);
+        assert_eq!(producer.end(5, true), OK);
+        assert_eq!(producer.offset(&topic, true), Ok(offset));
+    }
+    assert_eq!(producer.stable(&topic), (16, vec![]));
+}
+
+/// Flink resumes a transaction like this: on a new connection, without InitProducerId, by the old EndTxn.
+#[test]
+fn open_transaction_can_be_committed_after_a_kill() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &SMALL);
+    let topic = broker.topic("t", 1);
+    let mut producer = Transactor::new(&broker, "a");
+    assert_eq!(producer.produce(12, &topic, 0), OK);
+    assert_eq!(producer.commit_offset(5, &topic, 7), OK);
+    broker.kill();
+    let broker = Broker::start(&directory, &SMALL);
+    producer.client = broker.client();
+    assert_eq!(
+        producer.offset(&topic, true),
+        Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
+    );
+    assert_eq!(producer.stable(&topic), (0, vec![]));
+    assert_eq!(producer.end(4, true), OK);
+    assert_eq!(producer.offset(&topic, true), Ok(7));
+    assert_eq!(producer.stable(&topic), (2, vec![]));
+}
+
+#[test]
+fn abandoned_transaction_is_aborted_and_its_id_expires() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[
+            &SMALL[..],
+            &["transaction.abort.timed.out.transaction.cleanup.interval.ms=600000"],
+        ]
+        .concat(),
+    );
+    let topic = broker.topic("t", 1);
+    let mut producer = Transactor::with_timeout(&broker, "a", 1);
+    assert_eq!(producer.produce(12, &topic, 0), OK);
+    broker.stop();
+    let hasty = [
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms=20",
+        "transaction.remove.expired.transaction.cleanup.interval.ms=1",
+        "transactional.id.expiration.ms=1",
+    ];
+    let broker = Broker::start(&directory, &[SMALL, hasty].concat());
+    producer.client = broker.client();
+    until(
+        || producer.describe().error_code,
+        |error| *error == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND,
+    );
+    assert_eq!(producer.stable(&topic), (2, vec![0]));
+    assert_eq!(
+        producer.end(5, true),
+        ErrorCode::INVALID_PRODUCER_ID_MAPPING
+    );
+    let successor = Transactor::new(&broker, "a");
+    assert!(successor.id != producer.id && successor.epoch == 0);
+}

@@ -1,0 +1,5 @@
+//! `mapping_rules` under libFuzzer.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| millstream_fuzz::run("mapping_rules", input));

@@ -1,0 +1,257 @@
+//! Transactions on one node and on clusters, while machines are killed, stopped, paused and cut off. Producers of both
+//! protocols commit, abort, stall past their timeout, crash and fence each other. Their requests are repeated and
+//! delayed on other connections.
+//!
+//! # Promises
+//!
+//! - A `read_committed` consumer gets every record of a committed transaction once, and no other record.
+//! - It gets them only when the transaction's marker is below the high watermark.
+//! - Only committed offsets are visible, and a stable fetch returns the latest acknowledged one.
+//! - After the faults every producer can commit, and no transaction or offset stays open.
+//!
+//! # Not modelled
+//!
+//! The power fails only where every append is flushed: otherwise logs lose their ends independently, as in Kafka.
+//! The old protocol cannot tell a late request from one of the next transaction (KAFKA-17754), so its producers bump
+//! their epoch after a transaction that may have a request in flight.
+
+mod client;
+mod history;
+mod producer;
+mod readers;
+mod request;
+mod setup;
+
+use super::faults::{self, Fault};
+use super::fleet::Fleet;
+use super::ledger::{Counts, Phase};
+use super::plan::{Plan, Theme};
+use super::{HEALED_US_MAX, TOPIC};
+use crate::disk::Crash;
+use crate::random::Random;
+use crate::runs::{
+    Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
+};
+use crate::trace::{Detail, Trace};
+use client::{Client, Script};
+use history::History;
+use millstream::mutation::Mutation;
+use producer::{Producer, Replayer};
+use readers::{OffsetReader, RecordReader};
+use setup::Setup;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Mutex;
+use tracing_subscriber::util::SubscriberInitExt;
+
+const SEEDS: u64 = 20;
+const MUTATION_SEEDS: u64 = 300;
+const MUTATIONS: [Mutation; 4] = [
+    Mutation::StableBeforeMarkerCommitted,
+    Mutation::MarkerLostAtCrash,
+    Mutation::EpochNotBumped,
+    Mutation::OffsetsVisibleEarly,
+];
+
+/// What a run of [`SEEDS`] must have seen.
+const COVERAGE: [&str; 8] = [
+    "aborted batches skipped",
+    "aborts",
+    "commits",
+    "fenced producers",
+    "kills",
+    "late requests rejected",
+    "records read",
+    "unstable offsets",
+];
+
+/// Partitions of each internal topic.
+const COORDINATORS: i32 = 2;
+const POLL_US: u64 = 100_000;
+
+/// A cluster's plan, reduced to the faults that lose no committed record.
+fn draw_plan(seed: u64, random: &mut Random) -> Plan {
+    let mut plan = Plan::draw(Theme::Machines.seed(seed));
+    plan.themes = vec![Theme::Machines];
+    plan.duplicated = None;
+    plan.owned_topics.clear();
+    plan.machines.truncate(plan.brokers.end);
+    // A transaction takes a dozen round trips between brokers.
+    plan.detours.values_mut().for_each(|us| *us /= 8);
+    plan.faults = faults::draw(&plan, random);
+    if random.one_in(4) {
+        plan.machines.truncate(1);
+        (plan.brokers, plan.replicas, plan.min_in_sync) = (0..1, 1, 1);
+        plan.duration_us /= 2;
+        plan.faults.clear();
+    }
+    for _ in 0..random.between(1, 6) {
+        let machine = random.below(plan.machines.len() as u64) as usize;
+        let down_us = random.magnitude(10_000, 500_000);
+        let fault = if random.one_in(3) {
+            Fault::Stop(machine, down_us)
+        } else {
+            Fault::Crash(machine, Crash::PowerLoss, down_us)
+        };
+        plan.faults
+            .push((random.between(4_000_000, plan.duration_us), fault));
+    }
+    if random.one_in(5) {
+        plan.settings
+            .push(("log.flush.interval.messages", "1".into()));
+    } else {
+        for (_, fault) in &mut plan.faults {
+            if let Fault::Crash(_, how, _) = fault {
+                *how = Crash::Kill;
+            }
+        }
+    }
+    plan.settings
+        .retain(|(name, _)| *name != "log.cleaner.backoff.ms");
+    for name in [
+        "log.cleaner.backoff.ms",
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    ] {
+        plan.settings
+            .push((name, random.between(200, 2_000).to_string()));
+    }
+    plan
+}
+
+fn play(seed: u64, trace: &Rc<RefCell<Trace>>) -> Counts {
+    let random = &mut Random::new(seed).fork("transactions");
+    let plan = draw_plan(seed, random);
+    let mut fleet = Fleet::start(&plan, trace);
+    fleet.world.note(format_args!("{plan:?}"));
+    let ledger = fleet.audit.ledger.clone();
+    let history = Rc::new(RefCell::new(History::default()));
+    for script in scripts(&plan, random, &mut history.borrow_mut()) {
+        let client = Client::new(script, &plan, ledger.clone(), history.clone());
+        fleet
+            .world
+            .add_actor(Box::new(client), fleet.world.now_us());
+    }
+    fleet.run_for(plan.duration_us);
+    fleet.heal();
+    ledger.borrow_mut().phase = Phase::Finishing;
+    let until_us = fleet.world.now_us() + HEALED_US_MAX;
+    while let Some(unsettled) = unsettled(&mut fleet, &history) {
+        assert!(fleet.world.now_us() < until_us, "not settled: {unsettled}");
+        fleet.run_for(POLL_US);
+    }
+    ledger.take().counts
+}
+
+fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<dyn Script>> {
+    let level = *random.pick(&[0, 1, 2, 2, 2, 2]);
+    let mut scripts: Vec<Box<dyn Script>> = vec![
+        Box::new(Setup::new(plan, level, random)),
+        Box::new(Replayer::default()),
+        Box::new(Replayer::default()),
+    ];
+    for worker in 0..random.between(2, 3) as u32 {
+        let bumps_epoch = level == 2 && random.percent(70);
+        history.unfinished.insert(worker);
+        history.stable_offsets.insert(worker, None);
+        scripts.push(Box::new(Producer::new(worker, bumps_epoch, false, plan)));
+        if random.one_in(3) {
+            scripts.push(Box::new(Producer::new(worker, bumps_epoch, true, plan)));
+        }
+        scripts.push(Box::new(OffsetReader::new(worker)));
+    }
+    for partition in 0..plan.partitions {
+        scripts.push(Box::new(RecordReader::new(partition)));
+    }
+    scripts
+}
+
+/// What keeps the run from ending, in words.
+fn unsettled(fleet: &mut Fleet<'_>, history: &RefCell<History>) -> Option<String> {
+    if !fleet.is_steady() {
+        return Some("a process is stopping or down".into());
+    }
+    if let Some(unequal) = fleet.audit.replicas(&mut fleet.world).unequal() {
+        return Some(unequal);
+    }
+    let history = history.borrow();
+    for machine in 0..fleet.world.machines.len() {
+        for log in fleet.world.logs(machine) {
+            let position = history.positions.get(&log.partition).copied().unwrap_or(0);
+            if *log.topic == *TOPIC && position < log.log_end.0 {
+                return Some(format!(
+                    "a transaction hangs in {TOPIC}-{} at offset {position}",
+                    log.partition
+                ));
+            }
+        }
+    }
+    history.unsettled()
+}
+
+fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Counts, Box<Failure>> {
+    attempt(
+        seed,
+        mutation,
+        (detail, "transactions_are_atomic"),
+        |trace| play(seed, trace),
+    )
+}
+
+/// `SIM_TRANSACTIONS=5000` runs so many seeds, from `SIM_FIRST` on. `SIM_SEED=7` prints the trace of one.
+#[test]
+fn transactions_are_atomic() {
+    let mutation = mutation_of_the_environment(&MUTATIONS);
+    if let Some(seed) = number("SIM_SEED") {
+        let log = tracing_subscriber::fmt().without_time().with_ansi(false);
+        let _guard = log.with_writer(std::io::stderr).set_default();
+        let counts =
+            run(seed, mutation, Detail::Aloud).unwrap_or_else(|failure| panic!("{failure}"));
+        return println!("{counts:?}");
+    }
+    let (first, count) = (
+        number("SIM_FIRST").unwrap_or(0),
+        number("SIM_TRANSACTIONS").unwrap_or(SEEDS),
+    );
+    let results = Mutex::new((Counts::default(), Vec::new()));
+    on_all_cores(
+        count,
+        |index| run(first + index, mutation, Detail::Count),
+        |result| {
+            let (total, failures) = &mut *results.lock().expect("nobody panics with it");
+            match result {
+                Ok(counts) => counts
+                    .0
+                    .into_iter()
+                    .for_each(|(kind, count)| total.add(kind, count)),
+                Err(failure) => {
+                    println!("seed {}: {}", failure.seed, failure.said);
+                    failures.push(failure);
+                }
+            }
+            true
+        },
+    );
+    let (total, failures) = results.into_inner().expect("all threads ended");
+    println!("transaction seeds {first}..{}: {total:?}", first + count);
+    report(&failures, |seed| run(seed, mutation, Detail::Text));
+    for kind in COVERAGE {
+        assert!(
+            count < SEEDS || total.0.contains_key(kind),
+            "no {kind} in {count} seeds"
+        );
+    }
+}
+
+#[test]
+fn each_planted_bug_of_transactions_is_caught() {
+    catch_all(
+        &MUTATIONS.map(|mutation| (mutation, MUTATION_SEEDS)),
+        |seed, planted, detail| {
+            match run(seed, planted, detail) {
+                // A seed that fails without the bug proves nothing.
+                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
+                _ => Ok(()),
+            }
+        },
+    );
+}
