@@ -17,7 +17,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from nodes import Failed, Node, say
+from nodes import Failed, Node, say, wait
 
 
 # -- logs
@@ -378,8 +378,20 @@ class History:
     def trim(self, admin: AdminClient) -> None:
         """Has the records deleted that were checked."""
         ends = [TopicPartition(self.writer.topic, at, it.end) for at, it in enumerate(self.checked)]
-        for told in admin.delete_records(ends).values():
-            told.result(60)
+
+        def is_deleted() -> bool:
+            try:
+                for result in admin.delete_records(ends).values():
+                    result.result(60)
+            except KafkaException as error:
+                # librdkafka does not retry DeleteRecords when its metadata names a broker that is not the leader.
+                if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+                    raise
+                admin.list_topics(self.writer.topic, timeout=10)
+                return False
+            return True
+
+        wait("the leaders have deleted the checked records", is_deleted)
         for checked in self.checked:
             checked.start, checked.size, checked.digest = checked.end, 0, hashlib.sha256().digest()
 
