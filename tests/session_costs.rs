@@ -91,7 +91,7 @@ fn a_new_acl_applies_to_the_idle_partitions_of_an_open_session() {
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         ),
         ("allow.everyone.if.no.acl.found", "true"),
-("millstream.ignore.unsupported", "acls"),
+        ("millstream.ignore.unsupported", "acls"),
     ];
     for (reader, resource, name, operation) in [
         (

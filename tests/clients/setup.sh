@@ -176,7 +176,9 @@ setup_previous_release() {
     git -C "$ROOT" cat-file -e "$commit" || { say "this checkout's history lacks commit $commit"; exit 4; }
     mkdir -p "$release/source"
     git -C "$ROOT" archive "$commit" | tar -x -C "$release/source" || exit 1
-    (cd "$release/source" && CARGO_INCREMENTAL=0 cargo build --release --locked --target-dir target) || exit 1
+    # The upgrade's load is light, and optimizing would take several times as long as the test.
+    (cd "$release/source" && CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_DEBUG=0 \
+        cargo build --release --locked --target-dir target --config profile.release.package.millstream-cli.opt-level=0) || exit 1
     mv "$release/source/target/release/millstream" "$release/" && rm -rf "$release/source"
 }
 

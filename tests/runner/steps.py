@@ -62,7 +62,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     seeds, fresh, clusters = [(200, 50, 60), (1000, 100, 300), (1000, 1000, 3000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 100, 5000)[level]}"
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
-    clippy = "cargo clippy --locked --workspace --exclude perf --all-targets --features mutations -- -D warnings"
+    clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
     yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
@@ -194,14 +194,12 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
 def measurements(level: Level) -> Iterator[Step]:
     test = "cargo test --locked -p perf"
     yield Step("build/perf-tests", f"{test} --no-run", ON_DEMAND, nice=IDLE, writes="debug")
-    yield Step("perf/clippy", "cargo clippy --locked -p perf --all-targets -- -D warnings", CI,
-               nice=IDLE, writes="debug")
-    yield Step("perf/unit", test, CI, ("build/perf-tests",), WHOLE, reads="debug")
+    yield Step("perf/unit", test, FULL, ("build/perf-tests",), WHOLE, reads="debug")
     figures = "tests/cluster/figures load failover --clusters own --rounds 1 --seconds 1 --warm 1"
-    yield suite("perf/cluster", CI, WHOLE, "python", figures, "build/perf")
+    yield suite("perf/cluster", FULL, WHOLE, "python", figures, "build/perf")
     workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
     yield suite("perf/workloads", FULL, WHOLE, "java", workloads)
-    yield suite("perf/smoke", CI, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
+    yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {[20, 20, 300][level]}", exclusive=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
     yield suite("joining", FULL, WHOLE, "java", "tests/clients/joining.sh", exclusive=True)
