@@ -70,11 +70,8 @@ fn rights(access: Access) -> String {
 fn status(key: ApiKey) -> String {
     match key {
         ApiKey::FIND_COORDINATOR => "served for groups and transactions".into(),
-        ApiKey::PRODUCE => "served from version 3 on (0 is named for librdkafka)".into(),
-        ApiKey::ALTER_REPLICA_LOG_DIRS => {
-            "served, but a move to another directory is refused".into()
-        }
-        ApiKey::UPDATE_FEATURES => "served, but kraft.version stays".into(),
+        ApiKey::PRODUCE => "served from version 3 (0 is advertised for librdkafka)".into(),
+        ApiKey::UPDATE_FEATURES => "served, except for changes of kraft.version".into(),
         _ => "served".into(),
     }
 }
@@ -83,7 +80,6 @@ fn status(key: ApiKey) -> String {
 /// brokers, or gone with ZooKeeper.
 fn waits_for(key: ApiKey) -> Option<&'static str> {
     let what = match key.0 {
-        17 | 29..=31 | 36 | 38..=41 | 50 | 51 => "security",
         76..=79 | 90..=92 => "share groups",
         88 | 89 | 93 => "streams groups",
         80 | 81 | 94 => "several controllers",
