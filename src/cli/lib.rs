@@ -60,7 +60,7 @@ pub fn main(version: &'static str) -> ExitCode {
     }
 }
 
-/// A log broker for Linux that speaks Kafka's protocol and keeps Kafka's files.
+/// A log broker for Linux, compatible with Kafka's protocol and on-disk formats.
 #[derive(Parser)]
 #[command(name = "millstream", version, propagate_version = true)]
 struct Cli {

@@ -15,7 +15,7 @@ const SOURCE: &str = concat!("millstream ", env!("CARGO_PKG_VERSION"));
 /// `man millstream-topics-create` then shows what `millstream topics create --help` prints.
 #[derive(Args)]
 pub(super) struct Manual {
-    /// The directory for them, such as /usr/local/share/man/man1. It is made if it is missing.
+    /// The output directory, such as /usr/local/share/man/man1; created if missing.
     directory: PathBuf,
 }
 

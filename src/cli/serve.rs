@@ -11,11 +11,10 @@ use std::path::{Path, PathBuf};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-/// Starts a broker. Without a file it listens on 127.0.0.1:9092 and keeps its data in ./data.
+/// Starts a broker. Without a file it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
-/// SIGTERM or SIGINT (Ctrl-C) stops it cleanly: requests are answered, logs are closed. Another one, 0.3 s after
-/// the first or later, ends it at once, as kill -9 does; nothing acknowledged is lost, and the next start has to
-/// look through the logs.
+/// SIGTERM or SIGINT (Ctrl-C) shuts it down cleanly. A second signal, 0.3 s or more after the first, ends it at once,
+/// like kill -9: no acknowledged record is lost, but the next start has to recover the logs.
 #[derive(Args)]
 #[command(after_long_help = config::help(), after_help = "--help lists every property too.")]
 pub(super) struct Serve {
@@ -23,17 +22,17 @@ pub(super) struct Serve {
     #[arg(value_name = "server.properties")]
     file: Option<PathBuf>,
 
-    /// A property that goes before the file's; may stand several times.
+    /// Override a property from the file; repeatable.
     #[arg(long = "override", value_name = "key=value", value_parser = key_value)]
     overrides: Vec<(String, String)>,
 
-    /// Go on in the background; -daemon is the same, as for kafka-server-start.sh. What is logged goes to
-    /// $LOG_DIR/kafkaServer.out, without LOG_DIR below ./logs.
+    /// Run in the background; -daemon also works, as for kafka-server-start.sh. Logs to kafkaServer.out in $LOG_DIR, by
+    /// default ./logs.
     #[arg(long)]
     daemon: bool,
 
-    /// What is logged: a level (error, warn, info, debug, trace), or levels by module such as
-    /// info,millstream::net=debug. RUST_LOG says the same.
+    /// The log level (error, warn, info, debug, trace), or levels per module such as info,millstream::net=debug.
+    /// RUST_LOG takes the same values.
     #[arg(long, value_name = "LEVELS", value_parser = levels)]
     log: Option<Targets>,
 }

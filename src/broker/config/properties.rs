@@ -18,8 +18,7 @@ use super::property::{Check, Property, boolean, class, double, int, list, long, 
 const STREAMS: &str = "streams groups are not served yet";
 const SHARE: &str = "share groups are not served yet";
 const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
-const RESERVED: &str =
-    "blocks are reserved ahead of the appends, as fast as a partition is written";
+const RESERVED: &str = "disk space is preallocated according to the write rate of each partition";
 const REPLICATION: &str = "this part of replication is not served yet";
 const QUORUM: &str = "a controller of this release is the only voter of its metadata quorum";
 const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
@@ -66,150 +65,150 @@ const MAIN: &[Property] = &[
     int("broker.id").default("-1").high()
         .doc("An older name of node.id."),
     list("process.roles").default("broker,controller").one_of(&["broker", "controller"]).high()
-        .doc("What this process is: a broker, the only controller of its cluster, or both."),
+        .doc("The node's roles: broker, the cluster's only controller, or both."),
     string("broker.rack")
         .doc("The rack or zone of this broker, reported to clients."),
     list("controller.quorum.voters").default("").high()
-        .doc("The voters of the metadata quorum as id@host:port. A broker that is its own controller accepts itself only."),
+        .doc("The voters of the metadata quorum as id@host:port. A Millstream controller accepts only itself."),
     list("controller.quorum.bootstrap.servers").default("").high()
         .doc("Where a broker finds the controllers of its cluster, as host:port."),
     list("controller.listener.names").default("").high()
-        .doc("The listeners for other nodes of the cluster that ask its controller. A controller opens them."),
+        .doc("The names of the controller listeners. A controller opens them; a broker connects with the first."),
     // -- listeners
     list("listeners").default("PLAINTEXT://127.0.0.1:9092").high().per_broker()
-        .doc("Where clients connect, as NAME://host:port. An empty host is every address of the machine."),
+        .doc("The addresses to bind, as NAME://host:port. An empty host binds all addresses."),
     list("advertised.listeners").high()
-        .doc("What clients are told to connect to; by default the listeners, with the machine's name for an empty host."),
+        .doc("The addresses that clients are told to use; by default the listeners, with the host name for an empty host."),
     string("listener.security.protocol.map").low().per_broker()
         .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
-        .doc("The protocol of each listener name, as NAME:PROTOCOL."),
+        .doc("The security protocol of each listener, as NAME:PROTOCOL."),
     string("inter.broker.listener.name")
-        .doc("The listener that brokers use among themselves; by default the one named by security.inter.broker.protocol."),
+        .doc("The inter-broker listener; by default the one named by security.inter.broker.protocol."),
     string("security.inter.broker.protocol").default("PLAINTEXT")
         .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
-        .doc("The protocol between brokers, if inter.broker.listener.name is not set."),
+        .doc("The inter-broker security protocol, if inter.broker.listener.name is not set."),
     // -- connections
     int("socket.request.max.bytes").default("104857600").at_least(1).high()
-        .doc("The largest request; a connection that announces a larger one is closed."),
+        .doc("The maximum request size; a larger request closes the connection."),
     int("socket.send.buffer.bytes").default("102400").high()
-        .doc("SO_SNDBUF of a connection; -1 leaves it to the kernel."),
+        .doc("SO_SNDBUF of a connection; -1 and the default of 102400 let the kernel size it."),
     int("socket.receive.buffer.bytes").default("102400").high()
-        .doc("SO_RCVBUF of a connection; -1 leaves it to the kernel."),
+        .doc("SO_RCVBUF of a connection; -1 and the default of 102400 let the kernel size it."),
     int("socket.listen.backlog.size").default("50").at_least(1)
-        .doc("Connections that may wait to be accepted; the kernel bounds it by net.core.somaxconn."),
+        .doc("The length of the accept queue, capped by net.core.somaxconn."),
     int("max.connections").default("2147483647").at_least(0).cluster_wide()
-        .doc("Connections at once over all listeners; the one too many is closed at once."),
+        .doc("The maximum number of connections; further ones are closed. Controller listeners are exempt, and so is the inter-broker listener if there is another."),
     int("max.connections.per.ip").default("2147483647").at_least(0).cluster_wide()
-        .doc("Connections at once from one address."),
+        .doc("The maximum number of connections from one address."),
     string("max.connections.per.ip.overrides").default("").cluster_wide()
-        .doc("Exceptions from max.connections.per.ip, as host:count, ..."),
+        .doc("Overrides of max.connections.per.ip, as host:count, ..."),
     int("quota.window.num").default("11").at_least(1).low()
-        .doc("Samples by which the rates of client quotas are measured, the newest one included."),
+        .doc("The number of samples kept for client quotas."),
     int("quota.window.size.seconds").default("1").at_least(1).low()
-        .doc("The length of each of these samples."),
+        .doc("The length of a sample for client quotas."),
     int("max.connection.creation.rate").default("2147483647").at_least(0).cluster_wide()
         .doc("Connections accepted per second; further ones wait. With a listener prefix, the limit of that listener."),
     long("connections.max.idle.ms").default("600000")
-        .doc("A connection on which nothing happened for so long is closed; below 0 never."),
+        .doc("How long a connection may be idle before it is closed; negative for no limit."),
     long("queued.max.request.bytes").default("-1")
-        .doc("The bytes of requests that may be in memory before reading stops; -1 leaves the bound to the broker."),
+        .doc("The bytes of requests in memory at which the broker stops reading; -1 for 16 MiB per shard and at least 256 MiB."),
     int("queued.max.requests").default("500").at_least(1).high().not_needed("requests are bounded per connection and in bytes")
-        .doc("Requests that wait for a request handler."),
+        .doc("The size of Kafka's request queue."),
     int("max.request.partition.size.limit").default("2000").at_least(1)
-        .doc("The most partitions in one page of a paged answer."),
+        .doc("The maximum number of partitions in one page of a DescribeTopicPartitions response."),
     int("request.timeout.ms").default("30000").high().not_needed("replica.socket.timeout.ms and controller.quorum.request.timeout.ms take its place")
-        .doc("How long the broker waits for its own requests to others."),
+        .doc("The timeout of the broker's requests to other nodes."),
     // -- shards and engine: Millstream's own
     int("num.shards").between(1, 1024).high()
-        .doc("Millstream: shards, each a pinned thread with its partitions and its io_uring; by default the cores the process may use."),
+        .doc("Millstream: the number of shards, each a pinned thread with its own partitions and io_uring; by default the available cores."),
     int("shard.spin.us").default("100").between(0, 10_000)
-        .doc("Millstream: how long a shard looks for work before it sleeps, unless many connections keep it busy; 0 sleeps at once."),
+        .doc("Millstream: how long an idle shard polls before it sleeps, unless many connections keep it busy; 0 sleeps at once."),
     string("log.append.mode").default("auto").one_of(&["auto", "uring", "inline"])
-        .doc("Millstream: appends through io_uring, by a direct write, or (auto) by what the file system does better."),
+        .doc("Millstream: append through io_uring, inline on the shard's thread, or (auto) whichever suits the file system."),
     string("fetch.cold.mode").default("read").one_of(&["read", "splice"])
-        .doc("Millstream: how records that are not in the page cache reach the socket: read into memory off the shard, then sent; or by splice(2) through a pipe."),
+        .doc("Millstream: how records outside the page cache are sent: read into memory by a worker thread, or spliced through a pipe."),
     string("millstream.produce.validation").default("batch").one_of(&["batch", "records"])
-        .doc("Millstream: check of compressed batches: header, size and CRC, or (records) inflated and record by record as Kafka does."),
+        .doc("Millstream: validate compressed batches by header, size and CRC, or (records) decompress them and validate each record, like Kafka."),
     list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "transactions"])
-        .doc("Millstream: features that this release lacks and that the node ignores, at the cost of records or access control, instead of refusing a cluster that uses them."),
+        .doc("Millstream: tiered topics, or ACLs without an authorizer, that a cluster node ignores instead of refusing to run, at the cost of records or access control. The value transactions has no effect."),
     string("millstream.metrics.listener").default("127.0.0.1:9644")
-        .doc("Millstream: where /metrics and /stats are answered over HTTP, as host:port; empty turns them off. Where the port is in use the broker serves without."),
+        .doc("Millstream: the HTTP address of /metrics and /stats, as host:port; empty disables it. If the port is in use, the broker runs without it and retries."),
     int("num.network.threads").default("3").at_least(1).high().cluster_wide().not_needed(SHARDS)
-        .doc("Kafka's threads that read and write sockets."),
+        .doc("The number of Kafka's network threads."),
     int("num.io.threads").default("8").at_least(1).high().cluster_wide().not_needed(SHARDS)
-        .doc("Kafka's threads that handle requests."),
+        .doc("The number of Kafka's request handler threads."),
     int("background.threads").default("10").at_least(1).high().cluster_wide().not_needed(SHARDS)
-        .doc("Kafka's threads for chores."),
+        .doc("The number of Kafka's background threads."),
     int("num.recovery.threads.per.data.dir").default("2").at_least(1).high().cluster_wide()
-        .doc("How many logs of one directory are recovered at once at start."),
+        .doc("The minimum number of threads per log directory for log recovery and other disk work."),
     // -- topics
     boolean("auto.create.topics.enable").default("true").high()
-        .doc("Whether a topic that a client asks for comes into being."),
+        .doc("Whether a topic is created when a client first requests it."),
     boolean("delete.topic.enable").default("true").high()
         .doc("Whether topics may be deleted."),
     int("num.partitions").default("1").at_least(1)
-        .doc("Partitions of a topic whose creator names no number."),
+        .doc("The default number of partitions of a new topic."),
     int("default.replication.factor").default("1")
-        .doc("Replicas of a topic whose creator names no number; more than the brokers there are is refused."),
+        .doc("The default replication factor of a new topic; creation fails if there are fewer brokers."),
     int("min.insync.replicas").default("1").at_least(1).high().cluster_wide()
-        .doc("In-sync replicas without which acks=all is refused."),
+        .doc("The minimum ISR size for produce requests with acks=all."),
     class("create.topic.policy.class.name").low().later("there is no JVM to run a policy class")
-        .doc("A Java class that may refuse topics."),
+        .doc("The Java class that validates topic creation."),
     class("alter.config.policy.class.name").low().later("there is no JVM to run a policy class")
-        .doc("A Java class that may refuse changes of configuration."),
+        .doc("The Java class that validates configuration changes."),
     // -- the log
     list("log.dirs").high()
-        .doc("Where logs are kept, several directories separated by commas; if not set, log.dir."),
+        .doc("The log directories, separated by commas; if not set, log.dir."),
     list("log.dir").default("./data").high()
-        .doc("Where logs are kept, if log.dirs is not set."),
+        .doc("The log directory, if log.dirs is not set."),
     list("cordoned.log.dirs").default("").per_broker()
         .doc("Directories of log.dirs in which no new partitions are placed; * for all."),
     string("metadata.log.dir").high()
         .doc("Where the metadata log is kept; by default the first of log.dirs."),
     int("message.max.bytes").default("1048588").at_least(0).high().cluster_wide()
-        .doc("The largest batch of records, as it comes."),
+        .doc("The maximum size of a record batch, after compression."),
     int("max.decompressed.message.bytes").default(LARGEST_RECORD).between(1, 2_147_483_639).cluster_wide()
-        .doc("The largest single record once it is decompressed."),
+        .doc("The maximum size of one record after decompression."),
     int("log.segment.bytes").default("1073741824").at_least(1_048_576).high().cluster_wide()
         .doc("The largest segment file."),
     long("log.roll.ms").high().cluster_wide()
-        .doc("The time after which a new segment begins; if not set, log.roll.hours."),
+        .doc("The time after which a segment rolls; if not set, log.roll.hours."),
     int("log.roll.hours").default("168").at_least(1).high()
-        .doc("The time after which a new segment begins."),
+        .doc("The time after which a segment rolls."),
     long("log.roll.jitter.ms").high().cluster_wide()
-        .doc("The most by which a random share shortens log.roll.ms; if not set, log.roll.jitter.hours."),
+        .doc("The maximum random jitter subtracted from log.roll.ms; if not set, log.roll.jitter.hours."),
     int("log.roll.jitter.hours").default("0").at_least(0).high()
-        .doc("The most by which a random share shortens the time to a new segment."),
+        .doc("The maximum random jitter subtracted from the time until a segment rolls."),
     int("log.index.interval.bytes").default("4096").at_least(0).cluster_wide()
         .doc("Bytes of records between two entries of the offset index."),
     int("log.index.size.max.bytes").default("10485760").at_least(4).cluster_wide()
-        .doc("The largest index file; a full one begins a new segment."),
+        .doc("The maximum size of an index file; a full index rolls the segment."),
     string("log.message.timestamp.type").default("CreateTime").one_of(TIMESTAMP_TYPE).cluster_wide()
-        .doc("Whether a record's time is the producer's or the broker's."),
+        .doc("Whether a record's timestamp is the producer's (CreateTime) or the broker's (LogAppendTime)."),
     long("log.message.timestamp.before.max.ms").default(LONGEST).at_least(0).cluster_wide()
-        .doc("How far a record's time may lie before the broker's (CreateTime)."),
+        .doc("How much earlier than the broker's clock a CreateTime timestamp may be."),
     long("log.message.timestamp.after.max.ms").default("3600000").at_least(0).cluster_wide()
-        .doc("How far a record's time may lie after the broker's (CreateTime)."),
+        .doc("How much later than the broker's clock a CreateTime timestamp may be."),
     long("log.flush.interval.messages").default(LONGEST).at_least(1).high().cluster_wide()
-        .doc("Records after which a log is flushed to disk."),
+        .doc("The number of records after which a log is flushed to disk."),
     long("log.flush.interval.ms").high().cluster_wide()
         .doc("The time after which records are flushed to disk; if not set, log.flush.scheduler.interval.ms."),
     long("log.flush.scheduler.interval.ms").default(LONGEST).high()
         .doc("The time after which records are flushed to disk, if log.flush.interval.ms is not set."),
     int("log.flush.offset.checkpoint.interval.ms").default("60000").at_least(0).high()
-        .doc("How often the recovery points are written."),
+        .doc("How often the recovery points are checkpointed."),
     int("log.flush.start.offset.checkpoint.interval.ms").default("60000").at_least(0).high()
-        .doc("How often the log start offsets are written."),
+        .doc("How often the log start offsets are checkpointed."),
     long("replica.high.watermark.checkpoint.interval.ms").default("5000").high()
-        .doc("How often the high watermarks are written."),
+        .doc("How often the high watermarks are checkpointed."),
     boolean("log.preallocate").default("false").cluster_wide().not_needed(RESERVED)
         .doc("Whether a new segment is created at its full size."),
     long("log.segment.delete.delay.ms").default("60000").at_least(0).high().cluster_wide()
-        .doc("How long a deleted segment's files stay."),
-    long("log.dir.failure.timeout.ms").default("30000").at_least(1).low().later("a broker with a failed directory goes on")
-        .doc("How long a broker that cannot tell its controller of a failed directory goes on."),
+        .doc("The delay before the files of a deleted segment are removed."),
+    long("log.dir.failure.timeout.ms").default("30000").at_least(1).low().later("a broker with a failed directory keeps running")
+        .doc("How long a broker keeps running if it cannot report a failed log directory to the controller."),
     string("compression.type").default("producer").one_of(COMPRESSION).high().cluster_wide()
-        .doc("The codec of stored batches; producer keeps what came."),
+        .doc("The compression codec of stored batches; producer keeps the producer's codec."),
     int("compression.gzip.level").default("-1").check(Check::BetweenOrMinusOne(1, 9)).cluster_wide()
         .doc("The level of gzip, if compression.type is gzip."),
     int("compression.lz4.level").default("9").between(1, 17).cluster_wide()
@@ -217,52 +216,52 @@ const MAIN: &[Property] = &[
     int("compression.zstd.level").default("3").between(-131_072, 22).cluster_wide()
         .doc("The level of zstd, if compression.type is zstd."),
     int("fetch.max.bytes").default("57671680").at_least(1024)
-        .doc("The most one fetch is answered with; a single larger batch is answered all the same."),
+        .doc("The maximum size of a fetch response; a single larger batch is still returned."),
     int("max.incremental.fetch.session.cache.slots").default("1000").at_least(0).not_needed("a connection holds its own fetch session, and connections are bounded")
-        .doc("Incremental fetch sessions kept at once."),
+        .doc("The maximum number of incremental fetch sessions."),
     // -- retention and compaction
     list("log.cleanup.policy").default("delete").one_of(&["compact", "delete"]).cluster_wide()
-        .doc("What happens to old segments: deleted, compacted to the last record of each key, both, or (empty) neither."),
+        .doc("Whether old segments are deleted, compacted to the last record of each key, both, or (empty) neither."),
     long("log.retention.ms").high().cluster_wide()
-        .doc("How long records are kept; -1 for ever; if not set, log.retention.minutes."),
+        .doc("How long records are kept; -1 for no limit; if not set, log.retention.minutes."),
     int("log.retention.minutes").high()
         .doc("How long records are kept; if not set, log.retention.hours."),
     int("log.retention.hours").default("168").high()
         .doc("How long records are kept."),
     long("log.retention.bytes").default("-1").high().cluster_wide()
-        .doc("The size beyond which a partition loses its oldest segments; -1 for none."),
+        .doc("The size of a partition above which its oldest segments are deleted; -1 for no limit."),
     long("log.retention.check.interval.ms").default("300000").at_least(1)
-        .doc("How often old segments are looked for."),
+        .doc("How often segments are checked for deletion."),
     string("millstream.retention.clock").default("records").one_of(&["records", "appends"]).cluster_wide()
-        .doc("Millstream: from when on retention.ms counts: the largest timestamp of a segment's records as in Kafka, where one from the future keeps its segment, or (appends) the time of its last append."),
+        .doc("Millstream: measure a segment's age from its largest record timestamp, as Kafka does, or (appends) from its last append, which ignores future timestamps."),
     long("millstream.quarantine.retention.ms").default("604800000").at_least(-1)
         .doc("Millstream: how long quarantined records are kept; -1 for no limit."),
     long("millstream.quarantine.retention.bytes").default("-1").at_least(-1)
-        .doc("Millstream: the most that each log directory keeps in quarantine; -1 for as much as the disk has room for. The oldest entries are deleted first."),
+        .doc("Millstream: the maximum size of the quarantine per log directory; -1 limits it only by free space. The oldest entries are deleted first."),
     boolean("log.cleaner.enable").default("true")
         .doc("Whether logs are compacted."),
     int("log.cleaner.threads").default("1").at_least(0).cluster_wide().not_needed(CLEANERS)
-        .doc("Threads that compact."),
+        .doc("The number of Kafka's log cleaner threads."),
     double("log.cleaner.io.max.bytes.per.second").default("1.7976931348623157E308").cluster_wide()
-        .doc("The most that compaction reads and writes in a second."),
+        .doc("The throttle for the log cleaner's reads and writes."),
     long("log.cleaner.dedupe.buffer.size").default("134217728").cluster_wide()
-        .doc("Memory for the keys of compactions, of all shards together."),
+        .doc("The memory for the log cleaner's offset maps, across all shards."),
     int("log.cleaner.io.buffer.size").default("524288").at_least(0).cluster_wide()
-        .doc("Memory for the records of compactions, of all shards together."),
+        .doc("The memory for the log cleaner's I/O buffers, across all shards."),
     double("log.cleaner.io.buffer.load.factor").default("0.9").cluster_wide()
-        .doc("How full the key buffer may become."),
+        .doc("The maximum load factor of the log cleaner's offset map."),
     long("log.cleaner.backoff.ms").default("15000").at_least(0).cluster_wide()
-        .doc("How long the cleaner rests when nothing is to be done."),
+        .doc("How long the log cleaner sleeps when there is nothing to compact."),
     double("log.cleaner.min.cleanable.ratio").default("0.5").between(0, 1).cluster_wide()
-        .doc("The share of uncompacted bytes from which a log is compacted."),
+        .doc("The ratio of dirty (uncompacted) bytes above which a log is compacted."),
     long("log.cleaner.delete.retention.ms").default("86400000").at_least(0).cluster_wide()
         .doc("How long a compacted log keeps tombstones."),
     long("log.cleaner.min.compaction.lag.ms").default("0").at_least(0).cluster_wide()
-        .doc("How long a record stays uncompacted at least."),
+        .doc("The minimum time that a record stays uncompacted."),
     long("log.cleaner.max.compaction.lag.ms").default(LONGEST).at_least(1).cluster_wide()
-        .doc("How long a record stays uncompacted at most."),
+        .doc("The maximum time that a record stays uncompacted."),
     long("log.remote.copy.lag.bytes").default("-1").at_least(-1).cluster_wide().later(TIERED)
-        .doc("The size behind a segment from which it may be copied to tiered storage; -1 leaves it to log.remote.copy.lag.ms."),
+        .doc("The bytes that must follow a segment before it is copied to tiered storage; -1 leaves it to log.remote.copy.lag.ms."),
     long("log.remote.copy.lag.ms").default("0").at_least(-1).cluster_wide().later(TIERED)
         .doc("The age from which a segment may be copied to tiered storage; -1 leaves it to log.remote.copy.lag.bytes."),
     long("log.local.retention.ms").default("-2").at_least(-2).cluster_wide().later(TIERED)
@@ -273,75 +272,75 @@ const MAIN: &[Property] = &[
     int("metadata.log.segment.bytes").default("1073741824").at_least(8_388_608).high()
         .doc("The largest segment file of the metadata log."),
     long("metadata.log.segment.ms").default("604800000").high()
-        .doc("The time after which the metadata log begins a new segment."),
+        .doc("The time after which a segment of the metadata log rolls."),
     long("metadata.log.max.record.bytes.between.snapshots").default("20971520").at_least(1).high()
         .doc("Bytes of metadata records after which a snapshot is made."),
     long("metadata.log.max.snapshot.interval.ms").default("3600000").at_least(0).high()
         .doc("The time after which a snapshot of the metadata is made."),
     long("metadata.max.retention.bytes").default("104857600").high()
-        .doc("The size of metadata log and snapshots beyond which old ones go."),
+        .doc("The total size of the metadata log and its snapshots above which old ones are deleted."),
     long("metadata.max.retention.ms").default("604800000").high()
         .doc("How long metadata segments and snapshots are kept."),
     int("metadata.max.idle.interval.ms").default("500").at_least(0).low().not_needed(QUORUM)
         .doc("How often an idle controller writes a no-op record."),
     int("controller.quorum.election.timeout.ms").default("1000").at_least(0).high().not_needed(QUORUM)
-        .doc("How long a voter waits for a leader before it asks for an election."),
+        .doc("How long a voter waits for a leader before it starts an election."),
     int("controller.quorum.election.backoff.max.ms").default("1000").at_least(0).high().not_needed(QUORUM)
-        .doc("The longest pause between elections."),
+        .doc("The maximum backoff between elections."),
     int("controller.quorum.fetch.timeout.ms").default("2000").at_least(0).high().not_needed(QUORUM)
-        .doc("How long a voter goes without a fetch before it asks for an election."),
+        .doc("How long a voter goes without a successful fetch before it starts an election."),
     int("controller.quorum.request.timeout.ms").default("2000").at_least(0)
-        .doc("How long a controller may be silent before another one is asked."),
+        .doc("The timeout of a request to a controller, after which another one is tried."),
     int("controller.quorum.append.linger.ms").default("25").at_least(0).not_needed(QUORUM)
-        .doc("How long the controller gathers records before it writes them."),
+        .doc("How long the controller accumulates records before it appends them."),
     int("controller.quorum.retry.backoff.ms").default("20").at_least(0).low().not_needed(QUORUM)
-        .doc("The pause before a request between voters is tried again."),
+        .doc("The backoff before a request between voters is retried."),
     boolean("controller.quorum.auto.join.enable").default("false").low().not_needed(QUORUM)
         .doc("Whether a controller joins the voters by itself."),
     int("broker.heartbeat.interval.ms").default("2000")
-        .doc("How often a broker tells its controller that it lives."),
+        .doc("How often a broker sends a heartbeat to the controller."),
     int("broker.session.timeout.ms").default("9000")
-        .doc("How long a broker may be silent before it is fenced."),
+        .doc("How long a broker may miss heartbeats before it is fenced and its partitions fail over."),
     int("initial.broker.registration.timeout.ms").default("60000")
-        .doc("How long a starting broker waits for its controller."),
+        .doc("How long a starting broker tries to register with a controller before it exits."),
     // -- producers and transactions
     int("producer.id.expiration.ms").default("86400000").at_least(1).low().cluster_wide()
-        .doc("How long a partition remembers an idle producer's sequence."),
+        .doc("How long a partition keeps the state of an idle producer."),
     int("transaction.max.timeout.ms").default("900000").at_least(1).high()
-        .doc("The longest transaction a producer may ask for."),
+        .doc("The maximum transaction.timeout.ms of a producer."),
     int("transactional.id.expiration.ms").default("604800000").at_least(1).high()
-        .doc("How long an idle transactional id is remembered."),
+        .doc("The time after which an idle transactional id expires."),
     short("transaction.state.log.replication.factor").default("3").at_least(1).high()
-        .doc("Replicas of the transaction log."),
+        .doc("The replication factor of __transaction_state."),
     int("transaction.state.log.min.isr").default("2").at_least(1).high()
-        .doc("min.insync.replicas of the transaction log."),
+        .doc("min.insync.replicas of __transaction_state."),
     int("transaction.state.log.num.partitions").default("50").at_least(1).high()
-        .doc("Partitions of the transaction log."),
+        .doc("The number of partitions of __transaction_state."),
     int("transaction.state.log.segment.bytes").default("104857600").at_least(1).high()
-        .doc("The largest segment file of the transaction log."),
+        .doc("The segment size of __transaction_state."),
     boolean("transaction.partition.verification.enable").default("true").low().cluster_wide()
-        .doc("Whether a partition checks that a transaction includes it."),
+        .doc("Whether a leader verifies with the coordinator that a transaction includes its partition."),
     // -- groups
     short("offsets.topic.replication.factor").default("3").at_least(1).high()
-        .doc("Replicas of the log of committed offsets."),
+        .doc("The replication factor of __consumer_offsets."),
     int("offsets.topic.num.partitions").default("50").at_least(1).high()
-        .doc("Partitions of the log of committed offsets."),
+        .doc("The number of partitions of __consumer_offsets."),
     int("offsets.topic.segment.bytes").default("104857600").at_least(1).high()
-        .doc("The largest segment file of the log of committed offsets."),
+        .doc("The segment size of __consumer_offsets."),
     int("offsets.retention.minutes").default("10080").at_least(1).high()
         .doc("How long an empty group's offsets are kept."),
     long("offsets.retention.check.interval.ms").default("600000").at_least(1).high()
-        .doc("How often expired offsets are looked for."),
+        .doc("How often offsets are checked for expiry."),
     int("offset.metadata.max.bytes").default("4096").high()
-        .doc("The longest note that a committed offset may carry."),
+        .doc("The maximum size of the metadata of a committed offset."),
     int("group.initial.rebalance.delay.ms").default("3000")
         .doc("How long an empty group waits for more members before its first rebalance."),
     int("group.min.session.timeout.ms").default("6000")
-        .doc("The shortest session a member may ask for."),
+        .doc("The minimum session timeout of a classic group's member."),
     int("group.max.session.timeout.ms").default("1800000")
-        .doc("The longest session a member may ask for."),
+        .doc("The maximum session timeout of a classic group's member."),
     int("group.max.size").default("2147483647").at_least(1)
-        .doc("The most members of one group."),
+        .doc("The maximum number of members of a classic group."),
     short("share.coordinator.state.topic.replication.factor").default("3").at_least(1).high().later(SHARE)
         .doc("Replicas of the log of share groups' state."),
     short("share.coordinator.state.topic.min.isr").default("2").at_least(1).high().later(SHARE)
@@ -350,56 +349,56 @@ const MAIN: &[Property] = &[
         .doc("Partitions of the log of share groups' state."),
     // -- replication
     boolean("unclean.leader.election.enable").default("false").high().cluster_wide()
-        .doc("Whether a replica out of sync may lead, at the price of records lost."),
+        .doc("Whether a replica outside the ISR may become leader, which can lose records."),
     boolean("auto.leader.rebalance.enable").default("true").high()
-        .doc("Whether leadership goes back to the preferred replica."),
+        .doc("Whether leadership returns to the preferred replica automatically."),
     long("leader.imbalance.check.interval.seconds").default("300").at_least(1).high()
-        .doc("How often leadership is looked over."),
+        .doc("How often the controller checks for leader imbalance."),
     int("num.replica.fetchers").default("1").at_least(1).high().cluster_wide().not_needed("each shard fetches from each leader over one connection")
-        .doc("Threads that fetch from each leader."),
+        .doc("The number of Kafka's replica fetcher threads per leader."),
     long("replica.lag.time.max.ms").default("30000").high()
-        .doc("How long a follower may lag before it leaves the in-sync replicas."),
+        .doc("How long a follower may lag before it is removed from the ISR."),
     int("replica.fetch.max.bytes").default("1048576").at_least(0)
-        .doc("The most that a follower fetches of one partition at once."),
+        .doc("The maximum bytes per partition in a follower's fetch."),
     int("replica.fetch.min.bytes").default("1").high()
-        .doc("The least that a follower waits for."),
+        .doc("The minimum bytes that a follower's fetch waits for."),
     int("replica.fetch.wait.max.ms").default("500").high()
-        .doc("The longest that a follower's fetch waits."),
+        .doc("The maximum time that a follower's fetch waits."),
     int("replica.fetch.response.max.bytes").default("10485760").at_least(0)
-        .doc("The most that a follower fetches at once."),
+        .doc("The maximum size of the response to a follower's fetch."),
     int("replica.socket.timeout.ms").default("30000").high()
-        .doc("How long a follower's request may take."),
+        .doc("The timeout of a follower's requests."),
     boolean("controlled.shutdown.enable").default("true")
-        .doc("Whether leadership is handed over before a stop."),
+        .doc("Whether a broker moves its leaderships to other replicas before it shuts down."),
     // -- security
     string("authorizer.class.name").default("").low()
         .doc("org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs."),
     // -- purgatories
     int("fetch.purgatory.purge.interval.requests").default("1000").not_needed(PURGATORY)
-        .doc("After how many requests Kafka tidies its waiting fetches."),
+        .doc("The purge interval of Kafka's fetch purgatory."),
     int("producer.purgatory.purge.interval.requests").default("1000").not_needed(PURGATORY)
-        .doc("After how many requests Kafka tidies its waiting produces."),
+        .doc("The purge interval of Kafka's produce purgatory."),
     int("delete.records.purgatory.purge.interval.requests").default("1").not_needed(PURGATORY)
-        .doc("After how many requests Kafka tidies its waiting deletions."),
+        .doc("The purge interval of Kafka's DeleteRecords purgatory."),
     // -- topics' own
     list("cleanup.policy").default("delete").one_of(&["compact", "delete"]).topic(&["log.cleanup.policy"])
-        .doc("What happens to old segments: deleted, compacted to the last record of each key, both, or (empty) neither."),
+        .doc("Whether old segments are deleted, compacted to the last record of each key, both, or (empty) neither."),
     int("compression.gzip.level").default("-1").check(Check::BetweenOrMinusOne(1, 9)).topic(&["compression.gzip.level"])
         .doc("The level of gzip, if compression.type is gzip."),
     int("compression.lz4.level").default("9").between(1, 17).topic(&["compression.lz4.level"])
         .doc("The level of lz4, if compression.type is lz4."),
     string("compression.type").default("producer").one_of(COMPRESSION).topic(&["compression.type"])
-        .doc("The codec of stored batches; producer keeps what came."),
+        .doc("The compression codec of stored batches; producer keeps the producer's codec."),
     int("compression.zstd.level").default("3").between(-131_072, 22).topic(&["compression.zstd.level"])
         .doc("The level of zstd, if compression.type is zstd."),
     long("delete.retention.ms").default("86400000").at_least(0).topic(&["log.cleaner.delete.retention.ms"])
         .doc("How long a compacted log keeps tombstones."),
     boolean("errors.deadletterqueue.group.enable").default("false").topic(&[]).later(SHARE)
-        .doc("Whether share groups may write what they cannot deliver to this topic."),
+        .doc("Whether share groups may use this topic as a dead-letter queue."),
     long("file.delete.delay.ms").default("60000").at_least(0).topic(&["log.segment.delete.delay.ms"])
-        .doc("How long a deleted segment's files stay."),
+        .doc("The delay before the files of a deleted segment are removed."),
     long("flush.messages").default(LONGEST).at_least(1).topic(&["log.flush.interval.messages"])
-        .doc("Records after which the log is flushed to disk."),
+        .doc("The number of records after which a log is flushed to disk."),
     long("flush.ms").default(LONGEST).at_least(0).topic(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"])
         .doc("The time after which records are flushed to disk."),
     list("follower.replication.throttled.replicas").default("").check(Check::ThrottledReplicas).topic(&[])
@@ -409,56 +408,56 @@ const MAIN: &[Property] = &[
     int("internal.segment.bytes").at_least(1).topic(&[]).internal()
         .doc("Overrides segment.bytes without its lower bound, for tests."),
     list("leader.replication.throttled.replicas").default("").check(Check::ThrottledReplicas).topic(&[])
-        .doc("Leaders whose answers to followers are throttled, as partition:broker, or * for all."),
+        .doc("Leaders whose responses to followers are throttled, as partition:broker, or * for all."),
     long("local.retention.bytes").default("-2").at_least(-2).topic(&["log.local.retention.bytes"]).later(TIERED)
         .doc("The size that stays on local disk once it is in tiered storage."),
     long("local.retention.ms").default("-2").at_least(-2).topic(&["log.local.retention.ms"]).later(TIERED)
         .doc("How long records stay on local disk once they are in tiered storage."),
     long("max.compaction.lag.ms").default(LONGEST).at_least(1).topic(&["log.cleaner.max.compaction.lag.ms"])
-        .doc("How long a record stays uncompacted at most."),
+        .doc("The maximum time that a record stays uncompacted."),
     int("max.message.bytes").default("1048588").at_least(0).topic(&["message.max.bytes"])
-        .doc("The largest batch of records, as it comes."),
+        .doc("The maximum size of a record batch, after compression."),
     long("message.timestamp.after.max.ms").default("3600000").at_least(0).topic(&["log.message.timestamp.after.max.ms"])
-        .doc("How far a record's time may lie after the broker's (CreateTime)."),
+        .doc("How much later than the broker's clock a CreateTime timestamp may be."),
     long("message.timestamp.before.max.ms").default(LONGEST).at_least(0).topic(&["log.message.timestamp.before.max.ms"])
-        .doc("How far a record's time may lie before the broker's (CreateTime)."),
+        .doc("How much earlier than the broker's clock a CreateTime timestamp may be."),
     string("message.timestamp.type").default("CreateTime").one_of(TIMESTAMP_TYPE).topic(&["log.message.timestamp.type"])
-        .doc("Whether a record's time is the producer's or the broker's."),
+        .doc("Whether a record's timestamp is the producer's (CreateTime) or the broker's (LogAppendTime)."),
     int("max.decompressed.message.bytes").default(LARGEST_RECORD).between(1, 2_147_483_639).topic(&["max.decompressed.message.bytes"])
-        .doc("The largest single record once it is decompressed."),
+        .doc("The maximum size of one record after decompression."),
     double("min.cleanable.dirty.ratio").default("0.5").between(0, 1).topic(&["log.cleaner.min.cleanable.ratio"])
-        .doc("The share of uncompacted bytes from which the log is compacted."),
+        .doc("The ratio of dirty (uncompacted) bytes above which a log is compacted."),
     long("min.compaction.lag.ms").default("0").at_least(0).topic(&["log.cleaner.min.compaction.lag.ms"])
-        .doc("How long a record stays uncompacted at least."),
+        .doc("The minimum time that a record stays uncompacted."),
     int("min.insync.replicas").default("1").at_least(1).topic(&["min.insync.replicas"])
-        .doc("In-sync replicas without which acks=all is refused."),
+        .doc("The minimum ISR size for produce requests with acks=all."),
     boolean("preallocate").default("false").topic(&["log.preallocate"]).not_needed(RESERVED)
         .doc("Whether a new segment is created at its full size."),
     long("remote.copy.lag.bytes").default("-1").at_least(-1).topic(&["log.remote.copy.lag.bytes"]).later(TIERED)
-        .doc("The size behind a segment from which it may be copied to tiered storage; -1 leaves it to remote.copy.lag.ms."),
+        .doc("The bytes that must follow a segment before it is copied to tiered storage; -1 leaves it to remote.copy.lag.ms."),
     long("remote.copy.lag.ms").default("0").at_least(-1).topic(&["log.remote.copy.lag.ms"]).later(TIERED)
         .doc("The age from which a segment may be copied to tiered storage; -1 leaves it to remote.copy.lag.bytes."),
     boolean("remote.log.copy.disable").default("false").topic(&[]).later(TIERED)
         .doc("Whether copying to tiered storage stops."),
     boolean("remote.log.delete.on.disable").default("false").topic(&[]).later(TIERED)
-        .doc("Whether tiered data goes when tiering is switched off."),
+        .doc("Whether tiered data is deleted when tiering is disabled."),
     boolean("remote.storage.enable").default("false").topic(&[]).later(TIERED)
         .doc("Whether the topic is tiered; true is refused."),
     long("retention.bytes").default("-1").topic(&["log.retention.bytes"])
-        .doc("The size beyond which a partition loses its oldest segments; -1 for none."),
+        .doc("The size of a partition above which its oldest segments are deleted; -1 for no limit."),
     long("retention.ms").default("604800000").at_least(-1)
         .topic(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"])
-        .doc("How long records are kept; -1 for ever."),
+        .doc("How long records are kept; -1 for no limit."),
     int("segment.bytes").default("1073741824").at_least(1_048_576).topic(&["log.segment.bytes"])
         .doc("The largest segment file."),
     int("segment.index.bytes").default("10485760").at_least(4).topic(&["log.index.size.max.bytes"])
-        .doc("The largest index file; a full one begins a new segment."),
+        .doc("The maximum size of an index file; a full index rolls the segment."),
     long("segment.jitter.ms").default("0").at_least(0).topic(&["log.roll.jitter.ms", "log.roll.jitter.hours"])
-        .doc("The most by which a random share shortens segment.ms."),
+        .doc("The maximum random jitter subtracted from segment.ms."),
     long("segment.ms").default("604800000").at_least(1).topic(&["log.roll.ms", "log.roll.hours"])
-        .doc("The time after which a new segment begins."),
+        .doc("The time after which a segment rolls."),
     boolean("unclean.leader.election.enable").default("false").topic(&["unclean.leader.election.enable"])
-        .doc("Whether a replica out of sync may lead, at the price of records lost."),
+        .doc("Whether a replica outside the ISR may become leader, which can lose records."),
 ];
 
 /// Families of Kafka's properties that have no effect here, by prefix, with the reason. Their members

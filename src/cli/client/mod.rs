@@ -35,7 +35,7 @@ const DEFAULT_CLIENT_ID: &str = "millstream";
 /// How the cluster is found, and how results are shown.
 #[derive(Args, Clone, Debug)]
 pub(super) struct Connect {
-    /// Brokers to find the cluster by, host:port, separated by commas.
+    /// Comma-separated bootstrap servers.
     #[arg(
         short = 'b',
         long = "bootstrap-server",
@@ -52,7 +52,7 @@ pub(super) struct Connect {
     #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = seconds, global = true)]
     pub(super) timeout: Duration,
 
-    /// What to call ourselves, for the broker's logs and quotas [default: client.id of --command-config, or millstream].
+    /// The client id, for the broker's logs and quotas [default: client.id of --command-config, or millstream].
     #[arg(long, value_name = "NAME", global = true)]
     pub(super) client_id: Option<String>,
 
@@ -60,7 +60,7 @@ pub(super) struct Connect {
     #[arg(long, env = "MILLSTREAM_COMMAND_CONFIG", value_name = "FILE", value_parser = CommandConfig::read, global = true)]
     pub(super) command_config: Option<CommandConfig>,
 
-    /// Print JSON, for programs.
+    /// Print JSON.
     #[arg(long, global = true)]
     pub(super) json: bool,
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// Lists the APIs that a broker serves and their versions.
 #[derive(Args)]
 pub(super) struct ApiVersions {
-    /// The broker; the first of the bootstrap list that answers if not given.
+    /// The broker to query; by default the first bootstrap server that responds.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
 }

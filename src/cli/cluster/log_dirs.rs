@@ -22,7 +22,7 @@ pub(super) struct LogDirs {
     #[arg(short, long, value_name = "TOPIC", value_delimiter = ',')]
     topic: Vec<String>,
 
-    /// Every partition, not only the sums.
+    /// List each partition, not only the totals.
     #[arg(short, long)]
     partitions: bool,
 }

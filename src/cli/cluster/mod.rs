@@ -19,7 +19,9 @@ use clap::{Args, Subcommand};
 use millstream::wire::DescribeClusterResponse;
 use serde_json::{Value, json};
 
-/// Shows the brokers and how their replicas are; or their APIs, features and log directories.
+/// Shows cluster health, reassigns replicas and recovers a controller's metadata.
+///
+/// Without a subcommand, shows the brokers, their replication lag, and under-replicated and offline partitions.
 #[derive(Args)]
 pub(super) struct Cluster {
     #[command(flatten)]
@@ -33,10 +35,10 @@ enum Command {
     /// Shows the cluster's id and its brokers.
     Describe,
     ApiVersions(apis::ApiVersions),
-    /// Shows which features the brokers support and which level the cluster has agreed on.
+    /// Shows the supported and finalized feature levels.
     Features,
     LogDirs(log_dirs::LogDirs),
-    /// Shows who votes on the metadata log, who follows it, and how far each has come.
+    /// Shows the voters and observers of the metadata quorum, and their offsets.
     Quorum,
     Replicas(replicas::Replicas),
     Move(moving::MoveReplicas),

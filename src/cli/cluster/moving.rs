@@ -21,40 +21,41 @@ use std::time::Duration;
 /// Between two looks at moves that are under way.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Plans which replicas move to which brokers, as few as possible. Without options every broker gets its share. Only
-/// --execute moves them.
+/// Plans the partition reassignment that moves the fewest replicas; --execute runs it.
+///
+/// Without options, balances the replicas across all brokers.
 #[derive(Args)]
 pub(super) struct MoveReplicas {
-    /// Brokers that are to have no replicas any more.
+    /// Move all replicas off these brokers.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     empty: Vec<i32>,
 
-    /// Brokers that are to get their share; the others get nothing but what --empty sets free.
+    /// Give these brokers their share of replicas; other brokers get only replicas from --empty.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     fill: Vec<i32>,
 
-    /// How many replicas each partition is to have.
+    /// The new replication factor.
     #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
 
-    /// Only partitions of these topics move.
+    /// Reassign only partitions of these topics.
     #[arg(short, long, value_name = "TOPIC", value_delimiter = ',')]
     topic: Vec<String>,
 
-    /// Begin the moves, and follow them to their end. Ctrl-C leaves them under way.
+    /// Start the reassignments and wait for them. Ctrl-C leaves them running.
     #[arg(long)]
     execute: bool,
 
-    /// Bytes a second that a broker may send, and receive, for the moves.
+    /// Limit the bytes per second that each broker sends and receives for the reassignments.
     #[arg(long, value_name = "BYTES", requires = "execute", value_parser = clap::value_parser!(u64).range(1..))]
     throttle: Option<u64>,
 
-    /// Follow moves that are under way to their end, and take back their throttle. Also that of moves that have ended, of
-    /// the topics that --topic names.
+    /// Wait for running reassignments, then remove their throttle. With --topic, also remove throttles left by finished
+    /// ones.
     #[arg(long, conflicts_with_all = ["empty", "fill", "replication_factor", "execute", "cancel"])]
     follow: bool,
 
-    /// Call off moves that are under way.
+    /// Cancel running reassignments.
     #[arg(long, conflicts_with_all = ["empty", "fill", "replication_factor", "execute"])]
     cancel: bool,
 }

@@ -9,14 +9,14 @@ use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
 
-/// Shows every replica, and what it lacks of its leader's log.
+/// Shows each replica's ISR state and its lag behind the leader.
 #[derive(Args)]
 pub(super) struct Replicas {
     /// The topics; all of them if none is named.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
 
-    /// Only replicas that lack something, or of which nothing is known.
+    /// Only replicas that lag or whose lag is unknown.
     #[arg(long)]
     behind: bool,
 }

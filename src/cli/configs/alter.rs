@@ -18,34 +18,34 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Changes properties; those that are not named stay as they are.
+/// Changes the named properties and leaves the others unchanged.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(super) struct Alter {
-    /// What to change.
+    /// The resource type.
     kind: Kind,
 
-    /// Its name, a broker's id, or `default` for all brokers.
+    /// The resource name, a broker id, or `default` for all brokers.
     #[arg(required = true)]
     name: Vec<String>,
 
-    /// Set a property; may stand several times, as the others.
+    /// Set a property; repeatable, like --delete, --append and --subtract.
     #[arg(short, long, value_name = "key=value", group = "change", value_parser = key_value)]
     set: Vec<(String, String)>,
 
-    /// Let a property have its default again.
+    /// Reset a property to its default.
     #[arg(short, long, value_name = "KEY", group = "change")]
     delete: Vec<String>,
 
-    /// Add to a property that is a list.
+    /// Add values to a list property.
     #[arg(long, value_name = "key=value", group = "change", value_parser = key_value)]
     append: Vec<(String, String)>,
 
-    /// Take away from a property that is a list.
+    /// Remove values from a list property.
     #[arg(long, value_name = "key=value", group = "change", value_parser = key_value)]
     subtract: Vec<(String, String)>,
 
-    /// Only check whether it could be done.
+    /// Validate the request without changing anything.
     #[arg(long)]
     validate_only: bool,
 }

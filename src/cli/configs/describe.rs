@@ -14,17 +14,17 @@ use serde_json::{Value, json};
 /// A property that nobody has set.
 const DEFAULT: i8 = 5;
 
-/// Shows properties: those that differ from their default, or all.
+/// Shows the properties that are set, or with --all every property.
 #[derive(Args)]
 pub(super) struct Describe {
-    /// What to show the properties of.
+    /// The resource type.
     kind: Kind,
 
-    /// Its name, a broker's id, or `default` for what holds for all brokers. Without one: all topics,
-    /// or all brokers.
+    /// The resource name, a broker id, or `default` for the cluster-wide defaults. If omitted, all topics or all
+    /// brokers.
     name: Vec<String>,
 
-    /// Defaults too.
+    /// Include properties that have their default value.
     #[arg(short, long)]
     all: bool,
 
@@ -32,11 +32,11 @@ pub(super) struct Describe {
     #[arg(short, long, value_name = "NAME", value_delimiter = ',')]
     property: Vec<String>,
 
-    /// Say what each property does.
+    /// Show each property's description.
     #[arg(short, long)]
     documentation: bool,
 
-    /// Show where else the value could come from.
+    /// Show each property's synonyms, in order of precedence.
     #[arg(short, long)]
     synonyms: bool,
 }

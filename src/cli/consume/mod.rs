@@ -19,7 +19,7 @@ use millstream::sorted::SortedMap;
 use millstream::sys::clock;
 use millstream::types::Offset;
 
-/// Prints the records of a topic, partition by partition, until it is stopped.
+/// Consumes a topic and prints its records until interrupted.
 #[derive(Args)]
 pub(super) struct Consume {
     #[command(flatten)]
@@ -38,13 +38,12 @@ pub(super) struct Consume {
     )]
     partition: Vec<i32>,
 
-    /// Consume as a member of this group: what it gives us, from where it has come to; what is printed is
-    /// committed. Ctrl-C leaves the group.
+    /// Join this consumer group, read the assigned partitions from the committed offsets, and commit what is printed.
+    /// Ctrl-C leaves the group.
     #[arg(short, long, value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
 
-    /// By which protocol: consumer (KIP-848, the broker assigns), classic, or auto for the former where
-    /// broker and group have it.
+    /// The group protocol: consumer (KIP-848), classic, or auto for consumer if the broker and the group support it.
     #[arg(
         long,
         value_enum,
@@ -54,21 +53,21 @@ pub(super) struct Consume {
     )]
     group_protocol: Protocol,
 
-    /// Where to begin; a group where it has committed nothing. One of beginning, end, an offset, -N for N
-    /// before the end, or the first record that is not older than 2026-11-22T10:00:00Z, @1800000000000 (ms
-    /// since 1970) or -2h (two hours ago).
+    /// The start position; with --group, used only if no offset is committed. One of beginning, end, an offset, -N for
+    /// N records before the end, or a time: 2026-11-22T10:00:00Z, @1800000000000 (ms since 1970) or -2h (two hours
+    /// ago).
     #[arg(short = 'o', long, default_value = "beginning", value_name = "PLACE", value_parser = from, allow_hyphen_values = true)]
     from: From,
 
-    /// Stop at what is the end now; of a group, at the ends of what it has given us.
+    /// Exit at the current end of each assigned partition.
     #[arg(short, long)]
     exit: bool,
 
-    /// Stop after so many records.
+    /// Exit after this many records.
     #[arg(short = 'n', long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 
-    /// What to print before each value.
+    /// Columns to print before each value.
     #[arg(
         short,
         long,
@@ -78,21 +77,20 @@ pub(super) struct Consume {
     )]
     show: Vec<Column>,
 
-    /// What to print between key and value.
+    /// The text between key and value.
     #[arg(short = 'K', long, default_value = "\\t", value_name = "TEXT", value_parser = text::unescape)]
     key_separator: Bytes,
 
-    /// Print each record as this says: %t topic, %p partition, %o offset, %T timestamp in ms, %i the
-    /// same as date and time, %k key, %K its bytes, %s value, %S its bytes, %h headers; \n and the
-    /// like are understood.
+    /// Print each record from a template: %t topic, %p partition, %o offset, %T timestamp in ms, %i timestamp as date
+    /// and time, %k key, %K key length, %s value, %S value length, %h headers. Escapes such as \n work.
     #[arg(short, long, value_name = "TEMPLATE", conflicts_with_all = ["show", "key_separator"], value_parser = template)]
     format: Option<Template>,
 
-    /// What to print for a key or value that is null.
+    /// The text to print for a null key or value.
     #[arg(long, default_value = "", value_name = "TEXT", value_parser = text::unescape)]
     null: Bytes,
 
-    /// Whether records of open and aborted transactions are left out.
+    /// The isolation level; committed skips aborted records and stops at the last stable offset.
     #[arg(long, value_enum, default_value = "uncommitted")]
     isolation: Isolation,
 }

@@ -10,19 +10,18 @@ use millstream::sorted::SortedMap;
 use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
 
-/// Deletes groups without members; with --topic only what they have committed of topics that nobody of
-/// them consumes.
+/// Deletes inactive groups, or with --topic their offsets for topics that no member subscribes to.
 #[derive(Args)]
 pub(super) struct Delete {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Delete the offsets of this topic, or of some of its partitions, and not the group: orders,
-    /// orders:0,1,2. May stand several times.
+    /// Delete the offsets of this topic or some of its partitions instead of the group: orders, orders:0,1,2;
+    /// repeatable.
     #[arg(long = "topic", value_name = "TOPIC[:0,1]", value_parser = scope::parse)]
     topics: Vec<Scope>,
 
-    /// A group that does not exist is no error.
+    /// Ignore groups that do not exist.
     #[arg(long)]
     if_exists: bool,
 }

@@ -12,13 +12,13 @@ use clap::Args;
 use millstream::sorted::SortedMap;
 use serde_json::{Map, Value, json};
 
-/// Shows what groups have committed and how far they are behind, their members, or their state.
+/// Shows the committed offsets and lag of groups, their members, or their state.
 #[derive(Args)]
 pub(super) struct Describe {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Show offsets, lag and owners: what is shown if nothing else is asked for.
+    /// Show offsets, lag and assigned members (the default).
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
 
@@ -42,7 +42,7 @@ pub(super) struct Members {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// Show what each is assigned.
+    /// Show each member's assignment.
     #[arg(short, long)]
     verbose: bool,
 }

@@ -16,7 +16,7 @@ use super::output::{Out, list as numbers};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-/// Lists and describes groups, moves and deletes what they have committed.
+/// Lists, describes and deletes consumer groups, and resets their offsets.
 #[derive(Args)]
 pub(super) struct Groups {
     #[command(flatten)]
@@ -53,7 +53,7 @@ struct Chosen {
     #[arg(value_name = "GROUP", required_unless_present = "all_groups")]
     groups: Vec<String>,
 
-    /// All groups of consumers.
+    /// All consumer groups.
     #[arg(long, conflicts_with = "groups")]
     all_groups: bool,
 }

@@ -17,8 +17,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Moves what groups without members have committed. Shows what would be done, unless --execute is
-/// given.
+/// Resets the offsets of inactive groups. Without --execute it only shows the new offsets.
 #[derive(Args)]
 #[command(group(ArgGroup::new("to").required(true).args([
     "to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_datetime", "by_duration",
@@ -28,57 +27,57 @@ pub(super) struct Reset {
     #[command(flatten)]
     chosen: Chosen,
 
-    /// A topic, or some of its partitions: orders, orders:0,1,2. May stand several times.
+    /// A topic or some of its partitions: orders, orders:0,1,2; repeatable.
     #[arg(long = "topic", value_name = "TOPIC[:0,1]", value_parser = scope::parse, conflicts_with = "all_topics", required_unless_present_any = ["all_topics", "from_file"])]
     topics: Vec<Scope>,
 
-    /// All topics that a group has committed offsets of.
+    /// All topics for which the group has committed offsets.
     #[arg(long)]
     all_topics: bool,
 
-    /// To where the logs begin.
+    /// Reset to the log start offset.
     #[arg(long)]
     to_earliest: bool,
 
-    /// To where the logs end.
+    /// Reset to the log end offset.
     #[arg(long)]
     to_latest: bool,
 
-    /// To what is committed; where nothing is, to where the log ends.
+    /// Reset to the committed offset, or to the log end offset if there is none.
     #[arg(long)]
     to_current: bool,
 
-    /// To this offset, or the end of the log that is next to it.
+    /// Reset to this offset, or to the nearest valid one.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
 
-    /// By so many records on, or back, from what is committed.
+    /// Shift the committed offset by this many records, backwards if negative.
     #[arg(long, value_name = "[-]NUMBER", allow_hyphen_values = true)]
     shift_by: Option<i64>,
 
-    /// To the first record that is not older: 2026-11-22T10:00:00.000, UTC unless it ends with an offset
-    /// such as +01:00; or @1800000000000 (ms since 1970).
+    /// Reset to the first record at or after this time: 2026-11-22T10:00:00.000 (UTC unless it ends with an offset such
+    /// as +01:00) or @1800000000000 (ms since 1970).
     #[arg(long, value_name = "TIME", value_parser = datetime)]
     to_datetime: Option<Timestamp>,
 
-    /// To the first record that is not older than so long: P1DT2H30M, or 1d2h30m.
+    /// Reset to the first record within this duration before now: P1DT2H30M or 1d2h30m.
     #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     by_duration: Option<i64>,
 
-    /// To what a file says in lines of topic,partition,offset, or group,topic,partition,offset: what
-    /// --export writes.
+    /// Reset to the offsets in a CSV file with rows of topic,partition,offset or group,topic,partition,offset, as
+    /// written by --export.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["topics", "all_topics"])]
     from_file: Option<PathBuf>,
 
-    /// Only show what would be done: what happens without --execute.
+    /// Only show the new offsets (the default).
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
 
-    /// Do it.
+    /// Commit the new offsets.
     #[arg(long)]
     execute: bool,
 
-    /// Print lines that --from-file reads.
+    /// Print the offsets as CSV for --from-file.
     #[arg(long)]
     export: bool,
 }

@@ -21,20 +21,19 @@ use std::path::{Path, PathBuf};
 /// Shows batches, records, index entries, producer snapshots and checkpoints.
 #[derive(Args)]
 pub(super) struct Dump {
-    /// Files of a log, partitions' directories, or a whole log directory.
+    /// Log files, partition directories, or a whole log directory.
     #[arg(required = true)]
     path: Vec<PathBuf>,
 
-    /// The records too, with keys, values and headers.
+    /// Also print records, with their keys, values and headers.
     #[arg(short, long)]
     records: bool,
 
-    /// Only logs: no indexes, snapshots and checkpoints.
+    /// Print only segments, without indexes, snapshots and checkpoints.
     #[arg(long)]
     logs_only: bool,
 
-    /// Read records as those of the metadata log. Where the directory is called
-    /// __cluster_metadata-0 this is so anyhow.
+    /// Decode records as metadata records; implied in __cluster_metadata-0.
     #[arg(long)]
     metadata: bool,
 

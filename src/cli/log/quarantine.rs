@@ -36,7 +36,7 @@ enum Command {
         #[command(flatten)]
         selection: Selection,
 
-        /// Deletes them.
+        /// Delete the entries.
         #[arg(long)]
         execute: bool,
     },
@@ -52,7 +52,7 @@ struct Selection {
     #[arg(short, long)]
     topic: Option<String>,
 
-    /// JSON, for programs.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }

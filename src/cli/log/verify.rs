@@ -27,11 +27,11 @@ use std::path::{Path, PathBuf};
 /// Checks CRCs, offsets, indexes and checkpoints; exits with 1 if anything is wrong.
 #[derive(Args)]
 pub(super) struct Verify {
-    /// Segments (.log), partitions' directories, or a whole log directory.
+    /// Segments (.log), partition directories, or a whole log directory.
     #[arg(required = true)]
     path: Vec<PathBuf>,
 
-    /// Look at batches' headers and CRCs only, not at the records in them.
+    /// Check only batch headers and CRCs, not the records.
     #[arg(long)]
     shallow: bool,
 

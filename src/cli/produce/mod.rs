@@ -73,7 +73,7 @@ pub(super) fn record_of(line: &[u8], json: bool) -> Result<(), String> {
     syntax.record(line).map(|_| ())
 }
 
-/// Sends lines as records.
+/// Produces each line of the input as a record.
 #[derive(Args)]
 pub(super) struct Produce {
     #[command(flatten)]
@@ -85,21 +85,21 @@ pub(super) struct Produce {
     /// The file to read; standard input if not given.
     file: Option<PathBuf>,
 
-    /// What a line is: text, or a JSON object as `consume --json`, kcat -J, kaf, rpk and kafkactl
-    /// print it.
+    /// The input format: text, or one JSON object per line as printed by `consume --json`, kcat -J, kaf, rpk and
+    /// kafkactl.
     #[arg(long, value_enum, default_value = "text")]
     input: Input,
 
-    /// What ends a line; \n \t \0 \xNN and the like are understood. By default \n or \r\n.
-    /// With this option the bytes of the input are kept, a byte order mark too.
+    /// The record delimiter, by default \n or \r\n; escapes such as \t, \0 and \xNN work. With this option the input is
+    /// kept byte for byte, including a byte order mark.
     #[arg(short, long, value_name = "TEXT", value_parser = text::separator)]
     delimiter: Option<Bytes>,
 
-    /// The whole input is one record, byte for byte.
+    /// Send the whole input as one record, byte for byte.
     #[arg(long, conflicts_with = "delimiter")]
     whole: bool,
 
-    /// What separates key and value; a line without it has no key.
+    /// The text between key and value; a line without it has no key.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = text::separator)]
     key_separator: Option<Bytes>,
 
@@ -111,41 +111,40 @@ pub(super) struct Produce {
     #[arg(long)]
     headers: bool,
 
-    /// A header for all records; may stand several times.
+    /// A header for all records; repeatable.
     #[arg(short = 'H', long = "header", value_name = "name=value", value_parser = key_value)]
     header: Vec<(String, String)>,
 
-    /// A key or value that is this text is null; a record without a value deletes its key from a
+    /// Send a key or value that equals this text as null. A null value is a tombstone, which deletes its key from a
     /// compacted topic.
     #[arg(long, value_name = "TEXT", value_parser = text::unescape)]
     null: Option<Bytes>,
 
-    /// How batches are compressed.
+    /// The compression codec.
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     codec: CodecName,
 
-    /// Who must have a record before it counts: all replicas in sync, the leader (1), nobody (0).
+    /// The required acknowledgements: all in-sync replicas (all), the leader (1), or none (0).
     #[arg(long, value_enum, default_value = "all")]
     acks: AcksName,
 
-    /// The partition of all records, whatever their keys.
+    /// Send all records to this partition, regardless of their keys.
     #[arg(short, long, value_name = "NUMBER", conflicts_with = "partitioner")]
     partition: Option<i32>,
 
-    /// How a record's partition is chosen.
+    /// The partitioner.
     #[arg(long, value_enum, default_value = "murmur2")]
     partitioner: Partitioner,
 
-    /// Bytes of a batch before it is compressed.
+    /// The batch size before compression.
     #[arg(long, default_value = "524288", value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
     batch_bytes: u32,
 
-    /// A record sent again after a lost connection may then be there twice. Without --acks all this is
-    /// so anyhow.
+    /// Disable idempotence, so that retries may write duplicates; implied by --acks 1 and --acks 0.
     #[arg(long)]
     no_idempotence: bool,
 
-    /// Do not say at the end what was written.
+    /// Do not print the summary.
     #[arg(short, long)]
     quiet: bool,
 }

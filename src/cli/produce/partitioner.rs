@@ -7,15 +7,15 @@ use millstream_client::partitioner::murmur2;
 /// How a partition is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Partitioner {
-    /// As Java's producer: murmur2 of the key; without a key, one partition per batch.
+    /// Like the Java producer: murmur2 of the key; without a key, one partition per batch.
     Murmur2,
-    /// As librdkafka's default, consistent_random: CRC-32 of the key; without a key, at random.
+    /// Like librdkafka's default, consistent_random: CRC-32 of the key; without a key, a random partition.
     Crc32,
-    /// As kafka-go's Hash and sarama's default: FNV-1a of the key; without a key, in turn.
+    /// Like kafka-go's Hash and sarama's default: FNV-1a of the key; without a key, round-robin.
     Fnv1a,
-    /// In turn, whatever the key.
+    /// Each partition in turn, ignoring the key.
     RoundRobin,
-    /// One partition per batch, whatever the key.
+    /// One partition per batch, ignoring the key.
     Sticky,
 }
 

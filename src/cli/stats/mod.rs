@@ -29,45 +29,45 @@ use std::time::Duration;
 /// Kafka's type of a broker's configuration.
 const BROKER: i8 = 4;
 
-/// Shows what a broker does at the moment: rates, and how long requests and their stages take.
+/// Shows a broker's live throughput, and the latency of requests and their stages.
 #[derive(Args)]
 #[command(after_help = "Times are in milliseconds. The stages:\n\
     \x20 queue        from a request's arrival to its handler\n\
-    \x20 crc          one check of a record set (one in 32 is timed)\n\
-    \x20 append       one write of a partition\n\
-    \x20 acknowledge  from a batch's way to its log to its commit\n\
+    \x20 crc          validating one partition's batches (one in 32 is timed)\n\
+    \x20 append       one write to a partition's log\n\
+    \x20 acknowledge  from queuing a batch to committing it\n\
     \x20 fetch_wait   how long a fetch waits for records\n\
-    \x20 send         from an answer to its last byte in the socket\n\
-    \x20 throttle     for how long clients over their quota are held back\n\n\
-    UNSYNCED is what a power cut would take now: records that are acknowledged and that no\n\
-    fdatasync has covered. flush.messages and flush.ms of a topic bound it.")]
+    \x20 send         from a response being ready to its last byte in the socket\n\
+    \x20 throttle     how long clients over their quota are throttled\n\n\
+    UNSYNCED is what a power failure could lose now: acknowledged records that no\n\
+    fdatasync has covered. A topic's flush.messages and flush.ms limit it.")]
 pub(super) struct Stats {
     #[command(flatten)]
     connect: Connect,
 
-    /// Where the broker answers for its metrics. Without it the broker is asked for its
-    /// millstream.metrics.listener.
+    /// The broker's metrics address; by default its millstream.metrics.listener, which is reachable only from the
+    /// broker's machine unless it is changed.
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics_address)]
     at: Option<Address>,
 
-    /// Which broker, by its id. Without it the one at --bootstrap-server.
+    /// The broker id; by default the bootstrap server.
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     node: Option<i32>,
 
-    /// Seconds between two looks.
+    /// Seconds between samples.
     #[arg(short, long, default_value = "1", value_name = "SECONDS", value_parser = interval)]
     interval: Duration,
 
-    /// Ends after so many looks; without it, when it is interrupted.
+    /// Exit after COUNT samples; by default, run until interrupted.
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
 
-    /// Topics to show, the busiest first; JSON has all.
+    /// The number of topics to show, busiest first; JSON includes all.
     #[arg(long, default_value = "10", value_name = "COUNT")]
     topics: usize,
 
-    /// Also writes how long requests and their stages took to this file, as an HdrHistogram log: a
-    /// line for each look and tag, the tags being named like the rows, in nanoseconds.
+    /// Also write the latencies to this file as an HdrHistogram log, in nanoseconds, with one line per sample and tag.
+    /// Tags are named like the rows.
     #[arg(long, value_name = "FILE")]
     hdr: Option<PathBuf>,
 }

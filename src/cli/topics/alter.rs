@@ -13,18 +13,18 @@ use millstream::wire::{
 };
 use serde_json::{Value, json};
 
-/// Gives topics more partitions. Keys go elsewhere from then on.
+/// Adds partitions to topics, which can change the partition that a key maps to.
 #[derive(Args)]
 pub(super) struct Alter {
     /// The topics.
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
 
-    /// How many partitions each shall have in all.
+    /// The new total number of partitions.
     #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
 
-    /// Only check whether it could be done.
+    /// Validate the request without changing anything.
     #[arg(long)]
     validate_only: bool,
 }
@@ -79,7 +79,7 @@ impl Alter {
     }
 }
 
-/// Deletes the records before an offset: the log of each partition begins there from then on.
+/// Deletes the records before an offset, which becomes the log start offset.
 #[derive(Args)]
 pub(super) struct DeleteRecords {
     /// The topic.

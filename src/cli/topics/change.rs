@@ -18,27 +18,27 @@ pub(super) struct Create {
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
 
-    /// How many partitions; the broker's num.partitions if not given.
+    /// The number of partitions; by default num.partitions.
     #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
 
-    /// How many replicas of each; the broker's default.replication.factor if not given.
+    /// The replication factor; by default default.replication.factor.
     #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
 
-    /// The brokers of each partition, as Kafka writes it: 1:2,2:1 is two partitions of two replicas.
+    /// The replicas of each partition, in Kafka's format: 1:2,2:1 is two partitions with two replicas each.
     #[arg(long, value_name = "1:2,2:1", conflicts_with_all = ["partitions", "replication_factor"], value_parser = assignment)]
     replica_assignment: Option<Assignment>,
 
-    /// A property of the topic; may stand several times.
+    /// A topic property; repeatable.
     #[arg(short, long = "config", value_name = "key=value", value_parser = key_value)]
     configs: Vec<(String, String)>,
 
-    /// Only check whether they could be created.
+    /// Validate the request without creating anything.
     #[arg(long)]
     validate_only: bool,
 
-    /// A topic that exists is no error.
+    /// Ignore topics that already exist.
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -123,14 +123,14 @@ impl Create {
     }
 }
 
-/// Deletes topics with all that is in them.
+/// Deletes topics and their records.
 #[derive(Args)]
 pub(super) struct Delete {
     /// The topics.
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
 
-    /// A topic that does not exist is no error.
+    /// Ignore topics that do not exist.
     #[arg(long)]
     if_exists: bool,
 }

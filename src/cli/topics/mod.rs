@@ -10,7 +10,7 @@ use super::client::Connect;
 use super::failure::Failure;
 use clap::{Args, Subcommand};
 
-/// Lists, creates, describes, alters and deletes topics, tells their offsets and what becomes of old records.
+/// Lists, creates, describes, alters and deletes topics, and shows their offsets and retention.
 #[derive(Args)]
 pub(super) struct Topics {
     #[command(flatten)]

@@ -10,7 +10,7 @@ use millstream::sys::clock;
 use millstream::types::Timestamp;
 use serde_json::{Value, json};
 
-/// Tells where the partitions begin and end, or the offset of a time.
+/// Shows each partition's start and end offsets, or the offset for a timestamp.
 #[derive(Args)]
 pub(super) struct Offsets {
     /// The topics.
@@ -21,8 +21,8 @@ pub(super) struct Offsets {
     #[arg(short, long, value_name = "NUMBER", value_delimiter = ',')]
     partition: Vec<i32>,
 
-    /// The first record that is not older: 2026-11-22T10:00:00Z, @1800000000000 (ms since 1970), or
-    /// -2h for two hours ago; max-timestamp for the newest record.
+    /// Find the first record at or after this time: 2026-11-22T10:00:00Z, @1800000000000 (ms since 1970) or -2h (two
+    /// hours ago); max-timestamp finds the record with the largest timestamp.
     #[arg(long, value_name = "TIME", value_parser = moment, allow_hyphen_values = true)]
     at: Option<At>,
 }

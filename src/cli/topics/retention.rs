@@ -12,16 +12,16 @@ use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::{NodeId, Timestamp};
 use serde_json::{Value, json};
 
-/// Tells when old segments are deleted or what keeps them, how large topics become, and when the disk is full.
+/// Shows when old segments will be deleted, how large topics will become, and when the disk will be full.
 #[derive(Args)]
 #[command(
-    after_help = "NEXT is when the oldest segment goes, if records go on coming as they have. Or it stays:\n\
+    after_help = "NEXT is when the oldest segment will be deleted at the current produce rate. KEPT BY is what prevents that:\n\
     \x20 compaction         the topic is compacted, not deleted\n\
     \x20 open-transaction   the same, and compaction waits for the transaction that begins at that offset\n\
     \x20 future-record      a record has that timestamp (millstream.retention.clock=appends ignores it)\n\
     \x20 no-bound           neither retention.ms nor retention.bytes is set\n\
     \x20 policy             cleanup.policy is empty\n\n\
-    PER DAY is known when a record is ten minutes old, and so is WILL BE without retention.bytes."
+    PER DAY, and WILL BE without retention.bytes, are unknown until a record is ten minutes old."
 )]
 pub(super) struct Retention {
     /// The topics; all if none is named.
@@ -32,7 +32,7 @@ pub(super) struct Retention {
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics_address)]
     at: Option<Address>,
 
-    /// Only the replicas on this broker. Without it every partition, as its leader has it.
+    /// Only the replicas on this broker; by default each partition's leader replica.
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     node: Option<i32>,
 }

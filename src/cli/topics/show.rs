@@ -18,7 +18,7 @@ const SET_ON_TOPIC: i8 = 1;
 /// Lists the topics.
 #[derive(Args)]
 pub(super) struct List {
-    /// Leave out the topics in which Kafka keeps its own state.
+    /// Exclude internal topics such as __consumer_offsets.
     #[arg(long)]
     exclude_internal: bool,
 }
@@ -58,14 +58,14 @@ impl List {
     }
 }
 
-/// Shows topics with their partitions and what was configured on them.
+/// Shows topics with their configuration, and each partition's leader, replicas and ISR.
 #[derive(Args)]
 pub(super) struct Describe {
     /// The topics; all of them if none is named.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
 
-    /// Only partitions of which a replica is not in sync.
+    /// Only under-replicated partitions.
     #[arg(long)]
     under_replicated: bool,
 

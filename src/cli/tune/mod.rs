@@ -32,15 +32,17 @@ use millstream::config::{self, BrokerConfig, Machine as Cores};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// Checks this machine against tuning.md and says what to do; changes nothing without --apply.
+/// Checks this machine against the tuning guide and gives advice; changes nothing without --apply.
+///
+/// The guide is tuning.md, which the package installs in /usr/share/doc/millstream.
 #[derive(Args)]
 pub(super) struct Tune {
-    /// The broker's server.properties: its shards, buffers and directories are what is checked for.
+    /// Check for the shards, buffers and log directories of this server.properties.
     #[arg(long, value_name = "server.properties")]
     config: Option<PathBuf>,
 
-    /// Change what is a setting of the running kernel (sysctl, /sys), until the next start of the
-    /// machine; say old and new value of each, and what would make it last. Needs root.
+    /// Change kernel settings (sysctl, /sys) until the next boot, and print the old and new values and how to make them
+    /// permanent. Needs root.
     #[arg(long)]
     apply: bool,
 

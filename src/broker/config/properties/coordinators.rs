@@ -15,58 +15,57 @@ const ASSIGNORS: &[&str] = &[
 const ISOLATIONS: &[&str] = &["read_committed", "read_uncommitted"];
 
 const ON_SHARDS: &str = "each shard coordinates the groups of its partitions";
-const GATHERED: &str = "what comes while a batch is written joins the next one";
+const GATHERED: &str = "records that arrive during an append join the next batch";
 const BUFFERS: &str = "a batch of group records is written from memory of its own";
-const AT_ONCE: &str = "groups are assigned as soon as something changes";
-const STRETCHES: &str = "groups are loaded in stretches that hold nobody up";
+const STRETCHES: &str = "groups are loaded in small ranges of a fixed size";
 
 #[rustfmt::skip] // one property per two lines reads as a table
 pub(super) const TABLE: &[Property] = &[
     // -- groups
     list("group.coordinator.rebalance.protocols").default("classic,consumer,streams").one_of(PROTOCOLS)
-        .doc("The group protocols that are served."),
+        .doc("The enabled group protocols. Only classic and consumer are served; share and streams have no effect."),
     int("group.coordinator.threads").default("4").at_least(1).high().not_needed(ON_SHARDS)
         .doc("Kafka's threads that run group coordinators."),
     int("group.coordinator.append.linger.ms").default("-1").at_least(-1).not_needed(GATHERED)
-        .doc("How long a group coordinator gathers records before it writes them; -1 adapts."),
+        .doc("How long a group coordinator accumulates records before it appends them; -1 is adaptive."),
     int("group.coordinator.background.threads").default("2").at_least(1).high().not_needed(ON_SHARDS)
-        .doc("Kafka's threads for assignments and patterns of groups."),
+        .doc("Kafka's threads for computing assignments and resolving regular expressions."),
     int("group.coordinator.cached.buffer.max.bytes").default("1048588").at_least(524_288).cluster_wide().not_needed(BUFFERS)
-        .doc("The largest buffer that a group coordinator keeps to use again."),
-    int("group.consumer.assignment.interval.ms").default("1000").at_least(0).cluster_wide().later(AT_ONCE)
-        .doc("The least time between two assignments of a consumer group."),
+        .doc("The largest buffer that a group coordinator keeps for reuse."),
+    int("group.consumer.assignment.interval.ms").default("1000").at_least(0).cluster_wide()
+        .doc("The minimum time between two assignments of a consumer group. It applies only if set; by default there is no delay."),
     boolean("group.consumer.assignor.offload.enable").default("true").cluster_wide().internal().not_needed(ON_SHARDS)
         .doc("Whether consumer groups are assigned on a background thread."),
     list("group.consumer.assignors").default("uniform,range").one_of(ASSIGNORS)
         .doc("The assignors of consumer groups, the default first."),
     int("group.consumer.heartbeat.interval.ms").default("5000").at_least(1)
-        .doc("How often members of consumer groups are told to send a heartbeat."),
-    int("group.consumer.max.assignment.interval.ms").default("15000").at_least(0).later(AT_ONCE)
-        .doc("The longest assignment interval that a group may be given."),
+        .doc("The longest heartbeat interval given to members of consumer groups; it is shorter while there are few members."),
+    int("group.consumer.max.assignment.interval.ms").default("15000").at_least(0)
+        .doc("The upper bound of a group's consumer.assignment.interval.ms."),
     int("group.consumer.max.heartbeat.interval.ms").default("15000").at_least(1)
-        .doc("The longest heartbeat interval that a group may be given."),
+        .doc("The upper bound of a consumer group's heartbeat interval."),
     int("group.consumer.max.session.timeout.ms").default("60000").at_least(1)
-        .doc("The longest session that a group may be given."),
+        .doc("The upper bound of a consumer group's session timeout."),
     int("group.consumer.max.size").default("2147483647").at_least(1)
-        .doc("The most members of one consumer group."),
+        .doc("The maximum number of members of a consumer group."),
     string("group.consumer.migration.policy").default("bidirectional").check(Check::OneOfAnyCase(MIGRATIONS))
-        .doc("Whether groups may change between the classic and the consumer protocol."),
-    int("group.consumer.min.assignment.interval.ms").default("0").at_least(0).later(AT_ONCE)
-        .doc("The shortest assignment interval that a group may be given."),
+        .doc("Whether groups may migrate between the classic and the consumer protocol."),
+    int("group.consumer.min.assignment.interval.ms").default("0").at_least(0)
+        .doc("The lower bound of a group's consumer.assignment.interval.ms."),
     int("group.consumer.min.heartbeat.interval.ms").default("5000").at_least(1)
-        .doc("The shortest heartbeat interval that a group may be given."),
+        .doc("The lower bound of a consumer group's configured heartbeat interval."),
     int("group.consumer.min.session.timeout.ms").default("45000").at_least(1)
-        .doc("The shortest session that a group may be given."),
+        .doc("The lower bound of a consumer group's session timeout."),
     int("group.consumer.regex.refresh.interval.ms").default("600000").at_least(10_000).internal()
         .doc("How often subscriptions by pattern are looked over."),
     int("group.consumer.session.timeout.ms").default("45000").at_least(1)
-        .doc("How long a member of a consumer group may be silent."),
+        .doc("The session timeout of members of consumer groups."),
     int("offsets.commit.timeout.ms").default("5000").at_least(1).high()
-        .doc("How long a commit waits for its replicas."),
+        .doc("How long an offset commit waits for replication."),
     int("offsets.load.buffer.size").default("5242880").at_least(1).high().not_needed(STRETCHES)
         .doc("Bytes read at once when a coordinator loads committed offsets."),
     int("offsets.topic.compression.codec").default("0").between(0, 4).high()
-        .doc("The codec of the log of committed offsets, by Kafka's number."),
+        .doc("The compression codec of __consumer_offsets, by its numeric id."),
     // -- streams groups
     long("group.streams.acceptable.recovery.lag").default("10000").at_least(0).internal().later(STREAMS)
         .doc("How many records a client may have to catch up on and still get an active task."),
@@ -107,16 +106,16 @@ pub(super) const TABLE: &[Property] = &[
     list("group.streams.rack.aware.assignment.tags").default("").low().later(STREAMS)
         .doc("Tags of clients over which standby replicas are spread."),
     int("group.streams.session.timeout.ms").default("45000").at_least(1).later(STREAMS)
-        .doc("How long a member of a streams group may be silent."),
+        .doc("The session timeout of members of streams groups."),
     int("group.streams.task.offset.interval.ms").default("60000").at_least(1).internal().later(STREAMS)
         .doc("How often a client tells how far its warm-up tasks are."),
     class("group.streams.topology.description.plugin.class").later(STREAMS)
         .doc("The Java class that keeps descriptions of topologies."),
     // -- share groups
     boolean("errors.deadletterqueue.auto.create.topics.enable").default("false").cluster_wide().later(SHARE)
-        .doc("Whether the topic comes into being to which a share group writes what it cannot deliver."),
+        .doc("Whether the dead-letter topics of share groups are created automatically."),
     string("errors.deadletterqueue.topic.name.prefix").default("dlq.").cluster_wide().later(SHARE)
-        .doc("What the names of such topics begin with; empty for any name."),
+        .doc("The required prefix of dead-letter topics; empty allows any name."),
     int("group.share.assignment.interval.ms").default("1000").at_least(0).cluster_wide().later(SHARE)
         .doc("The least time between two assignments of a share group."),
     boolean("group.share.assignor.offload.enable").default("true").cluster_wide().internal().later(SHARE)
@@ -124,7 +123,7 @@ pub(super) const TABLE: &[Property] = &[
     list("group.share.assignors").default("simple").later(SHARE)
         .doc("The assignor of share groups."),
     int("group.share.delivery.count.limit").default("5").between(2, 10).later(SHARE)
-        .doc("How often a record is tried before it is given up."),
+        .doc("The maximum number of delivery attempts for a record."),
     string("group.share.dlq.manager.class.name").default("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager").internal().later(SHARE)
         .doc("The Java class that writes what share groups cannot deliver."),
     int("group.share.heartbeat.interval.ms").default("5000").at_least(1).later(SHARE)
@@ -166,7 +165,7 @@ pub(super) const TABLE: &[Property] = &[
     int("group.share.record.lock.duration.ms").default("30000").between(1000, 3_600_000).later(SHARE)
         .doc("How long a record is locked for the member that fetched it."),
     int("group.share.session.timeout.ms").default("45000").at_least(1).later(SHARE)
-        .doc("How long a member of a share group may be silent."),
+        .doc("The session timeout of members of share groups."),
     int("share.coordinator.append.linger.ms").default("-1").at_least(-1).later(SHARE)
         .doc("How long the share coordinator gathers records before it writes them; -1 adapts."),
     int("share.coordinator.cached.buffer.max.bytes").default("1048588").at_least(524_288).cluster_wide().later(SHARE)
@@ -188,35 +187,35 @@ pub(super) const TABLE: &[Property] = &[
     int("share.coordinator.write.timeout.ms").default("5000").at_least(1).high().later(SHARE)
         .doc("How long the share coordinator waits for its records' replicas."),
     int("share.fetch.purgatory.purge.interval.requests").default("1000").later(SHARE)
-        .doc("After how many requests Kafka tidies its waiting share fetches."),
+        .doc("The purge interval of Kafka's share fetch purgatory."),
     // -- transactions
     int("add.partitions.to.txn.retry.backoff.max.ms").default("100").at_least(0).high()
-        .doc("The longest pause before a partition's part in a transaction is verified again."),
+        .doc("How long a leader keeps retrying to add a partition to a transaction."),
     int("add.partitions.to.txn.retry.backoff.ms").default("20").at_least(1).high()
-        .doc("The first pause before a partition's part in a transaction is verified again."),
+        .doc("The backoff between a leader's attempts to add a partition to a transaction."),
     int("producer.id.expiration.check.interval.ms").default("600000").at_least(1).low().internal()
         .doc("How often idle producers are looked for."),
     int("transaction.abort.timed.out.transaction.cleanup.interval.ms").default("10000").at_least(1).low()
-        .doc("How often transactions that took too long are looked for."),
+        .doc("How often timed-out transactions are aborted."),
     int("transaction.remove.expired.transaction.cleanup.interval.ms").default("3600000").at_least(1).low()
-        .doc("How often idle transactional ids are looked for."),
+        .doc("How often expired transactional ids are removed."),
     int("transaction.state.log.load.buffer.size").default("5242880").at_least(1).high().not_needed("the transaction log is loaded in ranges of a fixed size")
         .doc("Bytes read at once when a coordinator loads transactions."),
     boolean("transaction.two.phase.commit.enable").default("false").low().later(TWO_PHASE)
-        .doc("Whether transactions may be prepared by an outside coordinator."),
+        .doc("Whether producers may use two-phase commit with an external coordinator."),
     // -- a group's own
-    int("consumer.assignment.interval.ms").default("1000").at_least(0).group("group.consumer.assignment.interval.ms").later(AT_ONCE)
-        .doc("The least time between two assignments of this consumer group."),
+    int("consumer.assignment.interval.ms").default("1000").at_least(0).group("group.consumer.assignment.interval.ms")
+        .doc("The minimum time between two assignments of this consumer group. It applies only if set here or on the broker."),
     boolean("consumer.assignor.offload.enable").default("true").group("group.consumer.assignor.offload.enable").internal().not_needed(ON_SHARDS)
         .doc("Whether this consumer group is assigned on a background thread."),
     int("consumer.heartbeat.interval.ms").default("5000").at_least(1).group("group.consumer.heartbeat.interval.ms")
-        .doc("How often members of this consumer group are told to send a heartbeat."),
+        .doc("The longest heartbeat interval given to members of this consumer group."),
     int("consumer.session.timeout.ms").default("45000").at_least(1).group("group.consumer.session.timeout.ms")
-        .doc("How long a member of this consumer group may be silent."),
+        .doc("The session timeout of members of this consumer group."),
     boolean("errors.deadletterqueue.copy.record.enable").default("false").group("").later(SHARE)
-        .doc("Whether what this share group cannot deliver is copied with key and value."),
+        .doc("Whether dead-letter records include the original key and value."),
     string("errors.deadletterqueue.topic.name").default("").group("").later(SHARE)
-        .doc("The topic to which this share group writes what it cannot deliver; empty for none."),
+        .doc("The dead-letter topic of this share group; empty for none."),
     int("share.assignment.interval.ms").default("1000").at_least(0).group("group.share.assignment.interval.ms").later(SHARE)
         .doc("The least time between two assignments of this share group."),
     boolean("share.assignor.offload.enable").default("true").group("group.share.assignor.offload.enable").internal().later(SHARE)
@@ -224,7 +223,7 @@ pub(super) const TABLE: &[Property] = &[
     string("share.auto.offset.reset").default("latest").check(Check::OffsetReset).group("").later(SHARE)
         .doc("Where this share group begins: latest, earliest or by_duration:PnDTnHnMn.nS."),
     int("share.delivery.count.limit").default("5").at_least(2).group("group.share.delivery.count.limit").later(SHARE)
-        .doc("How often a record is tried in this share group before it is given up."),
+        .doc("The maximum number of delivery attempts for a record in this share group."),
     int("share.heartbeat.interval.ms").default("5000").at_least(1).group("group.share.heartbeat.interval.ms").later(SHARE)
         .doc("How often members of this share group are told to send a heartbeat."),
     string("share.isolation.level").default("read_uncommitted").one_of(ISOLATIONS).group("").later(SHARE)
@@ -236,7 +235,7 @@ pub(super) const TABLE: &[Property] = &[
     boolean("share.renew.acknowledge.enable").default("true").group("").later(SHARE)
         .doc("Whether members of this share group may renew their locks."),
     int("share.session.timeout.ms").default("45000").at_least(1).group("group.share.session.timeout.ms").later(SHARE)
-        .doc("How long a member of this share group may be silent."),
+        .doc("The session timeout of members of this share group."),
     long("streams.acceptable.recovery.lag").default("10000").at_least(0).group("group.streams.acceptable.recovery.lag").internal().later(STREAMS)
         .doc("How many records a client of this streams group may have to catch up on and still get an active task."),
     int("streams.assignment.interval.ms").default("1000").at_least(0).group("group.streams.assignment.interval.ms").later(STREAMS)
@@ -256,7 +255,7 @@ pub(super) const TABLE: &[Property] = &[
     list("streams.rack.aware.assignment.tags").default("").low().group("group.streams.rack.aware.assignment.tags").later(STREAMS)
         .doc("Tags of clients over which standby replicas of this streams group are spread."),
     int("streams.session.timeout.ms").default("45000").at_least(1).group("group.streams.session.timeout.ms").later(STREAMS)
-        .doc("How long a member of this streams group may be silent."),
+        .doc("The session timeout of members of this streams group."),
     int("streams.task.offset.interval.ms").default("60000").at_least(1).group("group.streams.task.offset.interval.ms").internal().later(STREAMS)
         .doc("How often a client of this streams group tells how far its warm-up tasks are."),
     // -- a client metrics subscription's own
@@ -265,7 +264,7 @@ pub(super) const TABLE: &[Property] = &[
     list("match").default("").client_metrics().later(METRICS)
         .doc("Which clients, as selector=expression, ...; empty for all."),
     list("metrics").default("").client_metrics().later(METRICS)
-        .doc("Which metrics, by the beginnings of their names; * for all, empty for none."),
+        .doc("The prefixes of the subscribed metric names; * for all, empty for none."),
     int("telemetry.max.bytes").default("1048576").at_least(1).low().later(METRICS)
         .doc("The largest push of metrics, compressed."),
 ];

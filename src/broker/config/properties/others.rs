@@ -18,11 +18,11 @@ pub(super) const TABLE: &[Property] = &[
     int("num.replica.alter.log.dirs.threads").high().not_needed("each shard copies one replica at a time")
         .doc("Threads that move replicas between log directories."),
     boolean("follower.fetch.last.tiered.offset.enable").default("false").cluster_wide().later(TIERED)
-        .doc("Whether an empty follower begins behind what is in tiered storage."),
+        .doc("Whether an empty follower starts after the last tiered offset."),
     int("replica.fetch.backoff.ms").default("1000").at_least(0)
-        .doc("How long a follower pauses after an error."),
+        .doc("A follower's backoff after a fetch error."),
     string("replica.selector.class")
-        .doc("With org.apache.kafka.common.replica.RackAwareReplicaSelector consumers read the replicas in their own rack."),
+        .doc("With org.apache.kafka.common.replica.RackAwareReplicaSelector, consumers fetch from a replica in their client.rack."),
     int("replica.socket.receive.buffer.bytes").default("65536").high().not_needed("the kernel sizes it")
         .doc("SO_RCVBUF of a follower's connection."),
     long("socket.connection.setup.timeout.max.ms").default("30000").not_needed("each attempt may take socket.connection.setup.timeout.ms")
@@ -33,22 +33,22 @@ pub(super) const TABLE: &[Property] = &[
         .doc("How often leaders out of sync are elected where that is allowed."),
     // -- quotas
     int("alter.log.dirs.replication.quota.window.num").default("11").at_least(1).low().later(QUOTAS)
-        .doc("Windows that are remembered of moves between log directories."),
+        .doc("The number of samples kept for the throttle of moves between log directories."),
     int("alter.log.dirs.replication.quota.window.size.seconds").default("1").at_least(1).low().later(QUOTAS)
-        .doc("The length of each."),
+        .doc("The length of a sample for the throttle of moves between log directories."),
     class("client.quota.callback.class").low().later(PLUGINS)
         .doc("The Java class that decides quotas."),
     int("controller.quota.window.num").default("11").at_least(1).low()
-        .doc("Windows that are remembered of changes of the cluster."),
+        .doc("The number of samples kept for controller mutation quotas."),
     int("controller.quota.window.size.seconds").default("1").at_least(1).low()
-        .doc("The length of each."),
+        .doc("The length of a sample for controller mutation quotas."),
     int("replication.quota.window.num").default("11").at_least(1).low()
-        .doc("Samples by which the rates of throttled replicas are measured, the newest one included."),
+        .doc("The number of samples kept for replication throttles."),
     int("replication.quota.window.size.seconds").default("1").at_least(1).low()
-        .doc("The length of each of these samples."),
+        .doc("The length of a sample for replication throttles."),
     // -- metrics and plug-ins
     list("config.providers").default("").low().cluster_wide()
-        .doc("Names of what fills in ${name:path:key} in values; config.providers.NAME.class is Kafka's EnvVar-, File- or DirectoryConfigProvider."),
+        .doc("The providers that resolve ${name:path:key} in values; config.providers.NAME.class is Kafka's EnvVar-, File- or DirectoryConfigProvider."),
     long("controller.performance.always.log.threshold.ms").default("2000").at_least(0).internal().later(METRICS)
         .doc("The time from which a slow event of the controller is logged."),
     long("controller.performance.sample.period.ms").default("60000").at_least(100).internal().later(METRICS)
@@ -67,9 +67,9 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The length of a sample."),
     // -- the metadata log, starts
     int("controller.quorum.fetch.max.bytes").default("1048576").at_least(1).low()
-        .doc("The most that a voter fetches of the metadata log at once."),
+        .doc("The maximum size of a broker's fetch from the metadata log."),
     int("controller.quorum.fetch.snapshot.max.bytes").default("1048576").at_least(1).low()
-        .doc("The most that a voter fetches of a snapshot at once."),
+        .doc("The maximum size of a broker's fetch from a metadata snapshot."),
     long("internal.metadata.delete.delay.millis").default("60000").low().internal().not_needed(INTERNAL)
         .doc("How long deleted files of the metadata log stay."),
     int("internal.metadata.log.segment.bytes").low().internal().not_needed(INTERNAL)
@@ -98,17 +98,17 @@ pub(super) const TABLE: &[Property] = &[
     long("remote.log.manager.copy.max.bytes.per.second").default(LONGEST).at_least(1).cluster_wide().later(TIERED)
         .doc("The most that is copied to tiered storage in a second."),
     int("remote.log.manager.copy.quota.window.num").default("11").at_least(1).later(TIERED)
-        .doc("Windows that are remembered of copying."),
+        .doc("The number of samples kept for the copy quota."),
     int("remote.log.manager.copy.quota.window.size.seconds").default("1").at_least(1).later(TIERED)
-        .doc("The length of each."),
+        .doc("The length of a sample for the copy quota."),
     int("remote.log.manager.expiration.thread.pool.size").default("10").at_least(1).cluster_wide().later(TIERED)
         .doc("Threads that delete expired tiered segments."),
     long("remote.log.manager.fetch.max.bytes.per.second").default(LONGEST).at_least(1).cluster_wide().later(TIERED)
         .doc("The most that is fetched from tiered storage in a second."),
     int("remote.log.manager.fetch.quota.window.num").default("11").at_least(1).later(TIERED)
-        .doc("Windows that are remembered of fetching."),
+        .doc("The number of samples kept for the remote fetch quota."),
     int("remote.log.manager.fetch.quota.window.size.seconds").default("1").at_least(1).later(TIERED)
-        .doc("The length of each."),
+        .doc("The length of a sample for the remote fetch quota."),
     int("remote.log.manager.follower.thread.pool.size").default("2").at_least(1).cluster_wide().later(TIERED)
         .doc("Threads for tiered partitions that this broker follows."),
     long("remote.log.manager.task.interval.ms").default("30000").at_least(1).low().later(TIERED)
@@ -126,11 +126,11 @@ pub(super) const TABLE: &[Property] = &[
     string("remote.log.metadata.manager.class.name").default("org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager").later(TIERED)
         .doc("The Java class that keeps track of tiered segments."),
     string("remote.log.metadata.manager.class.path").later(TIERED)
-        .doc("Where that class is found."),
+        .doc("The class path of the remote log metadata manager."),
     string("remote.log.metadata.manager.impl.prefix").default("rlmm.config.").later(TIERED)
-        .doc("What that class's own properties begin with."),
+        .doc("The prefix of the remote log metadata manager's properties."),
     string("remote.log.metadata.manager.listener.name").later(TIERED)
-        .doc("The listener over which that class reaches the cluster."),
+        .doc("The listener that the remote log metadata manager connects to."),
     int("remote.log.reader.max.pending.tasks").default("100").at_least(1).later(TIERED)
         .doc("Reads of tiered storage that may wait."),
     int("remote.log.reader.threads").default("10").at_least(1).cluster_wide().later(TIERED)
@@ -138,9 +138,9 @@ pub(super) const TABLE: &[Property] = &[
     string("remote.log.storage.manager.class.name").later(TIERED)
         .doc("The Java class that stores tiered segments."),
     string("remote.log.storage.manager.class.path").later(TIERED)
-        .doc("Where that class is found."),
+        .doc("The class path of the remote storage manager."),
     string("remote.log.storage.manager.impl.prefix").default("rsm.config.").later(TIERED)
-        .doc("What that class's own properties begin with."),
+        .doc("The prefix of the remote storage manager's properties."),
     boolean("remote.log.storage.system.enable").default("false").later(TIERED)
         .doc("Whether there is tiered storage; true has no effect."),
 ];

@@ -16,17 +16,17 @@ pub(super) const TABLE: &[Property] = &[
     boolean("ssl.allow.san.changes").default("false").low()
         .doc("Whether a new certificate may have other subject alternative names."),
     list("ssl.cipher.suites").default("").per_broker()
-        .doc("The cipher suites to offer; empty leaves it to the library."),
+        .doc("The enabled cipher suites, by their Java names; empty for the defaults."),
     string("ssl.client.auth").default("none").one_of(&["required", "requested", "none"]).per_broker()
-        .doc("Whether clients must, may or need not show a certificate."),
+        .doc("Whether client certificates are required, requested or not used (mutual TLS)."),
     list("ssl.enabled.protocols").default("TLSv1.2,TLSv1.3").per_broker()
         .doc("The versions of TLS to accept."),
     string("ssl.endpoint.identification.algorithm").default("https").low().per_broker()
-        .doc("How a server's name is held against its certificate; empty does not."),
+        .doc("https verifies a server's host name against its certificate; empty disables the check."),
     class("ssl.engine.factory.class").low().per_broker()
-        .doc("The Java class that makes TLS engines."),
+        .doc("Kafka's SSL engine factory; a custom class is refused."),
     password("ssl.key.password").per_broker()
-        .doc("What the private key is encrypted with."),
+        .doc("The password of the private key."),
     string("ssl.keymanager.algorithm").default("SunX509").per_broker().not_needed(OPENSSL)
         .doc("Java's algorithm to choose a key."),
     password("ssl.keystore.certificate.chain").per_broker()
@@ -34,13 +34,13 @@ pub(super) const TABLE: &[Property] = &[
     password("ssl.keystore.key").per_broker()
         .doc("The private key as PEM."),
     string("ssl.keystore.location").per_broker()
-        .doc("The file with private key and certificate."),
+        .doc("The key store with the private key and its certificates."),
     password("ssl.keystore.password").per_broker()
-        .doc("What that file is encrypted with."),
+        .doc("The password of the key store."),
     string("ssl.keystore.type").default("JKS").per_broker()
-        .doc("The format of that file: JKS, PKCS12, PEM."),
+        .doc("The key store format: JKS, PKCS12 or PEM. It is detected from the content."),
     string("ssl.principal.mapping.rules").default("DEFAULT").low()
-        .doc("How a distinguished name becomes a user's name."),
+        .doc("The rules that map a certificate's distinguished name to a principal."),
     string("ssl.protocol").default("TLSv1.3").per_broker()
         .doc("The protocol that a TLS context is made for."),
     string("ssl.provider").per_broker().later(SECURITY)
@@ -48,15 +48,15 @@ pub(super) const TABLE: &[Property] = &[
     string("ssl.secure.random.implementation").low().per_broker().not_needed(OPENSSL)
         .doc("Java's source of randomness for TLS."),
     string("ssl.trustmanager.algorithm").default("PKIX").per_broker().not_needed(OPENSSL)
-        .doc("Java's algorithm to judge a certificate."),
+        .doc("Java's algorithm for validating certificates."),
     password("ssl.truststore.certificates").per_broker()
         .doc("The trusted certificates as PEM."),
     string("ssl.truststore.location").per_broker()
-        .doc("The file with trusted certificates."),
+        .doc("The trust store with the trusted certificates."),
     password("ssl.truststore.password").per_broker()
-        .doc("What guards that file."),
+        .doc("The password of the trust store."),
     string("ssl.truststore.type").default("JKS").per_broker()
-        .doc("The format of that file: JKS, PKCS12, PEM."),
+        .doc("The trust store format: JKS, PKCS12 or PEM. It is detected from the content."),
     long("millstream.ssl.key.update.records").default("8388608").at_least(1).internal()
         .doc("Millstream: the TLS 1.3 records sent under one key. RFC 8446 allows AES-GCM about 24 million."),
     int("millstream.login.timeout.ms").default("30000").at_least(1).low()
@@ -69,11 +69,11 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Millstream: the password that the metrics listener demands by HTTP Basic authentication."),
     // -- SASL
     class("sasl.client.callback.handler.class")
-        .doc("The Java class that answers a SASL client's questions."),
+        .doc("Kafka's SASL client callback handler; a custom class is refused."),
     list("sasl.enabled.mechanisms").default("GSSAPI").per_broker()
-        .doc("The SASL mechanisms that clients may use."),
+        .doc("The enabled SASL mechanisms: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. The default, GSSAPI, is not supported."),
     password("sasl.jaas.config").per_broker()
-        .doc("The login of a listener and mechanism, as a line of Java's JAAS."),
+        .doc("The JAAS login module of a listener and mechanism, set as listener.name.NAME.MECHANISM.sasl.jaas.config."),
     string("sasl.kerberos.kinit.cmd").default("/usr/bin/kinit").per_broker().later(SECURITY)
         .doc("The program that renews Kerberos tickets."),
     long("sasl.kerberos.min.time.before.relogin").default("60000").per_broker().later(SECURITY)
@@ -83,17 +83,17 @@ pub(super) const TABLE: &[Property] = &[
     string("sasl.kerberos.service.name").per_broker().later(SECURITY)
         .doc("The Kerberos name that brokers run under."),
     double("sasl.kerberos.ticket.renew.jitter").default("0.05").per_broker().later(SECURITY)
-        .doc("The share of chance in the time of a ticket's renewal."),
+        .doc("The random jitter of a ticket's renewal time."),
     double("sasl.kerberos.ticket.renew.window.factor").default("0.8").per_broker().later(SECURITY)
         .doc("The share of a ticket's life after which it is renewed."),
     class("sasl.login.callback.handler.class")
-        .doc("The Java class that answers a login's questions."),
+        .doc("Kafka's SASL login callback handler; a custom class is refused."),
     class("sasl.login.class")
-        .doc("The Java class that logs in."),
+        .doc("Kafka's SASL login class; a custom class is refused."),
     int("sasl.login.connect.timeout.ms").low()
-        .doc("How long connecting to an identity provider may take."),
+        .doc("The timeout for connecting to the identity provider."),
     int("sasl.login.read.timeout.ms").low()
-        .doc("How long an identity provider's answer may take."),
+        .doc("The timeout for the identity provider's response."),
     short("sasl.login.refresh.buffer.seconds").default("300").per_broker().later(SECURITY)
         .doc("The time that a token must still have when it is refreshed."),
     short("sasl.login.refresh.min.period.seconds").default("60").per_broker().later(SECURITY)
@@ -101,24 +101,24 @@ pub(super) const TABLE: &[Property] = &[
     double("sasl.login.refresh.window.factor").default("0.8").per_broker()
         .doc("The share of a token's life after which it is refreshed."),
     double("sasl.login.refresh.window.jitter").default("0.05").per_broker().later(SECURITY)
-        .doc("The share of chance in the time of a token's refresh."),
+        .doc("The random jitter of a token's refresh time."),
     long("sasl.login.retry.backoff.max.ms").default("10000").low()
-        .doc("The longest pause between logins."),
+        .doc("The maximum backoff between login attempts."),
     long("sasl.login.retry.backoff.ms").default("100").low()
-        .doc("The first pause between logins."),
+        .doc("The initial backoff between login attempts."),
     string("sasl.mechanism.controller.protocol").default("GSSAPI").high()
-        .doc("The SASL mechanism towards controllers."),
+        .doc("The SASL mechanism for connections to controllers."),
     string("sasl.mechanism.inter.broker.protocol").default("GSSAPI").per_broker()
         .doc("The SASL mechanism between brokers."),
     class("sasl.server.callback.handler.class")
-        .doc("The Java class that answers a SASL server's questions."),
+        .doc("Kafka's SASL server callback handler; a custom class is refused."),
     int("sasl.server.max.receive.size").default("524288")
         .doc("The largest message before a client is authenticated, in bytes."),
     // -- OAuth
     boolean("sasl.oauthbearer.allow.unverified.audience").default("false")
-        .doc("Whether tokens are taken without sasl.oauthbearer.expected.audience."),
+        .doc("Whether tokens are accepted without sasl.oauthbearer.expected.audience."),
     boolean("sasl.oauthbearer.allow.unverified.issuer").default("false")
-        .doc("Whether tokens are taken without sasl.oauthbearer.expected.issuer."),
+        .doc("Whether tokens are accepted without sasl.oauthbearer.expected.issuer."),
     string("sasl.oauthbearer.assertion.algorithm").default("RS256").check(Check::OneOfAnyCase(ALGORITHMS)).later(SECURITY)
         .doc("The signature of a JWT assertion."),
     string("sasl.oauthbearer.assertion.claim.aud").later(SECURITY)
@@ -138,7 +138,7 @@ pub(super) const TABLE: &[Property] = &[
     string("sasl.oauthbearer.assertion.private.key.file").later(SECURITY)
         .doc("The file with the key that signs JWT assertions."),
     password("sasl.oauthbearer.assertion.private.key.passphrase").later(SECURITY)
-        .doc("What that key is encrypted with."),
+        .doc("The passphrase of the key that signs JWT assertions."),
     string("sasl.oauthbearer.assertion.template.file").later(SECURITY)
         .doc("The file with headers and claims of JWT assertions."),
     string("sasl.oauthbearer.client.credentials.client.id")
@@ -146,23 +146,23 @@ pub(super) const TABLE: &[Property] = &[
     password("sasl.oauthbearer.client.credentials.client.secret")
         .doc("The client's secret at the identity provider."),
     int("sasl.oauthbearer.clock.skew.seconds").default("30").low()
-        .doc("How far the identity provider's clock may differ."),
+        .doc("The allowed clock skew between the broker and the identity provider."),
     list("sasl.oauthbearer.expected.audience").default("").high()
-        .doc("The audiences of which a token must have one."),
+        .doc("The accepted audiences; a token must name one of them."),
     string("sasl.oauthbearer.expected.issuer").high()
-        .doc("Who must have issued a token."),
+        .doc("The required issuer of a token."),
     long("sasl.oauthbearer.jwks.endpoint.refresh.ms").default("3600000").low()
         .doc("How often the identity provider's keys are fetched."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms").default("10000").low()
-        .doc("The longest pause between attempts to fetch keys."),
+        .doc("The maximum backoff between attempts to fetch the JWKS."),
     long("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms").default("100").low()
-        .doc("The first pause between attempts to fetch keys."),
+        .doc("The initial backoff between attempts to fetch the JWKS."),
     string("sasl.oauthbearer.jwks.endpoint.url")
-        .doc("Where the identity provider's keys are."),
+        .doc("The URL of the identity provider's public keys (JWKS)."),
     class("sasl.oauthbearer.jwt.retriever.class").default("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever")
-        .doc("The Java class that fetches tokens."),
+        .doc("Kafka's JWT retriever; a custom class is refused."),
     class("sasl.oauthbearer.jwt.validator.class").default("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator")
-        .doc("The Java class that judges tokens."),
+        .doc("Kafka's JWT validator; a custom class is refused."),
     string("sasl.oauthbearer.scope")
         .doc("The scope asked of the identity provider."),
     string("sasl.oauthbearer.scope.claim.name").default("scope").low()
@@ -170,24 +170,24 @@ pub(super) const TABLE: &[Property] = &[
     string("sasl.oauthbearer.sub.claim.name").default("sub").low()
         .doc("The claim that holds a token's user."),
     string("sasl.oauthbearer.token.endpoint.url")
-        .doc("Where tokens are asked for."),
+        .doc("The URL of the identity provider's token endpoint."),
     // -- tokens, principals, connections
     long("connections.max.reauth.ms").default("0")
-        .doc("How long a SASL session lasts before the client must authenticate again; 0 for ever."),
+        .doc("How long a SASL session lasts before the client must re-authenticate; 0 for no limit."),
     int("connection.failed.authentication.delay.ms").default("100").at_least(0).low()
         .doc("How long a connection stays open after a failed authentication."),
     long("delegation.token.expiry.check.interval.ms").default("3600000").at_least(1).low()
-        .doc("How often expired delegation tokens are looked for."),
+        .doc("How often expired delegation tokens are removed."),
     long("delegation.token.expiry.time.ms").default("86400000").at_least(1)
         .doc("How long a delegation token is valid unless it is renewed."),
     long("delegation.token.max.lifetime.ms").default("604800000").at_least(1)
-        .doc("The longest that a delegation token can be renewed to."),
+        .doc("The maximum lifetime of a delegation token, including renewals."),
     password("delegation.token.secret.key")
-        .doc("What delegation tokens are signed with."),
+        .doc("The secret key that signs delegation tokens; it must be the same on every node."),
     list("early.start.listeners").high().later(SECURITY)
         .doc("The listeners that open before authorization is ready."),
     class("principal.builder.class").default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()
-        .doc("The Java class that names a connection's user."),
+        .doc("Kafka's principal builder; a custom class is refused."),
     string("security.providers").low().later(SECURITY)
         .doc("Java classes that make security providers."),
 ];

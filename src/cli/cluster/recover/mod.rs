@@ -23,14 +23,14 @@ pub(super) struct Recover {
     #[arg(value_name = "server.properties")]
     file: Option<PathBuf>,
 
-    /// A property that overrides the file's, as for serve; may be repeated.
+    /// Override a property from the file, as for serve; repeatable.
     #[arg(long = "override", value_name = "key=value", value_parser = key_value)]
     overrides: Vec<(String, String)>,
 
     #[command(flatten)]
     servers: NamedServers,
 
-    /// A log directory of a stopped broker, or a current copy of it; may be repeated.
+    /// A log directory of a stopped broker, or a current copy of it; repeatable.
     #[arg(long = "directory", value_name = "PATH")]
     directories: Vec<PathBuf>,
 
