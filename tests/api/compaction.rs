@@ -4,6 +4,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
 use crate::members::{HASTY, all_loaded, commit_request, find, offsets, the_error, until};
+use crate::metrics::ask;
 use crate::records::{builder, now_ms};
 use millstream::batch::{self, Codec, HEADER_BYTES, Header};
 use millstream::types::Timestamp;
@@ -261,6 +262,73 @@ fn what_is_not_to_be_compacted_is_left_alone() {
     );
     assert_eq!(log_bytes(&broker.partition(&young, 0)), before);
     assert_eq!(cleaned(&directory, "young"), None);
+    broker.stop();
+}
+
+/// Whether `/metrics` has the topic's partition as the only uncleanable one.
+fn is_uncleanable(broker: &Broker, topic: &str) -> bool {
+    let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
+    let page = ask(broker.metrics_port(), request);
+    let series =
+        format!("millstream_partition_uncleanable{{topic=\"{topic}\",partition=\"0\"}} 1\n");
+    page.contains(&series) && page.contains("millstream_uncleanable_partitions 1\n")
+}
+
+const EAGERLY_COMPACTED: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("internal.segment.bytes", "1000"),
+    ("min.cleanable.dirty.ratio", "0"),
+];
+
+#[test]
+fn an_offset_delta_outside_its_batch_does_not_stop_compaction() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1", EAGER]);
+    let topic = broker.topic_with("t", 1, &EAGERLY_COMPACTED);
+    let mut client = broker.client();
+    let keyed = || {
+        let mut builder = builder();
+        builder.push(Timestamp(now_ms()), Some(b"k"), Some(&[0; 50]), &[]);
+        builder.finish()
+    };
+    assert!(!is_uncleanable(&broker, "t"));
+    let valid = keyed();
+    let record = batch::records(&valid[HEADER_BYTES..]).next();
+    let outside = batch::Record {
+        offset_delta: 5,
+        ..record.unwrap().unwrap()
+    };
+    // Apache Kafka accepts it too.
+    let header = Header::read(&valid).unwrap();
+    client.append(&topic, 0, batch::thin(&header, &[outside], None));
+    for _ in 0..100 {
+        client.append(&topic, 0, keyed());
+    }
+    let partition = broker.partition(&topic, 0);
+    until(|| log_bytes(&partition), |bytes| *bytes < 2_000);
+    until(|| is_uncleanable(&broker, "t"), |is| *is);
+    assert!(
+        broker
+            .said()
+            .contains("the batch at offset 0 is not compacted")
+    );
+    broker.stop();
+}
+
+#[test]
+fn a_damaged_segment_makes_its_partition_uncleanable() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1", "log.cleaner.enable=false"]);
+    let topic = broker.topic_with("t", 1, &EAGERLY_COMPACTED);
+    fill(&mut broker.client(), &topic, 20);
+    let segment = broker.partition(&topic, 0).join(format!("{:020}.log", 0));
+    broker.stop();
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[HEADER_BYTES + 10] ^= 1;
+    fs::write(&segment, &bytes).unwrap();
+    let broker = Broker::start(&directory, &["num.shards=1", EAGER]);
+    until(|| is_uncleanable(&broker, "t"), |is| *is);
+    assert_eq!(fs::read(&segment).unwrap(), bytes);
     broker.stop();
 }
 

@@ -196,3 +196,25 @@ fn the_command_line_says_what_becomes_of_old_records() {
     assert!(lines[2].contains(" free, too early to tell"), "{text}");
     broker.stop();
 }
+
+#[test]
+fn a_partition_with_more_files_than_the_open_file_limit_is_loaded() {
+    const SEGMENTS: i64 = 80;
+    const FILES: u32 = 200;
+    let directory = Directory::new();
+    let settings = ["num.shards=1"];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic_with("t", 1, &[SMALL_SEGMENTS]);
+    let mut client = broker.client();
+    let value = "x".repeat(500);
+    for _ in 0..SEGMENTS {
+        client.append(&topic, 0, batch(&[&value]));
+    }
+    broker.stop();
+    let broker = Broker::start_with_files(&directory, FILES, &settings);
+    assert!(files(&broker, &topic, "").len() > FILES as usize);
+    let mut client = broker.client();
+    assert_eq!(client.append(&topic, 0, batch(&["next"])), SEGMENTS);
+    assert_eq!(values(client.fetch(&topic, 0, 0).records), [value]);
+    broker.stop();
+}

@@ -737,6 +737,19 @@ fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
             text.sample(KEPT, &labels, 1);
         }
     }
+    let uncleanable = || logs().filter(|log| log.is_uncleanable);
+    text.gauge(
+        "millstream_uncleanable_partitions",
+        "Partitions whose compaction has failed or has had to skip a batch.",
+        uncleanable().count(),
+    );
+    const UNCLEANABLE: &str = "millstream_partition_uncleanable";
+    text.family(UNCLEANABLE, "gauge", "1 for each uncleanable partition.");
+    for log in uncleanable() {
+        let partition = log.partition.to_string();
+        let labels = [("topic", &*log.topic), ("partition", &partition)];
+        text.sample(UNCLEANABLE, &labels, 1);
+    }
     const SIZE: &str = "millstream_retention_expected_bytes";
     let help =
         "The largest size that a topic comes to on this broker; none where it grows without end.";

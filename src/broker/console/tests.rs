@@ -107,6 +107,7 @@ pub(super) fn report(shard: u16) -> Report {
             },
             segments: 1,
             is_offline: false,
+            is_uncleanable: false,
             replicas: 1,
             insync_replicas: 1,
             insync_replicas_min: 1,

@@ -114,6 +114,8 @@ pub struct LogReport {
     pub segments: usize,
     /// Whether its storage has failed.
     pub is_offline: bool,
+    /// Whether compaction has failed, or has had to skip a batch.
+    pub is_uncleanable: bool,
     /// Its replicas.
     pub replicas: usize,
     /// Those in sync.

@@ -78,6 +78,7 @@ impl Shard {
                 },
                 segments: log.segments().count(),
                 is_offline: partition.store.is_offline(),
+                is_uncleanable: partition.store.is_uncleanable(),
                 replicas,
                 insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
                 insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),

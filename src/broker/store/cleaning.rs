@@ -117,6 +117,11 @@ impl Store {
         }
     }
 
+    /// Whether compaction has stopped until the next start, or its last pass had to skip a batch.
+    pub(crate) fn is_uncleanable(&self) -> bool {
+        matches!(self.cleaning, Cleaning::Barred) || self.has_unreadable_batch
+    }
+
     /// How many times segments have taken the place of others.
     pub fn generation(&self) -> u32 {
         self.generation
@@ -176,6 +181,15 @@ impl Store {
                 let directory = self.directory.display();
                 let (from, to) = pass.bytes();
                 tracing::debug!(%directory, %cleaned, "compacted {from} bytes to {to}");
+                if let Some((offset, fault)) = pass.unreadable()
+                    && !self.has_unreadable_batch
+                {
+                    tracing::warn!(
+                        %directory,
+                        "the batch at offset {offset} is not compacted, and later tombstones are kept: {fault}"
+                    );
+                }
+                self.has_unreadable_batch = pass.unreadable().is_some();
                 self.log.set_cleaned(cleaned);
                 let cleaned = Some(cleaned);
                 return Some(Event::CompactionEnded { cleaned });

@@ -10,8 +10,8 @@ use super::files::{self, FileSource};
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{
-    self, Cleaner, CompactionPlan, Fate, FileKind, OffsetMap, Replacement, Rewriting, Stage,
-    Stretch, Unreadable, each_batch,
+    self, Cleaner, CompactionPlan, FileKind, OffsetMap, Replacement, Rewriting, Stage, Stretch,
+    Unreadable, each_batch,
 };
 use crate::types::Offset;
 use std::fmt;
@@ -155,6 +155,11 @@ impl Compaction {
         self.bytes
     }
 
+    /// The offset of the first batch that was kept because its records cannot be read, and why.
+    pub(super) fn unreadable(&self) -> Option<&(Offset, batch::Fault)> {
+        self.cleaner.unreadable()
+    }
+
     fn go_on(&mut self, disk: &dyn Disk, bytes: &mut u64) -> Result<Stepped, CompactionFault> {
         let between = Phase::Between { groups: Vec::new() };
         match std::mem::replace(&mut self.phase, between) {
@@ -166,14 +171,15 @@ impl Compaction {
                 let Some(group) = groups.pop() else {
                     return Ok(Stepped::Done(self.cleaner.end()));
                 };
-                let first = &self.plan.sources[group.start];
-                let file = disk.open(&self.cleaned(first.base, FileKind::Log), OpenMode::Create)?;
+                let sources = &self.plan.sources[group.clone()];
+                let path = self.cleaned(sources[0].base, FileKind::Log);
+                let file = disk.open(&path, OpenMode::Create)?;
                 disk.truncate(&file, 0)?;
                 self.phase = Phase::Cleaning {
                     at: group.start,
                     position: 0,
                     file,
-                    into: Box::new(Rewriting::new(self.plan.config.clone(), first)),
+                    into: Box::new(Rewriting::of_group(self.plan.config.clone(), sources)),
                     group,
                     groups,
                 };
@@ -271,22 +277,7 @@ impl Compaction {
         let stretch = self.stretch(at, position);
         let cleaner = &mut self.cleaner;
         let mut take = |header: &Header, batch: &[u8]| -> Result<ControlFlow<()>, batch::Fault> {
-            let (fate, aborted) = cleaner.clean(header, batch)?;
-            if let Some(aborted) = aborted {
-                into.name(aborted);
-            }
-            match fate {
-                Fate::Dropped => {}
-                Fate::Kept => {
-                    fits = into.add(header, batch.len());
-                    stays.extend_from_slice(batch);
-                }
-                Fate::Rewritten(batch) => {
-                    let header = Header::read(&batch).expect("a batch has a header");
-                    fits = into.add(&header, batch.len());
-                    stays.extend_from_slice(&batch);
-                }
-            }
+            fits = into.append(cleaner, header, batch, &mut stays)?;
             Ok(match fits {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),

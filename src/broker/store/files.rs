@@ -433,16 +433,6 @@ impl<'a> FileSource<'a> {
         let info = disk.info(&file)?;
         Ok(FileSource { disk, file, info })
     }
-
-    /// When it was last changed.
-    pub(super) fn modified(&self) -> Timestamp {
-        Timestamp(self.info.modified_ms)
-    }
-
-    /// The file.
-    pub(super) fn into_file(self) -> File {
-        self.file
-    }
 }
 
 impl log::Source for FileSource<'_> {

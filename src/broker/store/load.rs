@@ -3,6 +3,7 @@
 
 use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::written_or_removed;
+use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage};
@@ -222,7 +223,8 @@ fn open_cut(
         clean,
         ..
     } = remembered;
-    let mut sources: SortedMap<(Offset, FileKind), FileSource<'_>> = SortedMap::new();
+    let lazy_files = LazyFiles::new(disk, directory);
+    let mut sources: SortedMap<(Offset, FileKind), LazyFile<'_>> = SortedMap::new();
     for name in tidy(disk, directory)? {
         if let Some((base, kind, Stage::Live)) = log::parse_file_name(&name) {
             let mode = if kind == FileKind::Log {
@@ -230,8 +232,7 @@ fn open_cut(
             } else {
                 OpenMode::Read
             };
-            let file = disk.open(&directory.join(&name), mode)?;
-            sources.insert((base, kind), FileSource::new(disk, file)?);
+            sources.insert((base, kind), lazy_files.add(name, mode)?);
         }
     }
     let source = |base, kind| sources.get(&(base, kind)).map(|it| it as &dyn log::Source);
@@ -265,8 +266,10 @@ fn open_cut(
     let mut loaded = log::load_replica(config, found, high_watermark, remembered.cleaned, now)
         .map_err(LoadFault::Log)?;
     let active_base = loaded.log.active_segment().base;
-    let active = sources.remove(&(active_base, FileKind::Log));
+    let active = sources.get(&(active_base, FileKind::Log));
+    let active = active.map(LazyFile::open).transpose()?;
     drop(sources);
+    drop(lazy_files);
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
@@ -285,7 +288,7 @@ fn open_cut(
         loaded.log.note_unwritten_files();
     }
     let active = match active {
-        Some(it) if !loaded.drop_segments.contains(&active_base) => it.into_file(),
+        Some(file) if !loaded.drop_segments.contains(&active_base) => file,
         _ => {
             let path = directory.join(log::file_name(active_base, FileKind::Log));
             let file = disk.open(&path, OpenMode::Create)?;

@@ -31,6 +31,7 @@ mod epochs;
 mod fetched;
 pub mod files;
 mod full_disk;
+mod lazy_files;
 mod load;
 mod metadata_copy;
 pub mod quarantine;
@@ -341,6 +342,7 @@ pub struct Store {
     /// Segments that are out of the log and whose files have their old names, the oldest first.
     removed: Vec<Offset>,
     cleaning: Cleaning,
+    has_unreadable_batch: bool,
     transit: Option<Transit>,
     /// Counts swaps of segments.
     generation: u32,
@@ -397,6 +399,7 @@ impl Store {
             removed: Vec::new(),
             cleaning: Cleaning::Idle,
             transit: None,
+            has_unreadable_batch: false,
             generation: 0,
             offline: false,
             is_shut: false,

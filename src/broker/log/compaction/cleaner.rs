@@ -29,6 +29,8 @@ pub struct Cleaner {
     legacy_tombstones_from: Offset,
     /// No tombstone or marker is removed in this pass.
     keeps_tombstones: bool,
+    /// The first batch that was kept because its records cannot be read, and why.
+    unreadable: Option<(Offset, Fault)>,
 }
 
 /// What becomes of a batch.
@@ -57,6 +59,7 @@ impl Cleaner {
             delete_retention_ms: plan.delete_retention_ms,
             legacy_tombstones_from: plan.legacy_tombstones_from(),
             keeps_tombstones: plan.keeps_tombstones,
+            unreadable: None,
         }
     }
 
@@ -64,16 +67,17 @@ impl Cleaner {
     /// next pass.
     ///
     /// # Errors
-    /// Its records cannot be read.
+    /// It is a control batch that cannot be decompressed.
     pub fn note(&mut self, header: &Header, batch: &[u8]) -> Result<bool, Fault> {
         if header.is_control() {
             let contents = batch::contents(header, batch)?;
             let marker = Marker::parse(&contents.records);
             self.noting.control(header, marker);
-        } else if !self.noting.data(header) {
-            let contents = batch::contents(header, batch)?;
-            for record in whole(&contents) {
-                let record = record?;
+        } else if !self.noting.data(header)
+            && let Ok(contents) = batch::contents(header, batch)
+            && whole(&contents).all(|record| record.is_ok())
+        {
+            for record in whole(&contents).flatten() {
                 let offset = contents.header.offset_of(&record);
                 let Some(key) = record.key.filter(|_| offset >= self.first_dirty) else {
                     continue;
@@ -107,15 +111,31 @@ impl Cleaner {
         self.map.len()
     }
 
+    /// The offset of the first batch that was kept because its records cannot be read, and why.
+    pub(crate) fn unreadable(&self) -> Option<&(Offset, Fault)> {
+        self.unreadable.as_ref()
+    }
+
     /// What becomes of a batch; the batches of the log come in their order, from its first segment on.
     /// With it the aborted transaction that the segment's index goes on to name.
     ///
     /// # Errors
-    /// Its records cannot be read.
+    /// It is a control batch that cannot be decompressed.
     pub fn clean(
         &mut self,
         header: &Header,
         batch: &[u8],
+    ) -> Result<(Fate, Option<Aborted>), Fault> {
+        self.clean_within(header, batch, usize::MAX)
+    }
+
+    /// [`Cleaner::clean`] for a segment with little room. If the batch would exceed `bytes_max`, its delete horizon or
+    /// its upgrade to format 2 is left to a later pass.
+    pub(super) fn clean_within(
+        &mut self,
+        header: &Header,
+        batch: &[u8],
+        bytes_max: usize,
     ) -> Result<(Fate, Option<Aborted>), Fault> {
         let is_control = header.is_control();
         let mut named = None;
@@ -138,20 +158,39 @@ impl Cleaner {
             true => stands_for_nothing && !self.keeps_tombstones && self.is_due(header),
             false => stands_for_nothing,
         };
-        let keeps_header = self.is_last_of_producer(header) || header.next_offset() == self.upper;
         if goes {
-            let fate = match keeps_header {
-                true => Fate::Rewritten(batch::emptied(header)),
-                false => Fate::Dropped,
-            };
-            return Ok((fate, named));
+            return Ok((self.without_records(header), named));
         }
+        let filtered = self.filter(header, batch, stands_for_nothing, bytes_max);
+        let fate = filtered.unwrap_or_else(|fault| {
+            self.unreadable.get_or_insert((header.base_offset, fault));
+            Fate::Kept
+        });
+        Ok((fate, named))
+    }
+
+    /// What becomes of a batch that loses all its records.
+    fn without_records(&self, header: &Header) -> Fate {
+        if self.is_last_of_producer(header) || header.next_offset() == self.upper {
+            Fate::Rewritten(batch::emptied(header))
+        } else {
+            Fate::Dropped
+        }
+    }
+
+    /// Removes the records that are superseded or expired. A marker `is_unused` when its transaction has no batch left.
+    fn filter(
+        &self,
+        header: &Header,
+        batch: &[u8],
+        is_unused: bool,
+        bytes_max: usize,
+    ) -> Result<Fate, Fault> {
         let contents = batch::contents(header, batch)?;
-        let is_legacy = header.is_legacy();
+        let (is_legacy, is_control) = (header.is_legacy(), header.is_control());
         let mut header = contents.header;
         let mut kept = Vec::new();
-        // An old message is written anew in format 2, whatever stays of it.
-        let mut keeps_all = !is_legacy;
+        let mut keeps_all = true;
         for record in whole(&contents) {
             let record = record?;
             match is_control || self.keeps(&header, &record, is_legacy) {
@@ -160,23 +199,26 @@ impl Cleaner {
             }
         }
         if kept.is_empty() {
-            let fate = match keeps_header {
-                true => Fate::Rewritten(batch::emptied(&header)),
-                false => Fate::Dropped,
-            };
-            return Ok((fate, named));
+            return Ok(self.without_records(&header));
         }
         if is_legacy {
             close_up(&mut header, &mut kept);
         }
-        let has_tombstones = kept.iter().any(|record| record.value.is_none());
-        let waits_to_go = has_tombstones || is_control && stands_for_nothing;
+        let waits_to_go = is_unused || kept.iter().any(|record| record.value.is_none());
         let horizon = header.delete_horizon();
-        if keeps_all && (horizon.is_some() || !waits_to_go) {
-            return Ok((Fate::Kept, named));
+        let new_horizon = (horizon.is_none() && waits_to_go).then(|| self.horizon());
+        // An old message is written anew in format 2, whatever stays of it.
+        if keeps_all && !is_legacy && new_horizon.is_none() {
+            return Ok(Fate::Kept);
         }
-        let horizon = horizon.or_else(|| waits_to_go.then(|| self.horizon()));
-        Ok((Fate::Rewritten(batch::thin(&header, &kept, horizon)), named))
+        let rewritten = batch::thin(&header, &kept, horizon.or(new_horizon));
+        Ok(if rewritten.len() <= bytes_max {
+            Fate::Rewritten(rewritten)
+        } else if keeps_all {
+            Fate::Kept
+        } else {
+            Fate::Rewritten(batch::thin(&header, &kept, horizon))
+        })
     }
 
     fn keeps(&self, header: &Header, record: &Record<'_>, is_legacy: bool) -> bool {
@@ -199,7 +241,9 @@ impl Cleaner {
             true => offset < self.legacy_tombstones_from,
             false => self.is_due(header),
         };
-        is_newest && (record.value.is_some() || self.keeps_tombstones || !is_due())
+        // An unreadable batch may hold an earlier record of the key.
+        let keeps_tombstones = self.keeps_tombstones || self.unreadable.is_some();
+        is_newest && (record.value.is_some() || keeps_tombstones || !is_due())
     }
 
     /// Whether tombstones in this batch, or the marker that it is, have waited long enough.

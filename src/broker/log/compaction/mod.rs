@@ -24,6 +24,8 @@
 //! - A producer's last batch stays, if need be without records: it holds the last sequence number. So does
 //!   the last batch of the compacted part, which says how far that goes.
 //! - A damaged batch ends the pass; nothing of the log is changed.
+//! - A batch with a valid CRC whose records cannot be read stays as it is, and so do the tombstones after it. Any
+//!   producer can write one, so it must not end the pass.
 //!
 //! Messages of formats 0 and 1 are written anew in format 2, each as a batch of its own. Old segments of a
 //! log that is compacted and deleted go as those of others (`retention`); in Kafka that is the cleaner's

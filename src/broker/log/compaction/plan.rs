@@ -11,6 +11,9 @@ use crate::types::{Offset, ProducerId, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// Segments are merged up to half of the largest segment size, because their batches may grow.
+const GROUP_BYTES_MAX: u64 = 1 << 30;
+
 /// What a topic demands of compaction.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct CompactionRules {
@@ -116,6 +119,7 @@ impl CompactionPlan {
         (offsets.min(times) as u64)
             .saturating_mul(interval)
             .min(config.segment_bytes)
+            .min(GROUP_BYTES_MAX)
     }
 }
 

@@ -1,13 +1,15 @@
 //! The segment that takes the place of one or several: its batches come in order, its indexes are built as
 //! an append builds them.
 
+use super::cleaner::{Cleaner, Fate};
 use super::plan::CompactionSource;
-use crate::batch::Header;
+use crate::batch::{Fault, Header};
 use crate::log::aborted::Aborted;
 use crate::log::index::Indexes;
 use crate::log::machine::LogConfig;
 use crate::log::segment::{Segment, Tail};
-use crate::types::Offset;
+use crate::log::time::largest_time_in;
+use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -21,6 +23,8 @@ pub struct Rewriting {
     tail: Tail,
     indexes: Indexes,
     aborted: Vec<Aborted>,
+    /// The bytes that batches may still gain by a delete horizon or an upgrade to format 2.
+    growth_max: usize,
 }
 
 /// A segment, ready to take the place of others.
@@ -50,7 +54,45 @@ impl Rewriting {
             config,
             indexes: Indexes::default(),
             aborted: Vec::new(),
+            growth_max: usize::MAX,
         }
+    }
+
+    /// The replacement of a group of segments. Optional growth may take half of the room that they leave in a segment.
+    /// The rest is for batches that lose records and compress worse.
+    pub(crate) fn of_group(config: Arc<LogConfig>, group: &[CompactionSource]) -> Rewriting {
+        let bytes = group.iter().map(|source| source.size).sum();
+        Rewriting {
+            growth_max: (SEGMENT_BYTES_MAX.saturating_sub(bytes) / 2) as usize,
+            ..Rewriting::new(config, &group[0])
+        }
+    }
+
+    /// Cleans the group's next batch and appends what stays of it to `output`. `false` if the segment is too large.
+    pub(crate) fn append(
+        &mut self,
+        cleaner: &mut Cleaner,
+        header: &Header,
+        batch: &[u8],
+        output: &mut Vec<u8>,
+    ) -> Result<bool, Fault> {
+        let bytes_max = batch.len().saturating_add(self.growth_max);
+        let (fate, aborted) = cleaner.clean_within(header, batch, bytes_max)?;
+        self.aborted.extend(aborted);
+        let (header, bytes) = match &fate {
+            Fate::Dropped => {
+                self.growth_max = bytes_max;
+                return Ok(true);
+            }
+            Fate::Kept => (*header, batch),
+            Fate::Rewritten(bytes) => (
+                Header::read(bytes).expect("a batch has a header"),
+                &bytes[..],
+            ),
+        };
+        self.growth_max = bytes_max.saturating_sub(bytes.len());
+        output.extend_from_slice(bytes);
+        Ok(self.index(&header, bytes.len(), largest_time_in(&header, bytes)))
     }
 
     /// Bytes so far: where the next batch goes.
@@ -62,13 +104,15 @@ impl Rewriting {
     /// when their timestamps are counted from another moment, or are compressed less.
     #[must_use]
     pub fn add(&mut self, header: &Header, size: usize) -> bool {
+        self.index(header, size, header.max_timestamp)
+    }
+
+    fn index(&mut self, header: &Header, size: usize, largest_time: Timestamp) -> bool {
         if self.tail.size + size as u64 > SEGMENT_BYTES_MAX {
             return false;
         }
         let last = header.last_offset();
-        let added = self
-            .tail
-            .add(&self.config, size as u32, last, header.max_timestamp);
+        let added = self.tail.add(&self.config, size as u32, last, largest_time);
         self.indexes.add(self.tail.base, &added);
         true
     }

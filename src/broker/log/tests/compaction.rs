@@ -6,15 +6,15 @@ use crate::batch::legacy_samples::{TIME, by_kafka, message};
 use crate::batch::{self, Codec, HEADER_BYTES};
 use std::ops::ControlFlow;
 
-const RETENTION_MS: i64 = 1_000;
-const RULES: CompactionRules = CompactionRules {
+pub(super) const RETENTION_MS: i64 = 1_000;
+pub(super) const RULES: CompactionRules = CompactionRules {
     dirty_ratio_min: 0.5,
     lag_ms_min: 0,
     lag_ms_max: i64::MAX,
     delete_retention_ms: RETENTION_MS,
 };
 
-fn compacted() -> LogConfig {
+pub(super) fn compacted() -> LogConfig {
     LogConfig {
         compact: true,
         segment_bytes: 2_000,
@@ -23,12 +23,17 @@ fn compacted() -> LogConfig {
     }
 }
 
-fn later(ms: i64) -> Timestamp {
+pub(super) fn later(ms: i64) -> Timestamp {
     Timestamp(NOW.0 + ms)
 }
 
 /// A pass over everything that may be compacted, with memory for so many bytes of keys.
-fn compact(store: &mut Store, rules: &CompactionRules, now: Timestamp, map_bytes: u64) -> Offset {
+pub(super) fn compact(
+    store: &mut Store,
+    rules: &CompactionRules,
+    now: Timestamp,
+    map_bytes: u64,
+) -> Offset {
     let plan = store.log.plan_compaction(rules, now);
     let mut cleaner = Cleaner::new(&plan, OffsetMap::new(map_bytes, 0.9, u64::MAX, 5));
     let stretch = |at: usize| {
@@ -58,23 +63,16 @@ fn compact(store: &mut Store, rules: &CompactionRules, now: Timestamp, map_bytes
         cleaner.noted_up_to(plan.sources[at].next);
     }
     for group in plan.groups(cleaner.end()) {
-        let mut into = Rewriting::new(plan.config.clone(), &plan.sources[group.start]);
+        let mut into = Rewriting::of_group(plan.config.clone(), &plan.sources[group.clone()]);
         let mut bytes = Vec::new();
         for at in group.clone() {
             let file = &store.disk.files[&(plan.sources[at].base, FileKind::Log)];
             let cleaned = each_batch(&Bytes(file), &stretch(at), &mut |header, batch| {
-                let (fate, aborted) = cleaner.clean(header, batch)?;
-                aborted.into_iter().for_each(|aborted| into.name(aborted));
-                let stays = match fate {
-                    Fate::Dropped => Vec::new(),
-                    Fate::Kept => batch.to_vec(),
-                    Fate::Rewritten(batch) => batch,
-                };
-                if let Some(header) = Header::read(&stays) {
-                    assert!(into.add(&header, stays.len()));
-                    batch::verify(&stays)?;
+                let from = bytes.len();
+                assert!(into.append(&mut cleaner, header, batch, &mut bytes)?);
+                if bytes.len() > from {
+                    batch::verify(&bytes[from..])?;
                 }
-                bytes.extend(stays);
                 Ok(ControlFlow::Continue(()))
             });
             cleaned.expect("the segment is sound");
@@ -423,21 +421,116 @@ fn what_is_damaged_is_named_and_left_alone() {
         };
         assert_eq!((position, fault), (second, expected));
     }
-    // Under a good CRC records can be anything.
-    let mut builder = Builder::new(Offset(1), EPOCH);
-    builder.push(NOW, Some(b"a"), Some(b"2"), &[]);
-    let sound = builder.finish();
-    let record = batch::Record {
+}
+
+/// A log whose first segment has these batches, and whose second is the active one.
+fn log_with(batches: &[Vec<u8>]) -> Store {
+    let end = header(batches.last().expect("a batch")).next_offset();
+    let mut disk = Disk::default();
+    disk.files
+        .insert((Offset(0), FileKind::Log), batches.concat());
+    disk.files.insert((end, FileKind::Log), Vec::new());
+    let loaded = disk.load(compacted(), 0, false);
+    disk.open(loaded)
+}
+
+fn keyed(offset: i64, key: &str, value: Option<&str>) -> Vec<u8> {
+    let mut builder = Builder::new(Offset(offset), EPOCH);
+    builder.push(NOW, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    builder.finish()
+}
+
+/// The batch with a changed header and a valid CRC.
+fn with_header(batch: &[u8], change: impl FnOnce(&mut Header)) -> Vec<u8> {
+    let mut changed = header(batch);
+    change(&mut changed);
+    let mut bytes = [&changed.encode()[..], &batch[HEADER_BYTES..]].concat();
+    let crc = batch::crc32c(&bytes[batch::CRC_START..]);
+    bytes[batch::CRC..batch::CRC_START].copy_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
+#[test]
+fn a_batch_with_unreadable_records_stays_and_the_others_are_compacted() {
+    let valid = keyed(2, "b", Some("1"));
+    let outside = batch::Record {
         offset_delta: 5,
-        ..first_record(&sound)
+        ..first_record(&valid)
     };
-    let mut lying = batch::thin(&header(&sound), &[record], None);
-    lying.splice(..0, whole[..at].iter().copied());
-    let found = read(&lying).expect_err("an offset of another batch");
-    assert!(
-        matches!(found, Unreadable::Records { position, .. } if position == second),
-        "{found}"
-    );
+    let padding = vec![0; crate::limits::INFLATED_BYTES_MAX + 1];
+    let huge = batch::compress(Codec::Zstd, &padding);
+    let huge = with_header(&[&valid[..HEADER_BYTES], &huge].concat(), |header| {
+        header.attributes |= Codec::Zstd as i16;
+        header.length = (HEADER_BYTES - batch::LENGTH_END + huge.len()) as i32;
+    });
+    for unreadable in [
+        batch::thin(&header(&valid), &[outside], None),
+        with_header(&valid, |header| header.attributes |= Codec::Gzip as i16),
+        huge,
+    ] {
+        let mut store = log_with(&[
+            keyed(0, "a", Some("1")),
+            keyed(1, "a", None),
+            unreadable.clone(),
+            keyed(3, "b", Some("2")),
+            keyed(4, "b", None),
+        ]);
+        for now in [NOW, later(RETENTION_MS)] {
+            store.log.set_cleaned(Offset(0));
+            assert_eq!(compact(&mut store, &RULES, now, 1 << 20), Offset(5));
+        }
+        // The later tombstone may delete a record of the unreadable batch, so it stays.
+        let rest = store.disk.log(0).strip_prefix(&unreadable[..]).unwrap();
+        let kept = batch::scan(rest).map(|(_, header)| (header.base_offset.0, header.record_count));
+        assert_eq!(kept.collect::<Vec<_>>(), [(4, 1)]);
+    }
+}
+
+#[test]
+fn compaction_indexes_the_record_timestamps_of_a_batch_with_a_wrong_header() {
+    let wrong = with_header(&keyed(0, "a", Some("1")), |header| {
+        header.max_timestamp = Timestamp::NONE;
+    });
+    let mut store = log_with(&[wrong]);
+    let before = store.disk.clone();
+    compact(&mut store, &RULES, NOW, 1 << 20);
+    assert_eq!(store.log.segments().next().unwrap().max_timestamp, NOW);
+    assert_eq!(store.disk, before);
+}
+
+#[test]
+fn delete_horizons_do_not_make_a_segment_exceed_2_gib() {
+    // A horizon makes the timestamp delta, and so the batch, one byte longer.
+    let batches = [0, 1, 2, 3].map(|offset| keyed(offset, &offset.to_string(), None));
+    let mut plan = log_with(&batches).log.plan_compaction(&RULES, NOW);
+    let mut cleaner = Cleaner::new(&plan, OffsetMap::new(1 << 10, 0.9, 10, 1));
+    // The segment has room for two more bytes. Its first part is left out.
+    plan.sources[0].size = i32::MAX as u64 - 2;
+    let mut into = Rewriting::of_group(plan.config.clone(), &plan.sources);
+    let first_part = plan.sources[0].size as usize - batches.concat().len();
+    assert!(into.add(&header(&batches[0]), first_part));
+    let mut output = Vec::new();
+    for batch in &batches {
+        let fits = into.append(&mut cleaner, &header(batch), batch, &mut output);
+        assert_eq!(fits, Ok(true));
+    }
+    let horizons = batch::scan(&output).map(|(_, header)| header.delete_horizon().is_some());
+    assert_eq!(horizons.collect::<Vec<_>>(), [true, false, false, false]);
+}
+
+#[test]
+fn merged_segments_have_room_to_double() {
+    let one: &[Records<'_>] = &[&[("a", Some("1"))]];
+    let mut store = log_of(&[one; 5]);
+    store.log.set_config(LogConfig {
+        segment_bytes: i32::MAX as u64,
+        ..config()
+    });
+    let mut plan = store.log.plan_compaction(&RULES, NOW);
+    for source in &mut plan.sources {
+        source.size = 500 << 20;
+    }
+    assert_eq!(plan.groups(plan.upper), [0..2, 2..4]);
 }
 
 fn first_record(batch: &[u8]) -> batch::Record<'_> {
