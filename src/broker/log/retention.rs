@@ -73,7 +73,11 @@ impl Log {
     pub fn is_due_to_roll(&self, idle_ms: i64, now: Timestamp) -> bool {
         let tail = &self.active.tail;
         let idle = now.0.saturating_sub(self.active.modified.0);
-        self.staged() == 0 && idle >= idle_ms && tail.is_past_its_time(&self.config, now, now)
+        // Record timestamps may be far behind the wall clock, so the idle time is added to them.
+        let record_time = Timestamp(tail.max_timestamp.0.saturating_add(idle));
+        self.staged() == 0
+            && idle >= idle_ms
+            && tail.is_past_its_time(&self.config, record_time, now)
     }
 
     /// What is to be expected, where old segments are deleted by these rules, or else by none.

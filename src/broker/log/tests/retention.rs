@@ -107,6 +107,20 @@ fn a_log_at_rest_rolls_when_segment_ms_has_passed() {
 }
 
 #[test]
+fn old_record_timestamps_do_not_roll_an_idle_log_early() {
+    let mut store = Store::new(config());
+    let week = store.log.config().segment_ms;
+    let at = |ms| Timestamp(NOW.0 + ms);
+    store.append(&batch(1, 10, NOW.0 - 365 * DAY)).unwrap();
+    assert!(!store.log.is_due_to_roll(0, at(week)));
+    assert!(store.log.is_due_to_roll(0, at(week + 1)));
+    // The time that its records span counts.
+    store.append(&batch(1, 10, NOW.0 - 364 * DAY)).unwrap();
+    assert!(!store.log.is_due_to_roll(0, at(week - DAY)));
+    assert!(store.log.is_due_to_roll(0, at(week - DAY + 1)));
+}
+
+#[test]
 fn an_outlook_says_when_the_next_segment_goes_and_how_large_the_log_becomes() {
     let (store, size) = ten_days();
     let outlook = |bytes, ms| store.log.outlook(Some(&rules(bytes, ms)), NOW);
