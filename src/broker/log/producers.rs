@@ -13,8 +13,8 @@
 //! We write one for each batch that we remember, the oldest first: Kafka, which lets a later entry of
 //! a producer replace an earlier one, reads what it would have written; we read them all.
 //!
-//! Expiry counts from when this process last heard of a producer, never from a record's timestamp:
-//! those are the client's, and may lie in any year.
+//! Expiry counts from a producer's last append, not from its record's timestamp: that is the client's, and may lie in
+//! any year. No file has the time of an append, so a load estimates it.
 
 use crate::batch::{self, Header};
 use crate::limits::PRODUCER_WINDOW_BATCHES;
@@ -487,6 +487,34 @@ impl Producers {
             producer.open_since.is_some() || now.0.saturating_sub(producer.heard.0) < expiration_ms
         });
         before - self.known.len()
+    }
+
+    /// Estimates when each producer last appended, so that a load does not restart its expiry. `modified` gives the
+    /// modification time of the segment with an offset, unless that is deleted or compacted. The record's timestamp
+    /// covers those cases and markers, whose offsets a snapshot lacks.
+    pub(super) fn estimate_last_appends(
+        &mut self,
+        now: Timestamp,
+        modified: impl Fn(Offset) -> Option<Timestamp>,
+    ) {
+        for producer in self.known.values_mut() {
+            let by_segment = producer.newest().and_then(|batch| modified(batch.last));
+            let by_record = Some(producer.timestamp).filter(|time| *time <= now);
+            producer.heard = by_segment.max(by_record).map_or(now, |time| time.min(now));
+        }
+    }
+
+    /// The first offset of each producer's open transaction.
+    pub(super) fn open_by_producer(&self) -> SortedMap<ProducerId, Offset> {
+        self.open.iter().map(|(first, id)| (*id, *first)).collect()
+    }
+
+    /// Ends an open transaction without a marker.
+    pub(super) fn forget_transaction(&mut self, first: Offset) {
+        let id = self.open.remove(&first);
+        if let Some(producer) = id.and_then(|id| self.known.get_mut(&id)) {
+            producer.open_since = None;
+        }
     }
 
     fn set(&mut self, id: ProducerId, producer: Producer) {

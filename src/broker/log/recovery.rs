@@ -5,6 +5,7 @@
 //!
 //! An I/O error ends the load. It never cuts: a disk that cannot be read may hold good data.
 
+mod compacted;
 mod undecided;
 
 use super::aborted::{Aborted, parse_aborted};
@@ -207,7 +208,7 @@ struct Loading<'a> {
     rebuilt: Vec<Rebuilt>,
     snapshots: Vec<(Offset, Vec<u8>)>,
     bad_snapshots: Vec<Offset>,
-    /// The producers after the sealed segment that was rebuilt last, so that the next one need not replay it.
+    /// The producers after the segment that was rebuilt last, so that the next one need not replay it.
     rebuilt_producers: Option<Producers>,
     scanned: u64,
 }
@@ -267,6 +268,13 @@ impl Loading<'_> {
         }
         epochs.cut_before(log_start);
 
+        producers.estimate_last_appends(self.now, |offset| {
+            let after = segments.partition_point(|segment| segment.base <= offset);
+            let segment = &segments[after.checked_sub(1)?];
+            // Compaction gives a merged segment the time of its newest part.
+            let is_compacted = after < segments.len() && segment.base < self.cleaned;
+            (!is_compacted).then_some(segment.modified)
+        });
         segments.truncate(segments.len() - 1);
         aborted.extend(last.aborted);
         // Also where the last segment is empty: the next start takes this snapshot and reads no batch.
@@ -567,14 +575,17 @@ impl Loading<'_> {
                         durable: last.end < self.files.recovery_point,
                     });
                 }
+                self.rebuilt_producers = Some(producers);
                 last
             }
         };
         segments.push(last.segment);
-        // As in Kafka, a clean stop without any snapshot means that there are no producers.
-        let producers = match self.newest_snapshot(log_start, last.end) {
-            Some(_) => self.producers_at(last.end, log_start)?,
-            None => Producers::none(last.end),
+        // As in Kafka, a clean stop without any snapshot means that there are no producers, unless a segment was rebuilt.
+        let has_snapshot = self.newest_snapshot(log_start, last.end).is_some();
+        let producers = if has_snapshot || self.rebuilt_producers.is_some() {
+            self.producers_at(last.end, log_start)?
+        } else {
+            Producers::none(last.end)
         };
         Ok(Outcome {
             segments,
@@ -956,11 +967,11 @@ impl Loading<'_> {
                 }
             }
         }
-        if let Some(rebuilt) = self.rebuilt_producers.take()
-            && rebuilt.end() > producers.end()
-            && rebuilt.end() <= target
-        {
-            producers = rebuilt;
+        match self.rebuilt_producers.take() {
+            Some(rebuilt) if rebuilt.end() > producers.end() && rebuilt.end() <= target => {
+                producers = rebuilt;
+            }
+            _ => self.forget_compacted_transactions(&mut producers)?,
         }
         let from = producers.end();
         if from >= target {

@@ -191,7 +191,7 @@ fn comparable(mut disk: Disk) -> Disk {
     disk
 }
 
-fn compare(live: &Log, loaded: &Log, at: &str) {
+pub(super) fn compare(live: &Log, loaded: &Log, at: &str) {
     let marks = |log: &Log| (log.log_start(), log.last_stable(), log.log_end());
     assert_eq!(marks(live), marks(loaded), "{at}");
     assert_eq!(live.epochs(), loaded.epochs(), "{at}");
@@ -276,27 +276,28 @@ fn the_last_stable_offset_survives_a_reload_with_a_lagging_high_watermark() {
     for seed in 1..400 {
         let mut draw = Draw(seed);
         let store = random_replica(&mut draw, false);
-        let mut live = store.log.clone();
-        let end = live.log_end().0;
-        let checkpointed = draw.below(end as u64 + 1) as i64;
-        let disk = Disk {
-            high_watermark: Some(Offset(checkpointed)),
-            ..store.close()
-        };
-        let recovery_point = draw.below(end as u64 + 1) as i64;
-        let mut loaded = disk
-            .load(live.config().clone(), recovery_point, seed % 2 == 0)
-            .log;
-        loaded.begin_high_watermark(Offset(checkpointed));
-        for committed in (checkpointed..=end).map(Offset) {
-            live.set_high_watermark(committed);
-            loaded.set_high_watermark(committed);
-            compare(
-                &live,
-                &loaded,
-                &format!("seed {seed}, committed to {committed}"),
-            );
-        }
+        same_at_any_high_watermark(store, &mut draw, &format!("seed {seed}"));
+    }
+}
+
+/// Stops or kills a replica that has committed nothing, and loads it with any checkpoints. Both logs must be equal at
+/// each high watermark from the checkpointed one on.
+pub(super) fn same_at_any_high_watermark(store: Store, draw: &mut Draw, at: &str) {
+    let mut live = store.log.clone();
+    let end = live.log_end().0;
+    let checkpointed = draw.below(end as u64 + 1) as i64;
+    let recovery_point = draw.below(end as u64 + 1) as i64;
+    let (mut disk, clean) = match draw.below(3) {
+        0 => (store.disk, false),
+        kind => (store.close(), kind == 1),
+    };
+    disk.high_watermark = Some(Offset(checkpointed));
+    let mut loaded = disk.load(live.config().clone(), recovery_point, clean).log;
+    loaded.begin_high_watermark(Offset(checkpointed));
+    for committed in (checkpointed..=end).map(Offset) {
+        live.set_high_watermark(committed);
+        loaded.set_high_watermark(committed);
+        compare(&live, &loaded, &format!("{at}, committed to {committed}"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Markers that a leader stages itself.
 
-use super::compaction::Draw;
-use super::fetched::same_from_its_files;
+use super::compaction::{Draw, RETENTION_MS, RULES, compact, compacted, later};
+use super::fetched::{compare, same_at_any_high_watermark, same_from_its_files};
 use super::*;
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -62,13 +62,14 @@ fn markers_are_fenced_by_staged_epochs() {
 
 /// Stages batches and markers, valid or not, while earlier ones complete or fail. Every decision must equal that of a
 /// log in which all accepted batches are complete.
-fn random_leader(draw: &mut Draw) -> Store {
+fn random_leader(draw: &mut Draw, is_alone: bool) -> Store {
     let config = LogConfig {
         segment_bytes: 300 + draw.below(1500),
         index_interval_bytes: 50 + draw.below(300),
         ..config()
     };
     let (mut store, mut eager) = (Store::new(config.clone()), Store::new(config));
+    store.is_alone = is_alone;
     let mut in_flight: VecDeque<(Staged, Vec<u8>)> = VecDeque::new();
     for step in 0..draw.below(200) {
         let producer = draw.below(3) as i64;
@@ -139,7 +140,7 @@ fn random_leader(draw: &mut Draw) -> Store {
 fn live_log_equals_recovered_log_for_any_appends_and_markers() {
     let mut aborted = 0;
     for seed in 1..400 {
-        let store = random_leader(&mut Draw(seed));
+        let store = random_leader(&mut Draw(seed), true);
         aborted += store.log.aborted.len();
         same_from_its_files(store, &format!("seed {seed}"));
     }
@@ -147,15 +148,68 @@ fn live_log_equals_recovered_log_for_any_appends_and_markers() {
 }
 
 #[test]
-fn aborted_transactions_survive_deleted_indexes_and_snapshots_after_a_clean_stop() {
+fn live_log_equals_recovered_log_with_a_lagging_high_watermark() {
+    let mut unreplicated = 0;
+    for seed in 1..400 {
+        let mut draw = Draw(seed);
+        let store = random_leader(&mut draw, false);
+        unreplicated += store.log.ended.len();
+        same_at_any_high_watermark(store, &mut draw, &format!("seed {seed}"));
+    }
+    assert!(unreplicated > 400, "only {unreplicated} transactions ended");
+}
+
+#[test]
+fn open_and_aborted_transactions_survive_deleted_indexes_and_snapshots() {
     for seed in 1..100 {
-        let store = random_leader(&mut Draw(seed));
+        let store = random_leader(&mut Draw(seed), true);
         let live = store.log.clone();
         let mut disk = store.close();
         disk.files.retain(|(_, kind), _| *kind == FileKind::Log);
-        let loaded = disk.load(live.config().clone(), live.log_end().0, true);
-        assert_eq!(loaded.log.aborted, live.aborted, "seed {seed}");
+        for clean in [false, true] {
+            let loaded = disk.load(live.config().clone(), live.log_end().0, clean);
+            compare(&live, &loaded.log, &format!("seed {seed}, clean: {clean}"));
+        }
     }
+}
+
+#[test]
+fn an_old_snapshot_does_not_reopen_a_transaction_that_compaction_has_removed() {
+    let mut store = Store::new(compacted());
+    let keyed = |producer| {
+        let mut builder = builder()
+            .producer(ProducerId(producer), ProducerEpoch(0), 0)
+            .transactional();
+        builder.push(NOW, Some(b"key"), Some(b"value"), &[]);
+        builder.finish()
+    };
+    store.append(&keyed(1)).unwrap();
+    store.append(&keyed(2)).unwrap();
+    // The snapshot at 2 has both transactions open.
+    store.log.end_segment();
+    store.append_marker(&abort(1, 1, 0, 2));
+    store.append_marker(&TxnMarker {
+        is_commit: true,
+        ..abort(2, 1, 0, 2)
+    });
+    store.log.end_segment();
+    store.append(&batch(1, 10, NOW.0)).unwrap();
+    store.log.set_flushed(Offset(5));
+    // Keeps the segments apart.
+    store.log.set_config(LogConfig {
+        segment_bytes: 1,
+        ..compacted()
+    });
+    for now in [NOW, NOW, later(RETENTION_MS)] {
+        store.log.set_cleaned(Offset(0));
+        compact(&mut store, &RULES, now, 1 << 20);
+    }
+    assert_eq!(header(store.disk.log(2)).record_count, 0, "the marker");
+    store.disk.high_watermark = Some(Offset(3));
+    let mut loaded = store.disk.load(compacted(), 2, false).log;
+    assert_eq!(loaded.last_stable(), Offset(1), "the second one is known");
+    loaded.set_high_watermark(Offset(5));
+    assert_eq!(loaded.last_stable(), Offset(5));
 }
 
 /// Counts the bytes that are read.

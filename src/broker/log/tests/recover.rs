@@ -432,3 +432,35 @@ fn a_replica_is_cut_where_a_segment_has_lost_its_end() {
     disk.is_replicated = false;
     assert_eq!(end(&disk, false, 0), 6, "there is no other copy");
 }
+
+#[test]
+fn a_load_does_not_restart_the_expiry_of_producers() {
+    let day = config().producer_expiration_ms;
+    let ago = |ms| Timestamp(NOW.0 - ms);
+    let mut store = Store::new(config());
+    // One segment each: the producer, its record's timestamp, and when the segment was last written.
+    let history = [
+        (0, ago(2 * day), ago(2 * day)),
+        (1, Timestamp(NOW.0 + day), ago(2 * day)),
+        (2, ago(day / 2), ago(day / 2)),
+        (3, ago(1000 * day), ago(day / 4)),
+    ];
+    for (id, time, modified) in history {
+        let builder = builder().producer(ProducerId(id), ProducerEpoch(0), 0);
+        store.log.end_segment();
+        store.append(&fill(builder, 1, 1, time.0)).unwrap();
+        store.disk.modified.insert(Offset(id), modified);
+    }
+    let mut disk = store.close();
+    // Retention has deleted the first producer's batch.
+    disk.files.retain(|(base, _), _| *base > Offset(0));
+    for clean in [true, false] {
+        let mut log = disk.load(config(), 4, clean).log;
+        for (after_ms, expected) in [(0, &[2, 3][..]), (day / 2, &[3]), (day, &[])] {
+            log.expire_producers(Timestamp(NOW.0 + after_ms));
+            let states = log.producer_states();
+            let known: Vec<i64> = states.iter().map(|state| state.id.0).collect();
+            assert_eq!(known, expected, "clean: {clean}, after {after_ms} ms");
+        }
+    }
+}
