@@ -4,6 +4,7 @@
 use super::request::Request;
 use crate::history::RecordId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// What is known of a transaction's end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +35,8 @@ pub struct Transaction {
 pub struct History {
     /// The topics exist.
     pub is_set_up: bool,
+    /// The topic is compacted. Its keys are unique, so only aborted records are removed.
+    pub is_compacted: bool,
     /// All transactions.
     pub transactions: Vec<Transaction>,
     /// Requests to be sent on another connection, each from a time on.
@@ -41,18 +44,44 @@ pub struct History {
     /// The workers that have yet to commit after the faults.
     pub unfinished: BTreeSet<u32>,
     /// How far each partition is read.
-    pub positions: BTreeMap<i32, i64>,
+    positions: BTreeMap<i32, i64>,
+    /// The records that were read, by partition and offset.
+    records: BTreeMap<(i32, i64), RecordId>,
     /// The result of each worker's last stable fetch, unless an offset was pending.
     pub stable_offsets: BTreeMap<u32, Option<i64>>,
 }
 
 impl History {
-    /// A consumer has got a record.
-    pub fn on_record(&mut self, id: RecordId) {
-        let transaction = self.on_visible(id.producer as usize, "a record");
-        assert!(
-            transaction.unread.remove(&id.number),
-            "{id:?} is read twice"
+    /// How far a partition is read.
+    pub fn position(&self, partition: i32) -> i64 {
+        self.positions.get(&partition).copied().unwrap_or(0)
+    }
+
+    /// A partition's first reader has got these records and has come to `position`.
+    pub fn on_read(&mut self, partition: i32, position: i64, records: &[(i64, RecordId)]) {
+        for &(offset, id) in records {
+            let transaction = self.on_visible(id.producer as usize, "a record");
+            assert!(
+                transaction.unread.remove(&id.number),
+                "{id:?} is read twice"
+            );
+            self.records.insert((partition, offset), id);
+        }
+        self.positions.insert(partition, position);
+    }
+
+    /// Another reader has got these records at these offsets. They must be what the first reader has got there.
+    pub fn on_reread(&self, partition: i32, offsets: Range<i64>, records: &[(i64, RecordId)]) {
+        let end = self.position(partition).clamp(offsets.start, offsets.end);
+        let first = self
+            .records
+            .range((partition, offsets.start)..(partition, end));
+        let expected: Vec<_> = first.map(|((_, offset), id)| (*offset, *id)).collect();
+        let known = records.partition_point(|(offset, _)| *offset < end);
+        assert_eq!(
+            records[..known],
+            expected,
+            "partition {partition} has changed at {offsets:?}"
         );
     }
 

@@ -6,6 +6,7 @@
 //!
 //! - A `read_committed` consumer gets every record of a committed transaction once, and no other record.
 //! - It gets them only when the transaction's marker is below the high watermark.
+//! - Any replica gives it the same records later, after recovery and compaction too.
 //! - Only committed offsets are visible, and a stable fetch returns the latest acknowledged one.
 //! - After the faults every producer can commit, and no transaction or offset stays open.
 //!
@@ -36,6 +37,7 @@ use crate::trace::{Detail, Trace};
 use client::{Client, Script};
 use history::History;
 use millstream::mutation::Mutation;
+use millstream::types::Keeper;
 use producer::{Producer, Replayer};
 use readers::{OffsetReader, RecordReader};
 use setup::Setup;
@@ -54,14 +56,16 @@ const MUTATIONS: [Mutation; 4] = [
 ];
 
 /// What a run of [`SEEDS`] must have seen.
-const COVERAGE: [&str; 8] = [
+const COVERAGE: [&str; 10] = [
     "aborted batches skipped",
     "aborts",
     "commits",
+    "compacted ranges skipped",
     "fenced producers",
     "kills",
     "late requests rejected",
     "records read",
+    "records read again",
     "unstable offsets",
 ];
 
@@ -144,8 +148,9 @@ fn play(seed: u64, trace: &Rc<RefCell<Trace>>) -> Counts {
 
 fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<dyn Script>> {
     let level = *random.pick(&[0, 1, 2, 2, 2, 2]);
+    history.is_compacted = random.one_in(2);
     let mut scripts: Vec<Box<dyn Script>> = vec![
-        Box::new(Setup::new(plan, level, random)),
+        Box::new(Setup::new(plan, level, history.is_compacted, random)),
         Box::new(Replayer::default()),
         Box::new(Replayer::default()),
     ];
@@ -160,7 +165,9 @@ fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<d
         scripts.push(Box::new(OffsetReader::new(worker)));
     }
     for partition in 0..plan.partitions {
-        scripts.push(Box::new(RecordReader::new(partition)));
+        for is_rereader in [false, true] {
+            scripts.push(Box::new(RecordReader::new(partition, is_rereader, plan)));
+        }
     }
     scripts
 }
@@ -176,7 +183,14 @@ fn unsettled(fleet: &mut Fleet<'_>, history: &RefCell<History>) -> Option<String
     let history = history.borrow();
     for machine in 0..fleet.world.machines.len() {
         for log in fleet.world.logs(machine) {
-            let position = history.positions.get(&log.partition).copied().unwrap_or(0);
+            // Only compacted logs report this.
+            if let Some(Keeper::OpenTransaction(first)) = log.outlook.kept_by {
+                return Some(format!(
+                    "a transaction hangs in {}-{} at offset {first} on machine {machine}",
+                    log.topic, log.partition
+                ));
+            }
+            let position = history.position(log.partition);
             if *log.topic == *TOPIC && position < log.log_end.0 {
                 return Some(format!(
                     "a transaction hangs in {TOPIC}-{} at offset {position}",

@@ -4,13 +4,17 @@ use super::client::{Context, Response, Script};
 use super::request::group;
 use crate::records::identify;
 use crate::several::TOPIC;
+use crate::several::plan::Plan;
 use millstream::batch::{HEADER_BYTES, Header, records, scan};
 use millstream::wire::*;
 use std::collections::BTreeMap;
 
-/// Consumes one partition, and skips aborted batches as Kafka's consumer does.
+/// Consumes one partition from any replica, and skips aborted batches as Kafka's consumer does.
 pub struct RecordReader {
     partition: i32,
+    /// It reads again and again what the first reader has read, now from recovered or compacted segments.
+    is_rereader: bool,
+    brokers: Vec<i32>,
     position: i64,
     /// By producer id: the high watermark when its transaction was first read, and whether it was listed as aborted.
     open: BTreeMap<i64, (i64, bool)>,
@@ -18,9 +22,12 @@ pub struct RecordReader {
 
 impl RecordReader {
     /// Starts at offset 0.
-    pub fn new(partition: i32) -> RecordReader {
+    pub fn new(partition: i32, is_rereader: bool, plan: &Plan) -> RecordReader {
+        let machines = plan.brokers.clone();
         RecordReader {
             partition,
+            is_rereader,
+            brokers: machines.map(|machine| plan.node(machine).0).collect(),
             position: 0,
             open: BTreeMap::new(),
         }
@@ -43,6 +50,9 @@ impl RecordReader {
 
 impl Script for RecordReader {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
+        if self.is_rereader && !context.stage.random.one_in(3) {
+            return;
+        }
         let partition = FetchPartition {
             partition: self.partition,
             fetch_offset: self.position,
@@ -62,7 +72,12 @@ impl Script for RecordReader {
             topics: vec![topic].into(),
             ..Default::default()
         };
-        context.send((TOPIC, self.partition), 12, &request);
+        if context.stage.random.one_in(4) {
+            let node = *context.stage.random.pick(&self.brokers);
+            context.send_to(node, 12, &request);
+        } else {
+            context.send((TOPIC, self.partition), 12, &request);
+        }
     }
 
     fn on_response(&mut self, response: &Response, context: &mut Context<'_, '_>) {
@@ -84,14 +99,22 @@ impl Script for RecordReader {
         };
         let bytes = &response.frame[start..start + length];
         let mut aborted = result.aborted_transactions.clone().unwrap_or_default();
+        let (from, mut visible) = (self.position, Vec::new());
         for (position, header) in scan(bytes) {
             let (offset, producer) = (header.base_offset.0, header.producer_id.0);
-            assert_eq!(offset, self.position, "a gap in {TOPIC}-{}", self.partition);
+            if context.history.is_compacted && offset > self.position {
+                context.count("compacted ranges skipped");
+            } else {
+                assert_eq!(offset, self.position, "a gap in {TOPIC}-{}", self.partition);
+            }
             assert!(
                 offset < result.last_stable_offset,
                 "{offset} is not stable: {result:?}"
             );
             self.position = header.next_offset().0;
+            if context.history.is_compacted && header.record_count == 0 {
+                continue;
+            }
             let record = records(&bytes[position + HEADER_BYTES..position + header.size()]).next();
             let record = record.expect("one record").expect("a valid record");
             let covers = |range: &FetchAbortedTransaction| {
@@ -111,16 +134,21 @@ impl Script for RecordReader {
             if is_aborted {
                 context.count("aborted batches skipped");
             } else {
-                context.count("records read");
-                context
-                    .history
-                    .on_record(identify(record.value.expect("a value")));
+                visible.push((offset, identify(record.value.expect("a value"))));
             }
         }
-        context
-            .history
-            .positions
-            .insert(self.partition, self.position);
+        let (history, counts) = (&mut *context.history, &mut context.ledger.counts);
+        if self.is_rereader {
+            counts.add("records read again", visible.len() as u64);
+            history.on_reread(self.partition, from..self.position, &visible);
+            if self.position >= history.position(self.partition) {
+                self.position = 0;
+                self.open.clear();
+            }
+        } else {
+            counts.add("records read", visible.len() as u64);
+            history.on_read(self.partition, self.position, &visible);
+        }
     }
 }
 

@@ -98,10 +98,11 @@ impl Request {
                         sequence,
                     )
                     .transactional();
+                let value = records::value(id, 0);
                 batch.push(
                     Timestamp(context.stage.wall_ms()),
-                    None,
-                    Some(&records::value(id, 0)),
+                    Some(&value),
+                    Some(&value),
                     &[],
                 );
                 let partition = ProducePartition {

@@ -25,14 +25,23 @@ pub struct Setup {
 
 impl Setup {
     /// The setup of a plan's cluster at that level of the feature.
-    pub fn new(plan: &Plan, level: i16, random: &mut Random) -> Setup {
+    pub fn new(plan: &Plan, level: i16, is_compacted: bool, random: &mut Random) -> Setup {
+        let policy = if is_compacted { "compact" } else { "delete" };
         let topics = [
-            (TOPIC, plan.partitions, "delete"),
+            (TOPIC, plan.partitions, policy),
             (OFFSETS_TOPIC_NAME, COORDINATORS, "compact"),
             (txn::TOPIC_NAME, COORDINATORS, "compact"),
         ];
         let topics = topics.map(|(name, num_partitions, policy)| {
+            // A consumer that is slower than this misses markers.
+            let delete_retention_ms = if name != TOPIC && random.one_in(2) {
+                200
+            } else {
+                86_400_000
+            };
             let configs = [
+                ("delete.retention.ms", delete_retention_ms.to_string()),
+                ("min.cleanable.dirty.ratio", "0.1".to_owned()),
                 ("cleanup.policy", policy.to_owned()),
                 (
                     "internal.segment.bytes",
