@@ -475,9 +475,9 @@ fn a_batch_with_unreadable_records_stays_and_the_others_are_compacted() {
             keyed(3, "b", Some("2")),
             keyed(4, "b", None),
         ]);
-        for now in [NOW, later(RETENTION_MS)] {
+        for time in [NOW, later(RETENTION_MS)] {
             store.log.set_cleaned(Offset(0));
-            assert_eq!(compact(&mut store, &RULES, now, 1 << 20), Offset(5));
+            assert_eq!(compact(&mut store, &RULES, time, 1 << 20), Offset(5));
         }
         // The later tombstone may delete a record of the unreadable batch, so it stays.
         let rest = store.disk.log(0).strip_prefix(&unreadable[..]).unwrap();

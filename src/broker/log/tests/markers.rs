@@ -200,9 +200,9 @@ fn an_old_snapshot_does_not_reopen_a_transaction_that_compaction_has_removed() {
         segment_bytes: 1,
         ..compacted()
     });
-    for now in [NOW, NOW, later(RETENTION_MS)] {
+    for time in [NOW, NOW, later(RETENTION_MS)] {
         store.log.set_cleaned(Offset(0));
-        compact(&mut store, &RULES, now, 1 << 20);
+        compact(&mut store, &RULES, time, 1 << 20);
     }
     assert_eq!(header(store.disk.log(2)).record_count, 0, "the marker");
     store.disk.high_watermark = Some(Offset(3));
