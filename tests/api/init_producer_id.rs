@@ -98,6 +98,24 @@ fn an_idempotent_producer_that_asks_again_gets_a_new_id() {
 }
 
 #[test]
+fn producer_id_and_epoch_are_sent_together_or_not_at_all() {
+    let mut client = broker::shared().client();
+    for transactional_id in [None, Some("half-a-producer")] {
+        for (producer_id, producer_epoch) in [(5, -1), (-1, 0)] {
+            let request = InitProducerIdRequest {
+                transactional_id: transactional_id.map(Into::into),
+                transaction_timeout_ms: 1000,
+                producer_id,
+                producer_epoch,
+                ..plain()
+            };
+            let response: InitProducerIdResponse = client.call(NEWEST, &request);
+            assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
+        }
+    }
+}
+
+#[test]
 fn transactional_id_keeps_its_producer_id_and_bumps_its_epoch() {
     let directory = broker::Directory::new();
     let broker = broker::Broker::start(&directory, &crate::end_txn::SMALL);

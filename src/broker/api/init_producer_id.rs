@@ -60,14 +60,16 @@ impl InitProducerId {
 }
 
 fn check(context: &Context<'_>, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
-    let Some(id) = &request.transactional_id else {
-        return context.authorize_idempotent_write();
-    };
-    context.authorize_transactional_id(Operation::Write, id)?;
-    if id.is_empty() || (request.producer_id == -1) != (request.producer_epoch == -1) {
+    let id = request.transactional_id.as_deref();
+    match id {
+        Some(id) => context.authorize_transactional_id(Operation::Write, id)?,
+        None => context.authorize_idempotent_write()?,
+    }
+    if id == Some("") || (request.producer_id == -1) != (request.producer_epoch == -1) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    if !(1..=context.config.transaction_timeout_ms_max).contains(&request.transaction_timeout_ms) {
+    let timeouts_ms = 1..=context.config.transaction_timeout_ms_max;
+    if id.is_some() && !timeouts_ms.contains(&request.transaction_timeout_ms) {
         return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
     }
     Ok(())
