@@ -176,6 +176,13 @@ fn with_id(mut call: Call, id: i64) -> Call {
     call
 }
 
+fn in_mode(mut call: Call, mode: AddMode) -> Call {
+    if let Call::AddPartitions(add) = &mut call {
+        add.mode = mode;
+    }
+    call
+}
+
 fn granted(id: i64, epoch: i16) -> Reply {
     Reply::Producer(Ok(Producer::new(id, epoch)))
 }
@@ -419,4 +426,105 @@ fn record_version_follows_the_feature_and_truncated_records_are_rejected() {
         }
         assert_eq!(harness.state(), State::Ongoing);
     }
+}
+
+#[test]
+fn old_protocol_repeats_only_the_same_outcome_at_the_same_epoch() {
+    assert_eq!(Harness::new(1, 5).call(end(1, 5, Abort)), [INVALID_STATE]);
+    for (outcome, opposite) in [(Commit, Abort), (Abort, Commit)] {
+        let mut harness = Harness::ongoing(1, 5);
+        assert_eq!(harness.call(end(1, 5, outcome)), [granted(7, 5)]);
+        for state in [State::Prepare(outcome), State::Complete(outcome)] {
+            let records = harness.log.len();
+            assert_eq!(harness.call(end(1, 5, outcome)), [granted(7, 5)]);
+            assert_eq!(harness.call(end(1, 5, opposite)), [INVALID_STATE]);
+            assert_eq!(harness.call(end(1, 4, outcome)), [FENCED]);
+            assert_eq!(harness.call(end(1, 6, outcome)), [FENCED]);
+            assert_eq!((harness.state(), harness.log.len()), (state, records));
+            if !harness.markers.is_empty() {
+                harness.answer_markers(Ok(()));
+            }
+        }
+    }
+}
+
+/// A Flink job that is restored from a checkpoint commits like this.
+#[test]
+fn old_end_txn_commits_a_transaction_of_the_new_protocol_at_its_epoch() {
+    let mut harness = Harness::new(2, 5);
+    harness.call(in_mode(add(7, 5, 0), AddMode::AddImplicitly));
+    harness.fail_over();
+    assert_eq!(harness.call(end(1, 5, Commit)), [granted(7, 5)]);
+    let markers = &harness.markers[0];
+    assert_eq!(
+        (markers.producer, markers.transaction_version),
+        (Producer::new(7, 5), 0)
+    );
+}
+
+#[test]
+fn verification_confirms_only_the_partitions_of_the_ongoing_transaction() {
+    let verify = |id, epoch, partition| in_mode(add(id, epoch, partition), AddMode::Verify);
+    let mut harness = Harness::ongoing(1, 5);
+    let records = harness.log.len();
+    for (call, code) in [
+        (verify(7, 5, 0), ErrorCode::NONE),
+        (verify(7, 5, 1), ErrorCode::TRANSACTION_ABORTABLE),
+        (verify(7, 4, 0), ErrorCode::PRODUCER_FENCED),
+        (verify(8, 5, 0), ErrorCode::INVALID_PRODUCER_ID_MAPPING),
+    ] {
+        assert_eq!(harness.call(call), [added(code)]);
+    }
+    assert_eq!(harness.log.len(), records);
+    harness.call(end(1, 5, Commit));
+    assert_eq!(
+        harness.call(verify(7, 5, 0)),
+        [added(ErrorCode::TRANSACTION_ABORTABLE)],
+        "the partition may have its marker already"
+    );
+}
+
+#[test]
+fn timed_out_producer_may_continue_only_at_transaction_version_2() {
+    for (version, reply) in [(1, FENCED), (2, granted(7, 6))] {
+        let mut harness = Harness::ongoing(version, 5);
+        harness.advance(PAST_TIMEOUT_US);
+        harness.answer_markers(Ok(()));
+        assert_eq!(harness.state(), State::Complete(Abort));
+        assert_eq!(harness.call(init(Some(5))), [reply]);
+    }
+}
+
+#[test]
+fn own_epoch_bump_aborts_the_ongoing_transaction_once() {
+    for version in 0..=2 {
+        let mut harness = Harness::ongoing(version, 5);
+        assert_eq!(harness.call(init(Some(5))), []);
+        assert_eq!(harness.answer_markers(Ok(())), [granted(7, 6)]);
+        assert_eq!(harness.call(add(7, 6, 0)), [added(ErrorCode::NONE)]);
+        assert_eq!(harness.call(init(Some(5))), [FENCED], "a late retry");
+        assert_eq!(harness.state(), State::Ongoing);
+    }
+}
+
+#[test]
+fn transaction_completes_although_a_partition_has_a_newer_producer_epoch() {
+    let mut harness = Harness::ongoing(2, 0);
+    harness.call(end(2, 0, Commit));
+    harness.answer_markers(Err(ErrorCode::INVALID_PRODUCER_EPOCH));
+    assert_eq!(harness.state(), State::Complete(Commit));
+}
+
+#[test]
+fn two_phase_commit_that_kafka_began_never_times_out() {
+    let mut harness = Harness::ongoing(2, 0);
+    let two_phase = Transaction {
+        timeout_ms: i32::MAX,
+        started: Timestamp(-i64::from(i32::MAX)),
+        ..harness.coordinator.transactions["a"].clone()
+    };
+    harness.log[1].1 = records::encode_value(&two_phase, 2).ok();
+    harness.fail_over();
+    harness.advance(PAST_TIMEOUT_US);
+    assert_eq!(harness.state(), State::Ongoing);
 }
