@@ -267,6 +267,10 @@ fn behaviour_30_late_or_reordered_requests_do_not_leak_into_a_transaction() {
         assert_eq!(partition.base_offset, -1);
         partition.error_code
     };
+    // Producers retry this code until the coordinator can verify the batch.
+    let unverified = send(Some("t"), late((104, 0, 0)), PRODUCE);
+    assert_eq!(unverified, ErrorCode::NOT_ENOUGH_REPLICAS);
+    Transactor::new(&broker, "t");
     for version in 3..=PRODUCE {
         // The next batch of transactions that have ended, and of a stranger.
         for writer in [(102, 0, 2), (103, 0, 1), (103, 1, 0), (104, 0, 0)] {
