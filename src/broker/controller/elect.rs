@@ -110,14 +110,14 @@ impl Cluster<'_> {
 impl Draft {
     /// UNKNOWN_TOPIC_OR_PARTITION, ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE,
     /// ELIGIBLE_LEADERS_NOT_AVAILABLE.
-    fn elect(
+    pub(super) fn elect(
         &mut self,
         kind: ElectionKind,
         name: &str,
         index: PartitionIndex,
     ) -> Result<(), Refusal> {
         let unknown = |why: String| Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
-        let topic = self.image.topic(name).cloned();
+        let topic = self.image.topic(name);
         let topic = topic.ok_or_else(|| unknown(format!("No such topic as {name}")))?;
         let partition = topic.partitions.get(&index);
         let partition =
@@ -138,7 +138,7 @@ impl Draft {
         if !is_needed {
             return refuse(ErrorCode::ELECTION_NOT_NEEDED);
         }
-        let mut change = PartitionChange::new(&self.image, &topic, index, partition);
+        let mut change = PartitionChange::new(&self.image, topic, index, partition);
         change.election = election;
         match change.record() {
             None => refuse(otherwise),

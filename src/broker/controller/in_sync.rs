@@ -102,7 +102,7 @@ impl Cluster<'_> {
 }
 
 impl Draft {
-    fn alter(
+    pub(super) fn alter(
         &mut self,
         cluster: &Cluster<'_>,
         sender: NodeId,
@@ -110,7 +110,7 @@ impl Draft {
         wanted: &AlterPartitionChange,
     ) -> Result<AlterPartitionResult, ErrorCode> {
         let index = PartitionIndex(wanted.partition_index);
-        let Some(known) = self.image.topic_by_id(topic).cloned() else {
+        let Some(known) = self.image.topic_by_id(topic) else {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         };
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -126,10 +126,10 @@ impl Draft {
         };
         let now = self.cluster(cluster.rules);
         now.check_in_sync(sender, partition, wanted, &members)?;
-        let mut change = PartitionChange::new(&self.image, &known, index, partition);
+        let mut change = PartitionChange::new(&self.image, known, index, partition);
         change.isr = members.iter().map(|it| NodeId(it.broker_id)).collect();
         change.recovering = wanted.leader_recovery_state == RECOVERING;
-        if now.is_unclean(&known) {
+        if now.is_unclean(known) {
             change.election = Election::Unclean;
         }
         let record = change.record();

@@ -125,6 +125,7 @@ impl Draft {
         }
     }
 
+    /// Copies a topic only if it is shared, so a caller must not hold a clone of it: every record would copy it again.
     fn add(&mut self, records: impl IntoIterator<Item = Record>) {
         for record in records {
             self.image

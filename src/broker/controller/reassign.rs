@@ -55,7 +55,7 @@ impl Cluster<'_> {
 impl Draft {
     /// UNKNOWN_TOPIC_OR_PARTITION, NO_REASSIGNMENT_IN_PROGRESS, INVALID_REPLICA_ASSIGNMENT,
     /// INVALID_REPLICATION_FACTOR.
-    fn reassign(
+    pub(super) fn reassign(
         &mut self,
         cluster: &Cluster<'_>,
         wanted: &Reassignment,
@@ -63,13 +63,13 @@ impl Draft {
     ) -> Result<(), Refusal> {
         let Reassignment { topic, index, .. } = wanted;
         let unknown = |why: String| Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
-        let known = self.image.topic(topic).cloned();
+        let known = self.image.topic(topic);
         let known =
             known.ok_or_else(|| unknown(format!("Unable to find a topic named {topic}.")))?;
         let partition = known.partitions.get(index);
         let partition = partition
             .ok_or_else(|| unknown(format!("Unable to find partition {topic}:{index}.")))?;
-        let mut change = PartitionChange::new(&self.image, &known, *index, partition);
+        let mut change = PartitionChange::new(&self.image, known, *index, partition);
         match &wanted.replicas {
             Some(replicas) => {
                 check_assignment(&self.image, index.0, replicas, None)?;
@@ -79,7 +79,7 @@ impl Draft {
                 begin(&mut change, partition, replicas);
             }
             None => {
-                if self.cluster(cluster.rules).is_unclean(&known) {
+                if self.cluster(cluster.rules).is_unclean(known) {
                     change.election = Election::Unclean;
                 }
                 call_off(&mut change, partition, &wanted.topic, *index)?;

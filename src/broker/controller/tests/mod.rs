@@ -2,6 +2,7 @@
 
 mod anything;
 mod brokers;
+mod cost;
 mod elections;
 mod in_sync;
 mod mistakes;
