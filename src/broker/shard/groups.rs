@@ -10,7 +10,8 @@ use crate::group::{
     self, Assignor, Call, Context, Coordinator, GroupConfig, ListFilter, ListedGroup, Migration,
     Reply,
 };
-use crate::types::{Now, Offset, PartitionId, ProducerId, Timestamp};
+use crate::metadata::OFFSETS_TOPIC_NAME;
+use crate::types::{Now, Offset, PartitionId, PartitionIndex, ProducerId, Timestamp};
 use crate::wire::ErrorCode;
 use std::sync::Arc;
 
@@ -84,7 +85,12 @@ impl Coordinators {
             return;
         }
         let news = std::mem::take(&mut self.topic_news);
-        for slot in 0..partitions.slots.len() as u32 {
+        let Some(topic) = partitions.newest_image().topic(OFFSETS_TOPIC_NAME) else {
+            return;
+        };
+        let hosted = partitions.roster.of_topic(topic.id, PartitionIndex(0));
+        let slots: Vec<u32> = hosted.map(|(_, slot)| slot).collect();
+        for slot in slots {
             if partitions.group_coordinator(slot).is_some() {
                 self.run(
                     partitions,
