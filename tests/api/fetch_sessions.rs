@@ -403,3 +403,59 @@ fn a_new_epoch_of_the_same_leader_fences_a_waiting_fetch() {
         );
     }
 }
+
+#[test]
+fn partitions_take_turns_when_a_response_has_room_for_one_batch() {
+    let (mut session, _) = Session::open("session-turns", FETCH, 3);
+    for partition in [2, 1, 0, 2, 1, 0] {
+        session.append(partition, "a");
+    }
+    let mut moved = Vec::new();
+    for turn in 0..6 {
+        let request = FetchRequest {
+            session_id: session.id,
+            session_epoch: 1 + turn,
+            max_bytes: 1,
+            ..fetch_request(&session.topic, &moved)
+        };
+        let (_, _, all) = session.exchange(&request);
+        let served = all.iter().filter(|it| !it.records.is_empty());
+        let served: Vec<i32> = served.map(|it| it.response.partition_index).collect();
+        assert_eq!(served, [turn % 3]);
+        moved = vec![(turn % 3, i64::from(turn / 3 + 1))];
+    }
+}
+
+#[test]
+fn an_idle_partition_of_a_session_by_name_follows_its_recreated_topic() {
+    let (mut session, _) = Session::open("session-recreated-name", 12, 1);
+    crate::delete_topics::delete(&session.topic.name);
+    session.topic = broker::shared().topic(&session.topic.name, 1);
+    session.expect(&[], &[], &[]);
+    session.append(0, "new");
+    session.expect(&[], &[], &[(0, &["new"])]);
+}
+
+/// Each append races with the request that waits for it, on whichever shard the connection has migrated to.
+#[test]
+fn every_append_wakes_the_waiting_session() {
+    let (mut session, _) = Session::open("session-races", FETCH, 4);
+    let mut producer = broker::shared().client();
+    let mut moved = Vec::new();
+    for count in 0..2000 {
+        let (partition, offset) = (count / 500, i64::from(count % 500));
+        let request = FetchRequest {
+            session_id: session.id,
+            session_epoch: 1 + count,
+            max_wait_ms: i32::MAX,
+            ..fetch_request(&session.topic, &moved)
+        };
+        session.client.send(FETCH, &request);
+        let value = count.to_string();
+        producer.append(&session.topic, partition, batch(&[&value]));
+        let all = session.end_wait();
+        assert_eq!(all.len(), 1);
+        assert_eq!(values(all[0].records), [value]);
+        moved = vec![(partition, offset + 1)];
+    }
+}

@@ -372,3 +372,23 @@ fn a_throttled_follower_stops_after_the_fetch_that_uses_up_the_quota() {
     let copied = log_bytes(&three.broker(2).partition(&topic, 0));
     assert_eq!(copied, records.len() as u64);
 }
+
+#[test]
+fn a_silent_follower_leaves_only_the_isr_of_the_partition_that_grows() {
+    let three = Three::start(&["replica.lag.time.max.ms=2000"]);
+    let [idle, busy] = ["idle", "busy"].map(|name| three.topic_on(name, &[1, 2]));
+    let mut client = three.client(1);
+    for topic in [&idle, &busy] {
+        client.append(topic, 0, batch(&["a"]));
+        wait_for_isr(&three, 1, topic, 2);
+    }
+    three.broker(2).pause();
+    client.append(&busy, 0, batch(&["b"]));
+    wait_for_isr(&three, 1, &busy, 1);
+    assert_eq!(partition(&mut client, &idle).unwrap().isr_nodes.len(), 2);
+    three.broker(2).resume();
+    wait_for_isr(&three, 1, &busy, 2);
+    // The session still has the idle partition.
+    client.append(&idle, 0, batch(&["b"]));
+    until(|| three.log(2, &idle) == three.log(1, &idle), |same| *same);
+}
