@@ -279,6 +279,7 @@ mod tests {
                     partition_id,
                     topic_id,
                     leader: replicas[0],
+                    leader_epoch: 0,
                     isr: replicas.clone(),
                     replicas,
                     ..Default::default()
