@@ -207,13 +207,13 @@ mod tests {
     /// Bytes that greedy connections, one on each shard, send in two minutes.
     fn sent(shards: usize, mut charge: impl FnMut(usize, Option<f64>, u64) -> u64) -> f64 {
         let (mut muted_until, mut total) = (vec![0; shards], 0.0);
-        for now_ms in 0..120_000 {
+        for time_ms in 0..120_000 {
             for (shard, until_ms) in muted_until.iter_mut().enumerate() {
-                if now_ms % LEASE_MS == 0 {
-                    charge(shard, None, now_ms);
+                if time_ms % LEASE_MS == 0 {
+                    charge(shard, None, time_ms);
                 }
-                if *until_ms <= now_ms {
-                    *until_ms = now_ms + charge(shard, Some(2000.0), now_ms);
+                if *until_ms <= time_ms {
+                    *until_ms = time_ms + charge(shard, Some(2000.0), time_ms);
                     total += 2000.0;
                 }
             }
