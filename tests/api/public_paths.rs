@@ -441,16 +441,3 @@ fn connect_reaches_a_listener() {
     let (_, peer) = listener.accept().unwrap();
     assert_eq!(millstream::sys::local_address(&socket).unwrap(), peer);
 }
-
-#[test]
-fn a_new_observer_fetches_the_metadata_log_from_its_start() {
-    use millstream::types::{LeaderEpoch, NodeId, Offset, Uuid};
-    let observer = millstream::cluster::Observer::new(NodeId(7), Uuid::default());
-    assert_eq!(observer.applied(), Offset(-1));
-    assert!(observer.image().acls().is_empty());
-    assert!(observer.fetch_snapshot(LeaderEpoch(1), 1024).is_none());
-    let request = observer.fetch(LeaderEpoch(1), 1024).unwrap();
-    drop(observer);
-    assert_eq!(request.cluster_id, None);
-    assert_eq!(request.topics[0].partitions[0].fetch_offset, 0);
-}

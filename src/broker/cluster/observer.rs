@@ -10,7 +10,7 @@ use super::stored_metadata::{StoredMetadata, is_complete};
 use crate::batch;
 use crate::io::Pieces;
 use crate::limits::{METADATA_BYTES_MAX, PUBLISHED_METADATA_BYTES};
-use crate::metadata::{Image, LogFault, LogPosition, METADATA_TOPIC_NAME, State};
+use crate::metadata::{LogFault, LogPosition, METADATA_TOPIC_NAME, State};
 use crate::mutation::{Mutation, planted};
 use crate::shard::HISTORY_REJECTED;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId, Uuid};
@@ -109,48 +109,25 @@ impl fmt::Display for Unfollowable {
 }
 
 impl Observer {
-    /// Starts before the log's first record, and follows a quorum of any cluster.
-    pub fn new(node: NodeId, directory: Uuid) -> Observer {
-        let state = State::new();
-        Observer {
-            node,
-            cluster_id: String::new(),
-            directory,
-            end: state.position,
-            state,
-            tail: Vec::new(),
-            loading: None,
-            last_batch: None,
-            check: Check::Passed,
-            unsaved: None,
-        }
-    }
-
     /// Continues from the broker's copy of the log.
-    pub(super) fn resume(
+    pub fn new(
         node: NodeId,
         cluster_id: String,
         directory: Uuid,
         stored: StoredMetadata,
     ) -> Observer {
         Observer {
+            node,
             cluster_id,
+            directory,
             end: stored.state.position,
             state: stored.state,
+            tail: Vec::new(),
+            loading: None,
             last_batch: stored.last_batch,
             check: Check::Pending,
-            ..Observer::new(node, directory)
+            unsaved: None,
         }
-    }
-
-    /// The committed metadata.
-    pub fn image(&self) -> &Image {
-        &self.state.image
-    }
-
-    /// The offset of the last committed record.
-    pub fn applied(&self) -> Offset {
-        Offset(self.state.position.end.0 - 1)
     }
 
     /// The cluster, as far as it is committed.
@@ -169,17 +146,12 @@ impl Observer {
     }
 
     /// Asks for what follows. `None` while a snapshot is being read.
-    pub fn fetch(&self, leader: LeaderEpoch, bytes_max: i32) -> Option<FetchRequest<'static>> {
-        self.fetch_within(leader, bytes_max, WAIT_MS)
-    }
-
-    /// [`Observer::fetch`] with a `max_wait_ms` of the caller's choice.
-    pub(super) fn fetch_within(
+    pub fn fetch(
         &self,
         leader: LeaderEpoch,
         bytes_max: i32,
         wait_ms: i32,
-    ) -> Option<FetchRequest<'static>> {
+    ) -> Option<FetchRequest<'_>> {
         if self.loading.is_some() {
             return None;
         }
@@ -224,7 +196,7 @@ impl Observer {
         &self,
         leader: LeaderEpoch,
         bytes_max: i32,
-    ) -> Option<FetchSnapshotRequest<'static>> {
+    ) -> Option<FetchSnapshotRequest<'_>> {
         let loading = self.loading.as_ref()?;
         let partition = FetchSnapshotPartition {
             partition: 0,
@@ -396,9 +368,8 @@ impl Observer {
         self.end = self.state.position;
     }
 
-    fn claimed_cluster(&self) -> Option<String> {
-        let is_claimed = !self.cluster_id.is_empty() && !planted(Mutation::AnyControllerObeyed);
-        is_claimed.then(|| self.cluster_id.clone())
+    fn claimed_cluster(&self) -> Option<&str> {
+        (!planted(Mutation::AnyControllerObeyed)).then_some(&self.cluster_id)
     }
 
     fn batch_to_compare(&self) -> Option<LastBatch> {

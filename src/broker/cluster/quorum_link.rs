@@ -111,7 +111,7 @@ impl QuorumLink {
             active: None,
             beats: None,
             copy: CopyWriter::new(&stored),
-            observer: Observer::resume(
+            observer: Observer::new(
                 identity.node,
                 cluster_id.to_owned(),
                 identity.log_dirs[0],
@@ -240,7 +240,7 @@ impl QuorumLink {
                 wait_ms = wait_ms.min(CONNECTING_WAIT_MS);
             }
         }
-        if let Some(request) = self.observer.fetch_within(epoch, bytes_max, wait_ms) {
+        if let Some(request) = self.observer.fetch(epoch, bytes_max, wait_ms) {
             peers.ask(self.log, FETCH, &request, Question::MetadataLog, context);
         }
         let bytes_max = self.config.snapshot_fetch_bytes_max;
