@@ -11,6 +11,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_user_scram_credentials;
 mod api_table;
 mod api_versions;
 mod behaviours;
@@ -30,6 +31,7 @@ mod consumer_group_heartbeat;
 mod consumers;
 mod cordoned_log_dirs;
 mod create_acls;
+mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
 mod dashboard;
@@ -41,6 +43,7 @@ mod describe_acls;
 mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
+mod describe_delegation_token;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -51,6 +54,7 @@ mod describe_user_scram_credentials;
 mod dynamic_settings;
 mod elect_leaders;
 mod end_txn;
+mod expire_delegation_token;
 mod fetch;
 mod fetch_sessions;
 mod find_coordinator;
@@ -79,6 +83,7 @@ mod metadata_history;
 mod metadata_log;
 mod metrics;
 mod missing_partitions;
+mod oauthbearer;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
@@ -94,8 +99,12 @@ mod recover;
 mod registration;
 mod released;
 mod released_cluster;
+mod renew_delegation_token;
 mod replication;
 mod retention;
+mod sasl;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod scale;
 mod settings;
 mod shards;
@@ -109,3 +118,14 @@ mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
+
+#[test]
+fn every_file_is_a_module() {
+    for entry in std::fs::read_dir("tests/api").expect("tests run at the root") {
+        let file = entry.unwrap().file_name().into_string().unwrap();
+        if let Some(name) = file.strip_suffix(".rs").filter(|name| *name != "main") {
+            let line = format!("mod {name};");
+            assert!(include_str!("main.rs").contains(&line), "{line} is missing");
+        }
+    }
+}

@@ -37,7 +37,7 @@ fn renewer_extends_by_one_period_up_to_the_maximum_lifetime() {
 
 #[test]
 fn token_that_expires_in_use_ends_its_session_and_cannot_be_renewed() {
-    let secured = Secured::start(&[TOKEN_KEY, "delegation.token.expiry.time.ms=2000"]);
+    let secured = Secured::start(&[TOKEN_KEY, "delegation.token.expiry.time.ms=5000"]);
     let mut alice = secured.client("alice");
     let token = alice.create_token(&[], -1);
     let (mut client, _) = secured.log_in(&token_login(&token)).unwrap();

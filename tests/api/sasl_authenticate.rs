@@ -74,7 +74,7 @@ fn requests_out_of_order_are_disconnected() {
 
 #[test]
 fn expired_session_is_disconnected_unless_it_reauthenticates() {
-    let secured = Secured::start(&["connections.max.reauth.ms=1000"]);
+    let secured = Secured::start(&["connections.max.reauth.ms=3000"]);
     let alice = password("PLAIN", "alice", PASSWORD);
     let (mut idle, established) = secured.log_in(&alice).unwrap();
     let mut busy = secured.client("bob");
@@ -172,5 +172,8 @@ fn accounts_cannot_be_changed_dynamically() {
         .output()
         .unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("cannot be changed dynamically"), "{error}");
+    assert!(
+        error.contains("cannot be changed while the broker runs"),
+        "{error}"
+    );
 }

@@ -271,7 +271,6 @@ fn check_together(now: &BrokerConfig, then: &BrokerConfig) -> Result<(), String>
     check_requirements(now, then)?;
     now.refuse_login_change(then)?;
     now.validate_tls_change(then)?;
-    now.validate_sasl_change(then)?;
     let cordoned = then.value(CORDONED_LOG_DIRS).unwrap_or("");
     cordoned_log_dirs(cordoned, &then.log_dirs)
         .map_err(|why| format!("{CORDONED_LOG_DIRS}: {why}"))?;

@@ -1,7 +1,6 @@
 //! The SASL settings that apply to all listeners: delegation tokens and the delay after a failed login.
 
 use super::BrokerConfig;
-use super::dynamic::listener_property;
 use millstream_auth::sasl::TokenKey;
 
 /// The `delegation.token.*` properties.
@@ -20,28 +19,6 @@ impl BrokerConfig {
             renewal_ms: self.number("delegation.token.expiry.time.ms"),
             lifetime_ms_max: self.number("delegation.token.max.lifetime.ms"),
         })
-    }
-
-    /// Refuses a dynamic SASL setting: it would have no effect, so a replaced password would stay valid.
-    pub(super) fn validate_sasl_change(&self, next: &BrokerConfig) -> Result<(), String> {
-        if !self
-            .listener_specs()
-            .iter()
-            .any(|spec| spec.protocol.uses_sasl())
-        {
-            return Ok(());
-        }
-        for name in next.own.keys().chain(next.cluster.keys()) {
-            let base = listener_property(name).map_or(name.as_str(), |property| property.name);
-            if (base.starts_with("sasl.") || base == "connections.max.reauth.ms")
-                && next.value(name) != self.value(name)
-            {
-                return Err(format!(
-                    "{name} cannot be changed dynamically: change the properties file and restart the broker"
-                ));
-            }
-        }
-        Ok(())
     }
 
     pub(crate) fn token_expiry_check_interval_ms(&self) -> u64 {
