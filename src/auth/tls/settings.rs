@@ -9,6 +9,8 @@ const DEFAULT_ENGINE_FACTORY: &str = "org.apache.kafka.common.security.ssl.Defau
 const TLS12_CIPHERS: &str = "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM:!aNULL:!PSK";
 const TLS13_CIPHERS: &str =
     "TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256";
+/// Parts of the names of cipher suites that old files list and that Java disables regardless.
+const OBSOLETE_CIPHERS: [&str; 5] = ["_anon_", "_NULL_", "_RC4_", "DES", "_ECDH_"];
 
 /// Validated TLS settings. `Debug` omits keys and passwords.
 #[derive(Clone, PartialEq)]
@@ -201,6 +203,7 @@ fn enabled_ciphers(get: Lookup<'_>) -> Result<(Option<String>, Option<String>), 
     if let Some(suites) = get("ssl.cipher.suites") {
         let names = elements(&suites)
             .filter(|name| !name.ends_with("_SCSV"))
+            .filter(|name| !OBSOLETE_CIPHERS.iter().any(|part| name.contains(part)))
             .map(openssl_name);
         let names = names.collect::<Result<Vec<_>, _>>()?;
         (tls13, tls12) = names.into_iter().partition(|name| name.starts_with("TLS_"));
@@ -221,7 +224,7 @@ fn openssl_name(suite: &str) -> Result<&'static str, String> {
     let is_name = suite
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    (is_name && !suite.contains("_anon_") && !suite.contains("_NULL_"))
+    is_name
         .then(|| openssl::ssl::cipher_name(suite))
         .filter(|name| *name != "(NONE)")
         .ok_or_else(|| format!("ssl.cipher.suites: unsupported cipher suite '{suite}'"))

@@ -166,6 +166,11 @@ fn parse_pkcs12(
     let store = Pkcs12::from_der(bytes).map_err(|_| "it is not a valid JKS, PKCS12 or PEM file")?;
     let parsed = store
         .parse2(password.unwrap_or(""))
+        // Java opens a store without a MAC with any password; OpenSSL 3.0 only with none.
+        .or_else(|stack| match reason(&stack) {
+            "mac absent" => store.parse2(""),
+            _ => Err(stack),
+        })
         .map_err(|stack| match reason(&stack) {
             "mac verify failure" => "the store password is wrong or missing".to_owned(),
             other => format!("failed to decrypt the PKCS12 store: {other}"),

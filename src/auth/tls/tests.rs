@@ -91,6 +91,7 @@ fn trust_stores_trust_their_entries_but_not_the_issuers_of_a_key() {
     for (file, trusts_root) in [
         ("trust.jks", true),
         ("trust.p12", true),
+        ("passwordless.p12", true),
         ("both.p12", true),
         ("broker.jks", false),
         ("broker.p12", false),
@@ -167,13 +168,14 @@ fn principal_comes_from_a_verified_certificate() {
 
 #[test]
 fn protocols_and_cipher_suites_are_limited_by_their_java_names() {
+    let obsolete = "TLS_ECDH_ECDSA_WITH_AES_256_GCM_SHA384,SSL_RSA_WITH_3DES_EDE_CBC_SHA,SSL_RSA_WITH_RC4_128_SHA";
     for suite in [
         "TLS_CHACHA20_POLY1305_SHA256",
         "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
     ] {
         let (client, _) = connect(
             TRUST,
-            &format!("{BROKER};cipher.suites={suite}"),
+            &format!("{BROKER};cipher.suites={obsolete},{suite}"),
             "broker.test",
         )
         .unwrap();
@@ -235,8 +237,8 @@ fn errors_name_the_cause_and_no_secret() {
         ("keystore.type=PKCS11", "PKCS11 is not supported"),
         ("enabled.protocols=TLSv1.1", "neither TLSv1.2 nor TLSv1.3"),
         (
-            "cipher.suites=TLS_DH_anon_WITH_AES_128_GCM_SHA256",
-            "unsupported cipher suite",
+            "cipher.suites=TLS_DH_anon_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_NULL_SHA",
+            "neither TLSv1.2 nor TLSv1.3",
         ),
         ("cipher.suites=ALL", "unsupported cipher suite"),
         ("client.auth=true", "ssl.client.auth"),
