@@ -5,8 +5,9 @@
 use super::context::{Stores, TlsAcceptor, TlsConnector};
 use super::error::TlsError;
 use super::session::{KeyUpdates, TlsSession};
-use super::settings::TlsSettings;
+use super::settings::{ClientAuth, TlsSettings};
 use super::{distinguished_name, store};
+use openssl::asn1::Asn1Time;
 use openssl::x509::{GeneralName, X509};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -120,6 +121,29 @@ impl ReloadableTls {
             distinguished_name::subject(&certificate)?,
             certificate.not_after()
         ))
+    }
+
+    /// What is probably a mistake in the stores in use, for the log.
+    pub fn warnings(&self) -> Vec<&'static str> {
+        let mut warnings = Vec::new();
+        let Some(loaded) = self.loaded() else {
+            return warnings;
+        };
+        if let (Some(certificate), Ok(now)) = (&loaded.certificate, Asn1Time::days_from_now(0))
+            && certificate.not_after() < now
+        {
+            warnings.push("its certificate has expired, so peers reject it");
+        }
+        if loaded.acceptor.is_some()
+            && loaded.settings.client_auth != ClientAuth::None
+            && loaded.settings.truststore.is_none()
+        {
+            warnings.push(
+                "it accepts client certificates from every authority that the system trusts: \
+                 set ssl.truststore.location",
+            );
+        }
+        warnings
     }
 
     /// Starts a session with a client.

@@ -173,6 +173,8 @@ pub struct BrokerConfig {
 
     /// The security of each listener, shared by all clones.
     pub(super) listener_specs: Vec<Arc<ListenerSpec>>,
+    /// Where config providers find the secrets that dynamic settings refer to.
+    pub(super) outside: Outside,
     /// What was set in the file or by `--override`, in normal form, unknown names included: the static
     /// configuration that DescribeConfigs reports.
     pub(super) set: SortedMap<String, String>,
@@ -286,6 +288,7 @@ impl BrokerConfig {
         let topic_defaults = TopicConfig::broker_defaults(&settings)?;
         Ok(BrokerConfig {
             listener_specs: security::resolve(&settings, &listeners, &controllers, notes)?,
+            outside: machine.outside,
             node_id,
             rack: settings.get("broker.rack").map(str::to_owned),
             listeners: listeners.opened,

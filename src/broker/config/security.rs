@@ -7,9 +7,11 @@ use super::broker::BrokerConfig;
 use super::dynamic::{LISTENER_PREFIX, listener_property};
 use super::listeners::{Listeners, is_loopback};
 use super::load::{ConfigError, Note, Settings};
+use super::providers;
 use super::quorum::Controllers;
 use millstream_auth::tls::{ReloadableTls, TlsSettings, TlsUse};
 use millstream_auth::{SecurityProtocol, sasl};
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 /// The name under which the metrics listener has its `listener.name.*` settings.
@@ -206,6 +208,16 @@ fn check_settings(
         let mut affected = specs
             .iter()
             .filter(|spec| !is_prefixed || name.starts_with(&prefixed(&spec.name, "")));
+        // Loading checks only the properties without a prefix.
+        if is_prefixed
+            && is_security_property(name)
+            && affected
+                .clone()
+                .any(|spec| spec.protocol != SecurityProtocol::Plaintext)
+            && let Err(refusal) = property.normalise(value)
+        {
+            return Err(settings.refuse(name, refusal.to_user(property, value)));
+        }
         let warning = if property.name == PRINCIPAL_BUILDER
             && Some(value.trim()) != property.default
         {
@@ -338,7 +350,8 @@ impl BrokerConfig {
                 .insert(ReloadableTls::new(self.tls_settings(spec)?, spec.usage))
                 .refresh()?;
         }
-        let lookup = |name: &str| self.value(name).map(str::to_owned);
+        let resolved = self.resolve_dynamic_secrets(spec)?;
+        let lookup = |name: &str| resolved.value(name).map(str::to_owned);
         if spec.protocol.uses_sasl() && spec.usage != TlsUse::Client {
             let server = sasl::ServerConfig::load(&spec.name, &lookup);
             credentials.sasl_server = Some(server.map_err(|error| error.to_string())?);
@@ -349,23 +362,49 @@ impl BrokerConfig {
                 _ => "sasl.mechanism.inter.broker.protocol",
             };
             let mechanism = self.value(property).unwrap_or_default().trim();
-            let client = sasl::ClientConfig::for_broker(&spec.name, mechanism, &lookup);
-            credentials.sasl_client =
-                Some(client.map_err(|error| format!("{property}={mechanism}: {error}"))?);
+            let client = sasl::ClientConfig::for_broker(&spec.name, mechanism, &lookup)
+                .map_err(|error| format!("{property}={mechanism}: {error}"))?;
+            if let Some(server) = &credentials.sasl_server
+                && server.mechanisms().all(|other| other != client.mechanism())
+            {
+                return Err(format!(
+                    "{property}={mechanism} must be included in sasl.enabled.mechanisms"
+                ));
+            }
+            credentials.sasl_client = Some(client);
         }
         Ok(credentials)
+    }
+
+    /// This configuration with the references in a listener's dynamic secrets resolved (KIP-421). Other values stay as
+    /// they are: error messages quote them, which would reveal any file to the client that sets them.
+    fn resolve_dynamic_secrets(&self, spec: &ListenerSpec) -> Result<Cow<'_, Self>, String> {
+        let prefix = prefixed(&spec.name, "");
+        let mut resolved = Cow::Borrowed(self);
+        for (name, value) in &self.own {
+            if name.starts_with(&prefix)
+                && listener_property(name).is_some_and(|property| property.is_sensitive())
+                && let Some(secret) =
+                    providers::fill_in(value, &|key| self.value(key), &self.outside)
+                        .map_err(|cause| format!("{name}: {cause}"))?
+            {
+                resolved.to_mut().own.insert(name.clone(), secret);
+            }
+        }
+        Ok(resolved)
     }
 
     /// The `ssl.*` settings of a listener.
     pub(crate) fn tls_settings(&self, spec: &ListenerSpec) -> Result<TlsSettings, String> {
         // KIP-684: a listener with passwords asks for certificates only if its own setting says so.
         let has_passwords = spec.protocol.uses_sasl() || spec.role == ListenerRole::Metrics;
+        let resolved = self.resolve_dynamic_secrets(spec)?;
         TlsSettings::from_properties(&|name| {
             let value = match name {
                 "ssl.client.auth" if has_passwords => self.prefixed_value(&spec.name, name),
                 // SASL names the user, so a certificate need not match any rule.
                 "ssl.principal.mapping.rules" if has_passwords => None,
-                _ => self.listener_value(&spec.name, name),
+                _ => resolved.listener_value(&spec.name, name),
             };
             value.map(str::to_owned)
         })

@@ -110,6 +110,9 @@ fn log_certificate(verb: &str, spec: &ListenerSpec, tls: &ReloadableTls) {
         "{verb} the TLS stores of listener {}; certificate: {certificate}",
         spec.name
     );
+    for warning in tls.warnings() {
+        tracing::warn!("listener {}: {warning}", spec.name);
+    }
 }
 
 fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = (&ListenerSpec, &ReloadableTls)> {

@@ -213,10 +213,48 @@ fn secured_node_refuses_settings_that_it_cannot_honor() {
             "controller listener C is missing",
         ),
         ("millstream.metrics.password=", "is empty"),
+        (
+            "listener.name.ssl.ssl.allow.dn.changes=yes",
+            "neither true nor false",
+        ),
+        (
+            "listeners=SASL_SSL://:1\nlistener.name.sasl_ssl.sasl.server.max.receive.size=1MB",
+            "'1MB' is not a number",
+        ),
     ] {
         let error = refused(&format!("listeners=SSL://:1\n{text}"));
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[test]
+fn inter_broker_mechanism_must_be_enabled() {
+    let load = |enabled: &str| {
+        config(&format!(
+            "listeners=I://:1,C://:2\ncontroller.listener.names=C\n\
+             listener.security.protocol.map=I:SASL_PLAINTEXT,C:PLAINTEXT\n\
+             listener.name.i.sasl.enabled.mechanisms={enabled}\n\
+             sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
+             listener.name.i.scram-sha-512.sasl.jaas.config=\
+             org.apache.kafka.common.security.scram.ScramLoginModule required username=a password=b;"
+        ))
+        .load_security()
+    };
+    assert_eq!(load("SCRAM-SHA-256,SCRAM-SHA-512"), Ok(()));
+    let error = load("SCRAM-SHA-256").unwrap_err();
+    assert!(error.contains("must be included in"), "{error}");
+}
+
+#[test]
+fn unresolved_reference_in_a_dynamic_login_never_becomes_the_password() {
+    let login =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required user_a='${vault:a:b}';";
+    let name = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
+    let error = config("listeners=SASL_PLAINTEXT://:1\nsasl.enabled.mechanisms=PLAIN")
+        .with_dynamic(&SortedMap::new(), &overrides(&[(name, login)]))
+        .load_security()
+        .unwrap_err();
+    assert!(error.contains("does not name vault"), "{error}");
 }
 
 #[test]
