@@ -37,7 +37,10 @@ def confluent(mechanism, password, value):
     offsets = []
     producer = Producer(config | {"error_cb": on_error})
     producer.produce(TOPIC, value, on_delivery=lambda _, message: offsets.append(message.offset()))
-    producer.flush(30)
+    # `flush` would raise the error of a login only after its timeout.
+    deadline = time.monotonic() + 30
+    while not offsets and time.monotonic() < deadline:
+        producer.poll(0.1)
     consumer = Consumer(config | {"group.id": "logins", "enable.auto.commit": False, "fetch.wait.max.ms": 10})
     consumer.assign([TopicPartition(TOPIC, 0, offsets[0])])
     message = consumer.poll(30)
