@@ -64,6 +64,10 @@ pub enum Mutation {
     FollowersWaitForBudget,
     /// A fetch session does not learn of a change that comes between two of its requests.
     SessionNotNotified,
+    /// A fetch in a session begins to wait although a change was published during its reads.
+    SessionWakeUpLost,
+    /// A fetch session is not told that an idle partition has another leader or leader epoch.
+    SessionNotInvalidated,
     /// The last stable offset passes a transaction whose marker is not committed.
     StableBeforeMarkerCommitted,
     /// A new coordinator completes prepared transactions without resending their markers.

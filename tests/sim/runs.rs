@@ -29,7 +29,7 @@ const KEPT: [u64; 2] = [
     502303692,
 ];
 
-const MUTATIONS: [Mutation; 12] = [
+const MUTATIONS: [Mutation; 13] = [
     Mutation::ShortWriteNotResumed,
     Mutation::AcknowledgedBeforeWritten,
     Mutation::HighWatermarkEarly,
@@ -37,6 +37,7 @@ const MUTATIONS: [Mutation; 12] = [
     Mutation::FlushNotAwaited,
     Mutation::LostWakeUp,
     Mutation::SessionNotNotified,
+    Mutation::SessionWakeUpLost,
     Mutation::RepliesSwapped,
     Mutation::StaleIndex,
     Mutation::CommittedBeforeWritten,
@@ -193,7 +194,23 @@ fn the_broker_keeps_its_promises() {
 
 #[test]
 fn each_planted_bug_is_caught() {
-    catch_all(&MUTATIONS.map(|mutation| (mutation, MUTATION_SEEDS)), run);
+    let chosen = mutation_of_the_environment(&MUTATIONS);
+    let mutations: Vec<_> = MUTATIONS
+        .into_iter()
+        .filter(|mutation| chosen.is_none_or(|chosen| chosen == *mutation))
+        .map(|mutation| (mutation, MUTATION_SEEDS))
+        .collect();
+    catch_all(&mutations, |index, mutation, detail| {
+        let is_race = matches!(
+            mutation,
+            Some(Mutation::LostWakeUp | Mutation::SessionWakeUpLost)
+        );
+        // Other runs have no race between shards, or hide it behind the next append.
+        let can_show = |plan: Plan| plan.sparse && plan.shards > 1;
+        let mut seeds = (0..).filter(|seed| !is_race || can_show(Plan::draw(*seed)));
+        let seed = seeds.nth(index as usize).expect("seeds do not end");
+        run(seed, mutation, detail)
+    });
 }
 
 /// Panics if there are any. The first one is played `again`, for what happened last.

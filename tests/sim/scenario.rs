@@ -56,7 +56,7 @@ pub struct Plan {
     /// Records are large, so that segments fill.
     heavy: bool,
     /// Records are few and far between, so that a reader which nobody woke is seen.
-    sparse: bool,
+    pub sparse: bool,
 }
 
 /// How a life of the broker ends.
@@ -134,7 +134,7 @@ impl Plan {
                 },
             })
             .collect();
-        Plan {
+        let mut plan = Plan {
             seed,
             shards: [1, 1, 2, 2, 3, 3, 4, 4, 8, 16][random.below(10) as usize],
             settings: {
@@ -164,7 +164,14 @@ impl Plan {
             bytes: random.magnitude(100_000, 6_000_000),
             heavy: !sparse && random.percent(20),
             sparse,
+        };
+        if sparse {
+            // A lost wake-up shows only if an append falls between two messages of a fetch and no other follows.
+            plan.weather.mail.high_us = random.magnitude(1_000, 5_000);
+            plan.producers = plan.producers.div_ceil(3);
+            plan.records = plan.records.max(500);
         }
+        plan
     }
 }
 
@@ -232,7 +239,9 @@ impl<'a, N: Node> Run<'a, N> {
                 options.record_bytes_max = draw.between(20_000, 150_000);
             }
             if plan.sparse {
-                options.pace_us = draw.magnitude(100, 5_000);
+                let weather = &plan.weather;
+                let fetch_us = 2 * weather.mail.high_us + weather.network.latency.high_us;
+                options.pace_us = draw.between(fetch_us / 4, fetch_us);
                 options.rest_us = Some(3_500_000);
             }
             let budget = (plan.records, plan.bytes);

@@ -10,6 +10,7 @@
 
 use super::mail::{ReadResult, Replicas};
 use crate::log::Isolation;
+use crate::mutation::{Mutation, planted};
 use crate::replica::LastFetch;
 use crate::types::{NodeId, Offset, ReturnTo, ShardId};
 use crossbeam_channel::{Receiver, Sender};
@@ -114,7 +115,7 @@ impl SessionFeed {
         self.phase.store(self.phase.load(Relaxed) | 1, Relaxed);
         self.lacking.store(bytes, Release);
         fence(SeqCst);
-        self.receiver.is_empty()
+        self.receiver.is_empty() || planted(Mutation::SessionWakeUpLost)
     }
 
     pub(super) fn current_wait(&self) -> Option<WaitId> {

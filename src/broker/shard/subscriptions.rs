@@ -138,6 +138,7 @@ impl Partitions {
         };
         for Subscription { feed, part, .. } in std::mem::take(subscriptions) {
             if let Some(feed) = feed.upgrade()
+                && !planted(Mutation::SessionNotInvalidated)
                 && let Some(request) = feed.publish(part.index, PartitionChange::Stale, URGENT)
             {
                 fetch::wake(request, out);

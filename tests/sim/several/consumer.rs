@@ -1,4 +1,5 @@
-//! A consumer of a cluster: reads every partition from its leader, and asks now and then where it ends.
+//! A consumer of a cluster: reads every partition from its leader, and asks now and then where it ends. Two of three
+//! keep a fetch session with each broker.
 
 use super::TOPIC;
 use super::brokers::{Brokers, Heard, Question};
@@ -10,9 +11,10 @@ use crate::network::Told;
 use crate::random::Random;
 use crate::records;
 use crate::world::{Actor, Stage};
+use millstream::types::Uuid;
 use millstream::wire::{
-    ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
+    ErrorCode, FetchForgotten, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -41,7 +43,44 @@ pub struct Consumer {
     pace_us: u64,
     brokers: Brokers<What>,
     positions: BTreeMap<i32, Position>,
+    /// By broker.
+    sessions: BTreeMap<i32, Session>,
     ledger: Rc<RefCell<Ledger>>,
+}
+
+/// The client's side of an incremental fetch session.
+#[derive(Default)]
+struct Session {
+    id: i32,
+    epoch: i32,
+    topic: Uuid,
+    /// The leader epoch and the fetch offset that the broker has of each partition.
+    partitions: BTreeMap<i32, (i32, i64)>,
+}
+
+impl Session {
+    /// Reduces a full request to what differs from the previous one.
+    fn apply_to(&mut self, request: &mut FetchRequest<'_>) {
+        let topic = &mut request.topics[0];
+        if self.topic != topic.topic_id {
+            *self = Session {
+                topic: topic.topic_id,
+                ..Session::default()
+            };
+        }
+        let mut before = std::mem::take(&mut self.partitions);
+        topic.partitions.retain(|asked| {
+            let position = (asked.current_leader_epoch, asked.fetch_offset);
+            self.partitions.insert(asked.partition, position);
+            before.remove(&asked.partition) != Some(position)
+        });
+        request.forgotten_topics_data = vec![FetchForgotten {
+            topic: TOPIC.into(),
+            topic_id: self.topic,
+            partitions: before.into_keys().collect(),
+        }];
+        (request.session_id, request.session_epoch) = (self.id, self.epoch);
+    }
 }
 
 #[derive(Default)]
@@ -56,8 +95,8 @@ struct Position {
 }
 
 enum What {
-    /// The partitions with the epochs of their leaders.
-    Records(Vec<(i32, i32)>),
+    /// The broker, and the partitions with the epochs of their leaders.
+    Records(i32, Vec<(i32, i32)>),
     /// The partition, its leader's epoch, and the largest end that was known when it was asked.
     End(i32, i32, i64),
 }
@@ -77,12 +116,15 @@ impl Consumer {
             pace_us: random.magnitude(20_000, 250_000),
             brokers: Brokers::new(&format!("consumer-{client}"), plan, TOPIC),
             positions: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             ledger,
         }
     }
 
     fn tick(&mut self, stage: &mut Stage<'_>) {
-        self.brokers.give_late_ones_up(stage);
+        for broker in self.brokers.give_late_ones_up(stage) {
+            self.sessions.remove(&broker);
+        }
         if self.brokers.topic.is_none() {
             self.brokers.find_leaders(stage);
         } else {
@@ -155,7 +197,7 @@ impl Consumer {
             ..Default::default()
         });
         let asked: Vec<_> = asked.collect();
-        let request = FetchRequest {
+        let mut request = FetchRequest {
             max_wait_ms: self.max_wait_ms,
             min_bytes: 1,
             max_bytes: 100_000,
@@ -167,7 +209,14 @@ impl Consumer {
             .into(),
             ..Default::default()
         };
-        let what = (self.max_wait_ms as u64 * 1_000, What::Records(partitions));
+        if self.version % 3 != 1 {
+            let session = self.sessions.entry(leader).or_default();
+            session.apply_to(&mut request);
+        }
+        let what = (
+            self.max_wait_ms as u64 * 1_000,
+            What::Records(leader, partitions),
+        );
         self.brokers
             .ask(leader, stage, self.version, &request, what);
     }
@@ -196,11 +245,22 @@ impl Consumer {
 
     fn answered(&mut self, answer: &Answer<Question<What>>, stage: &mut Stage<'_>) {
         match &answer.asked.what {
-            Question::Own(What::Records(partitions)) => {
+            Question::Own(What::Records(broker, partitions)) => {
                 let body: FetchResponse<'_> = answer.body();
                 if !body.error_code.is_none() {
                     self.refused(-1, body.error_code);
+                    self.sessions.remove(broker);
                     return self.brokers.find_leaders(stage);
+                }
+                if let Some(session) = self.sessions.get_mut(broker) {
+                    assert_ne!(body.session_id, 0, "the session continues");
+                    if session.epoch > 0 {
+                        self.ledger
+                            .borrow_mut()
+                            .counts
+                            .add("incremental fetches", 1);
+                    }
+                    (session.id, session.epoch) = (body.session_id, session.epoch + 1);
                 }
                 for result in body.responses.iter().flat_map(|topic| &topic.partitions) {
                     let partition = result.partition_index;
@@ -296,7 +356,10 @@ impl Actor for Consumer {
         for heard in heard {
             match heard {
                 Heard::Answer(answer) => self.answered(&answer, stage),
-                Heard::Lost(_) => self.brokers.find_leaders(stage),
+                Heard::Lost(broker) => {
+                    self.sessions.remove(&broker);
+                    self.brokers.find_leaders(stage);
+                }
             }
         }
     }
