@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 const SEEDS: u64 = 200;
 const FRESH: u64 = 20;
-/// Seeds within which each planted bug must be caught.
-const MUTATION_SEEDS: u64 = 200;
+/// Seeds within which each planted bug must be caught. The search ends at the first; some bugs show in one of 100.
+const MUTATION_SEEDS: u64 = 1_000;
 
 /// Seeds that have found something, run every time.
 const KEPT: [u64; 2] = [
