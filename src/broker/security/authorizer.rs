@@ -4,7 +4,7 @@ use super::{Operation, Principal, Requester, ResourceType};
 use crate::metadata::{Acl, AclIndex};
 use ipnet::IpNet;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 /// Evaluates ACLs for one client.
 pub struct Authorizer<'a> {
@@ -157,12 +157,40 @@ fn host_matches(pattern: &str, address: IpAddr) -> bool {
     if pattern == Acl::WILDCARD {
         true
     } else if pattern.contains('/') {
-        pattern
-            .parse::<IpNet>()
-            .is_ok_and(|range| range.contains(&address))
+        parse_range(pattern).is_some_and(|range| range.contains(&address))
     } else {
         pattern.parse() == Ok(address) && pattern == host_address(address)
     }
+}
+
+/// Reads an address range in the spellings that Kafka's controller stores, so that no DENY is skipped as unreadable.
+pub(super) fn parse_range(text: &str) -> Option<IpNet> {
+    let (address, prefix) = text.split_once('/')?;
+    if address.contains(':') {
+        let bare = address
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'));
+        let without_zone = bare.unwrap_or(address).split('%').next()?;
+        let address: Ipv6Addr = without_zone.parse().ok()?;
+        // Clients with a mapped address count as IPv4, so such a range would match none.
+        if address.to_ipv4_mapped().is_some() {
+            return None;
+        }
+        return IpNet::new(address.into(), prefix.parse().ok()?).ok();
+    }
+    // Leading zeros are decimal.
+    let number = |digits: &str, length_max: usize| {
+        let is_plain = digits.len() <= length_max && !digits.starts_with('+');
+        digits.parse::<u8>().ok().filter(|_| is_plain)
+    };
+    let (mut parts, mut octets) = (address.split('.'), [0u8; 4]);
+    for octet in &mut octets {
+        *octet = number(parts.next()?, 3)?;
+    }
+    if parts.next().is_some() {
+        return None;
+    }
+    IpNet::new(octets.into(), number(prefix, 2)?).ok()
 }
 
 /// An address as Java prints it, which is how ACLs name hosts.
@@ -215,5 +243,101 @@ impl fmt::Display for Acl {
             name(ResourceType::from_code(self.resource_type)),
             self.resource_name
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    fn acl(permission: i8, operation: Operation, pattern_type: i8, name: &str) -> Acl {
+        Acl {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: name.into(),
+            pattern_type,
+            principal: "User:alice".into(),
+            host: Acl::WILDCARD.into(),
+            operation: operation.code(),
+            permission,
+        }
+    }
+
+    fn index(acls: impl IntoIterator<Item = Acl>) -> AclIndex {
+        let mut index = AclIndex::default();
+        for (id, acl) in (1u128..).zip(acls) {
+            index.insert(Uuid(id.to_be_bytes()), acl);
+        }
+        index
+    }
+
+    fn allows(acls: &AclIndex, operation: Operation, topic: &str) -> bool {
+        let authorizer = Authorizer {
+            acls,
+            super_users: &[],
+            allow_if_no_acl: false,
+            principal: &Principal::user("alice"),
+            address: [127, 0, 0, 1].into(),
+        };
+        authorizer
+            .decide(operation, ResourceType::Topic, topic)
+            .allows()
+    }
+
+    #[test]
+    fn a_denying_prefix_is_found_among_any_other_prefixes() {
+        // The two accented letters share their first byte.
+        let names = ["a", "è", "é", "aa", "aè", "aé", "éa", "éé", "aéa", "aéé"];
+        for chosen in 0..1u32 << names.len() {
+            let is_chosen = |at: &usize| (chosen >> at) & 1 == 1;
+            let prefixes = (0..names.len()).filter(is_chosen).map(|at| names[at]);
+            // The index offers longer prefixes first, so each has to be passed to reach a shorter one.
+            for denied in prefixes.clone().take(2) {
+                let acls = index(prefixes.clone().map(|prefix| {
+                    let permission = if prefix == denied {
+                        Acl::DENY
+                    } else {
+                        Acl::ALLOW
+                    };
+                    acl(permission, Operation::Read, Acl::PREFIXED, prefix)
+                }));
+                for name in names {
+                    let expected = !name.starts_with(denied)
+                        && prefixes.clone().any(|prefix| name.starts_with(prefix));
+                    let allowed = allows(&acls, Operation::Read, name);
+                    assert_eq!(allowed, expected, "{name} under {acls:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_allowing_an_operation_implies_describe() {
+        let read = |permission| acl(permission, Operation::Read, Acl::LITERAL, "t");
+        let acls = index([read(Acl::ALLOW), read(Acl::DENY)]);
+        assert!(allows(&acls, Operation::Describe, "t"));
+        assert!(!allows(&acls, Operation::Read, "t"));
+        assert!(!allows(&acls, Operation::DescribeConfigs, "t"));
+    }
+
+    #[test]
+    fn hosts_match_as_in_kafka() {
+        for (pattern, address, expected) in [
+            ("10.0.0.1", "10.0.0.1", true),
+            ("10.0.0.1", "10.0.0.10", false),
+            ("0:0:0:0:0:0:0:1", "::1", true),
+            ("::1", "::1", false),
+            ("10.0.0.9/24", "10.0.0.255", true),
+            ("10.0.0.0/24", "10.0.1.0", false),
+            ("010.000.0.0/08", "10.9.9.9", true),
+            ("10.0.0.0.0/8", "10.0.0.1", false),
+            ("[2001:db8::]/032", "2001:db8::7", true),
+            ("2001:db8::/32", "2001:db8::7", true),
+            ("::/0", "10.0.0.1", false),
+            ("localhost", "127.0.0.1", false),
+        ] {
+            let matches = host_matches(pattern, address.parse().unwrap());
+            assert_eq!(matches, expected, "{pattern} and {address}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The controller's decisions about ACLs, and the filters that select them.
 
+use super::authorizer::parse_range;
 use super::{CLUSTER_NAME, Operation, ResourceType};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{Acl, Decision, Image, Refusal};
@@ -8,7 +9,6 @@ use crate::types::Uuid;
 use crate::wire::{
     AccessControlEntryRecord, ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord,
 };
-use ipnet::IpNet;
 
 /// 4.4-IV1, the first metadata.version whose hosts may be address ranges.
 const CIDR_METADATA_VERSION: i16 = 32;
@@ -204,7 +204,7 @@ fn validate(acl: &Acl, metadata_version: i16) -> Result<(), Refusal> {
         } else if is_range && metadata_version < CIDR_METADATA_VERSION {
             let why = "An address range as host needs metadata.version 4.4-IV1 or later.";
             return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, why));
-        } else if is_range && acl.host.parse::<IpNet>().is_err() {
+        } else if is_range && parse_range(&acl.host).is_none() {
             format!("{:?} is not an address range such as 10.0.0.0/8.", acl.host)
         } else {
             return Ok(());
