@@ -130,11 +130,9 @@ pub(super) fn begin(
         };
         let is_closed = topic.is_ok_and(|topic| is_closed(context, topic));
         for data in &asked.partition_data {
-            let target = match topic {
-                Err(error @ ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Err(error),
-                _ if !(-1..=1).contains(&acks) => Err(ErrorCode::INVALID_REQUIRED_ACKS),
-                Err(error) => Err(error),
-                Ok(topic) => partition_of(topic, data.index),
+            let target = match topic.and_then(|topic| partition_of(topic, data.index)) {
+                Ok(_) if !(-1..=1).contains(&acks) => Err(ErrorCode::INVALID_REQUIRED_ACKS),
+                target => target,
             };
             let target = match is_closed {
                 true => target.and(Err(ErrorCode::INVALID_TOPIC_EXCEPTION)),
