@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
 use millstream::metadata::{Acl, AclIndex, Resource};
-use millstream::security::{Authorizer, Operation, Principal, Rule};
+use millstream::security::{Authorizer, CLUSTER_NAME, Operation, Principal, ResourceType, Rule};
 use millstream::types::Uuid;
 use millstream::wire::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
@@ -39,8 +39,17 @@ impl Explain {
         };
         let (principal, operation) = (&self.principal, self.operation);
         check_applies(operation, resource_type)?;
+        let mut described = describe(client, Some((resource_type, name)))?;
+        let cluster_suffices = resource_type == ResourceType::Topic
+            && matches!(operation, Operation::Create | Operation::Delete);
+        if cluster_suffices {
+            described.extend(describe(
+                client,
+                Some((ResourceType::Cluster, CLUSTER_NAME)),
+            )?);
+        }
         let mut acls = AclIndex::default();
-        for (id, acl) in (0u128..).zip(describe(client, Some((resource_type, name)))?) {
+        for (id, acl) in (0u128..).zip(described) {
             acls.insert(Uuid(id.to_be_bytes()), acl);
         }
         let mut notes = Vec::new();
@@ -56,7 +65,19 @@ impl Explain {
             principal,
             address: self.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         };
-        let rule = authorizer.decide(operation, resource_type, name);
+        let mut rule = authorizer.decide(operation, resource_type, name);
+        if cluster_suffices && !rule.allows() {
+            let on_cluster = authorizer.decide(operation, ResourceType::Cluster, CLUSTER_NAME);
+            if on_cluster.allows() {
+                notes.push(format!(
+                    "the reason is that of {operation:?} on the cluster, which overrides the topic's: {rule}"
+                ));
+                rule = on_cluster;
+            }
+        }
+        if operation == Operation::IdempotentWrite && !rule.allows() {
+            notes.push("Write on any topic also allows a client to get a producer id".to_owned());
+        }
         let depends_on_host = |acl: &Acl| {
             acl.host != Acl::WILDCARD
                 && [principal.as_str(), "User:*"].contains(&acl.principal.as_str())
