@@ -3,6 +3,7 @@
 Users log in on the listeners USERS and OPERATORS (of the controller). The others are plaintext, for the super user.
 """
 
+import socket
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -31,6 +32,12 @@ def acl(user: str, operation: str, kind: str, name: str, prefixed=False, deny=Fa
 def acl_filter(**fields) -> dict:
     anything = {"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1, "PermissionType": 1}
     return anything | dict.fromkeys(["ResourceNameFilter", "PrincipalFilter", "HostFilter"]) | fields
+
+
+def exact_filter(entry: dict) -> dict:
+    exact = {f"{name}Filter": entry[name] for name in ("ResourceType", "ResourceName", "Principal", "Host")}
+    exact |= {name: entry[name] for name in ("Operation", "PermissionType")}
+    return exact | {"PatternTypeFilter": entry["ResourcePatternType"]}
 
 
 def new_topic(name: str, partitions: int = 1) -> dict:
@@ -66,7 +73,7 @@ class Fixture(Cluster):
             "millstream.metrics.listener": "",
             **{name.replace("_", "."): value for name, value in properties.items()},
         }
-        ports = {
+        self.ports = {
             "PLAINTEXT": self.node.port,
             "USERS": self.port,
             "CONTROLLER": quorum_port,
@@ -74,7 +81,7 @@ class Fixture(Cluster):
         }
         self.node.properties.pop("controller.quorum.bootstrap.servers", None)
         self.node.properties |= self.common | {
-            "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items())
+            "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in self.ports.items())
         }
         self.topic_ids: dict[str, bytes] = {}
 
@@ -84,6 +91,16 @@ class Fixture(Cluster):
         self.node.start()
         self.admin = Connection(self.node.port)
         wait("the broker is unfenced", lambda: self.admin.call("DescribeCluster", {})["Brokers"], START_SECONDS)
+
+    def crash(self) -> None:
+        """Kills the node. The kernel closes the listeners of an io_uring shortly after its process has ended."""
+        self.node.kill()
+
+        def is_closed(port: int) -> bool:
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) != 0
+
+        wait("the ports are closed", lambda: all(map(is_closed, self.ports.values())))
 
     def new_broker(self) -> tuple[Node, int]:
         """A Millstream broker, which has to forward, and its port for users."""
@@ -127,14 +144,22 @@ class Fixture(Cluster):
         self.wait_for_acl(acls[-1])
 
     def wait_for_acl(self, created: dict) -> None:
-        exact = {f"{name}Filter": created[name] for name in ("ResourceType", "ResourceName", "Principal", "Host")}
-        exact |= {name: created[name] for name in ("Operation", "PermissionType")}
-        exact["PatternTypeFilter"] = created["ResourcePatternType"]
-        wait("the ACL is applied", lambda: self.admin.call("DescribeAcls", exact)["Resources"])
+        wait("the ACL is applied", lambda: self.admin.call("DescribeAcls", exact_filter(created))["Resources"])
+
+    def delete_acl(self, entry: dict) -> None:
+        self.succeed("DeleteAcls", {"Filters": [exact_filter(entry)]})
+        wait("the ACL is gone", lambda: not self.admin.call("DescribeAcls", exact_filter(entry))["Resources"])
+
+    def set_quota(self, user: str, key: str, value: float) -> None:
+        entry = {"Entity": [{"EntityType": "user", "EntityName": user}], "Ops": [{"Key": key, "Value": value}]}
+        self.succeed("AlterClientQuotas", {"Entries": [entry]})
+        wanted = {"Components": [{"EntityType": "user", "Match": user}]}
+        wait("the quota is applied", lambda: self.admin.call("DescribeClientQuotas", wanted)["Entries"])
 
     def populate(self) -> None:
         """Resources whose names begin with `app-`, and with `hidden-`, which no request names."""
         self.create_topic("app-doomed")
+        self.create_topic("other-topic")
         for prefix in "app", "hidden":
             self.create_topic(f"{prefix}-topic")
             self.produce(f"{prefix}-topic")

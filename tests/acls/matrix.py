@@ -8,13 +8,13 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from fixture import CLUSTER, DENIALS, OPERATIONS, TYPES, Fixture, acl, acl_filter
+from fixture import CLUSTER, DENIALS, OPERATIONS, TYPES, Fixture, acl, acl_filter, new_topic
 from nodes import CACHE, JAVA_LOG, QUICK, ROOT, Failed, say
-from probes import NAMES, Probe, broker_probes, controller_probes, forwarded_probes
-from protocol import NO_ID, Connection, errors
+from probes import BATCH, NAMES, TOPIC, Probe, broker_probes, controller_probes, forwarded_probes
+from protocol import NO_ID, Connection, encode_request, errors
 
 APPLICABLE = {
     "Topic": "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs",
@@ -27,7 +27,12 @@ APPLICABLE = {
 PATTERNS = ["literal", "prefixed", "wildcard"]
 # A user has that ACL alone; or also every right on the other types but the cluster; or every right but for a DENY.
 MODES = ["alone", "combined", "denied"]
-HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.0/8", "127.0.0.1/32", "127.0.0.9/24", "10.0.0.0/8", "::/0", "localhost"]
+HOSTS = "127.0.0.1 127.0.0.2 127.0.0.0/8 127.0.0.1/32 127.0.0.9/24 127.000.0.0/08 10.0.0.0/8 ::/0 localhost".split()
+# Valid and invalid spellings.
+RANGES = """10.0.0.1/8 10.0.0.0/33 10.0.0/8 10.0.0.0.0/8 10.0.0.256/8 0010.0.0.0/8 10.0.0.0/008 10.0.0.0/+8 a/b
+    2001:db8::/32 ::1/129 ::1/064 ::1/+64 [::1]/64 fe80::1%1/64 ::ffff:10.0.0.0/104""".split()
+# An ALLOW and a DENY of Write, where a name that ends in - is a prefix. A producer id needs a topic that is left.
+OVERLAPS = [("app-topic", "app-"), ("app-", "app-topic"), ("app-", "app-"), ("app-", "*"), ("*", "hardcode")]
 # These users send every version of each request, the others the newest.
 EVERY_VERSION = ["root", "nobody", "Group_All_wildcard_alone", "Topic_Describe_prefixed_combined"]
 
@@ -61,10 +66,15 @@ KNOWN = [
     r"AlterPartition .ErrorCode: Kafka 0, Millstream 77",  # Kafka ignores the broker epoch of an empty request
 ]
 
+Probes = Callable[[Fixture], Iterator[Probe]]
+# The name of a request, its version, and the response.
+Response = tuple[str, int, dict]
+
 
 def users(full: bool) -> list[str]:
     """Without `full`, each operation has every pattern and every mode, but not every pair of them."""
     names = [*EVERY_VERSION, *(f"host_{at}" for at in range(len(HOSTS)))]
+    names += [f"overlap_{at}" for at in range(len(OVERLAPS))]
     for kind, applicable in APPLICABLE.items():
         for at, operation in enumerate(OPERATIONS[2:] if full else ["All", *applicable.split()]):
             for shift, mode in enumerate(MODES):
@@ -77,6 +87,9 @@ def acls_of(user: str, fixture: Fixture) -> Iterator[dict]:
     match user.split("_"):
         case ["host", at]:
             yield acl(user, "All", "Topic", "app-", prefixed=True, host=HOSTS[int(at)])
+        case ["overlap", at]:
+            for name, deny in zip(OVERLAPS[int(at)], (False, True), strict=True):
+                yield acl(user, "Write", "Topic", name, prefixed=name.endswith("-"), deny=deny)
         case [kind, operation, pattern, mode]:
             names = (NAMES | {"Cluster": [CLUSTER], "DelegationToken": [fixture.token_id]})[kind]
             if kind != "Cluster" and pattern != "literal":
@@ -115,14 +128,15 @@ class Comparison:
         self.counts: Counter[str] = Counter()
         self.different: set[str] = set()
 
-    def run(
-        self, label: str, user: str, sides: list[tuple[Fixture, int]], probes: Callable[[Fixture], Iterator[Probe]]
-    ) -> None:
+    def run(self, label: str, user: str, sides: list[tuple[Fixture, int]], probes: Probes) -> None:
         connections = [Connection(port, user) for _, port in sides]
         kafka, tested = (
             list(self.responses(user, fixture, connection, connections, probes))
             for (fixture, _), connection in zip(sides, connections, strict=True)
         )
+        self.add(label, user, kafka, tested)
+
+    def add(self, label: str, user: str, kafka: Iterable[Response], tested: Iterable[Response]) -> None:
         for (name, version, expected), (_, _, actual) in zip(kafka, tested, strict=True):
             self.counts["denied" if errors(expected) & DENIALS else "allowed"] += 1
             if expected == actual:
@@ -135,8 +149,8 @@ class Comparison:
 
     @staticmethod
     def responses(
-        user: str, fixture: Fixture, connection: Connection, both: list[Connection], probes
-    ) -> Iterator[tuple]:
+        user: str, fixture: Fixture, connection: Connection, both: list[Connection], probes: Probes
+    ) -> Iterator[Response]:
         for probe in probes(fixture):
             for version in probe.versions(*both)[0 if user in EVERY_VERSION else -1 :]:
                 response = connection.call(probe.api, probe.body, version)
@@ -160,7 +174,7 @@ def management_probes(_: Fixture) -> Iterator[Probe]:
         {"Operation": 99},
         {"PermissionType": 99},
         {"ResourcePatternType": 99},
-        *({"Host": host} for host in ["", "10.0.0.0/33", "10.0.0/8", "a/b", "::1/129", "2001:db8::/32", "10.0.0.1/8"]),
+        *({"Host": host} for host in ["", *RANGES]),
         {"ResourceName": "*"},
         {"ResourcePatternType": 4},
         {"ResourceName": "mé", "PermissionType": 2},
@@ -185,6 +199,44 @@ def management_probes(_: Fixture) -> Iterator[Probe]:
             yield Probe(f"{api} {fields}", body if api == "DescribeAcls" else {"Filters": [body, body]}, "3")
 
 
+def revocation(fixture: Fixture) -> Iterator[Response]:
+    """One connection and its fetch session, with a partition that has records and an idle one, as rights change."""
+    fixture.create_acls(acl("revoked", "All", "Topic", "app-", prefixed=True))
+    denial = acl("revoked", "All", "Topic", "*", deny=True)
+    connection = Connection(fixture.port, "revoked")
+    topics = [{"Topic": name, "Partitions": [{"PartitionMaxBytes": 1}]} for name in (TOPIC, "app-doomed")]
+    produce = {"Acks": 1, "TimeoutMs": 30000, "TopicData": [{"Name": TOPIC, "PartitionData": [{"Records": BATCH}]}]}
+    session = connection.call("Fetch", {"SessionEpoch": 0, "Topics": topics}, 12)["SessionId"]
+    for epoch, change in enumerate([None, fixture.create_acls, None, fixture.delete_acl, None], 1):
+        if change:
+            change(denial)
+        yield f"Fetch {epoch}", 12, connection.call("Fetch", {"SessionId": session, "SessionEpoch": epoch}, 12)
+        yield f"Produce {epoch}", 9, connection.call("Produce", produce, 9)
+    fixture.create_acls(denial)
+    response = connection.exchange(encode_request("Produce", 9, produce | {"Acks": 0}))
+    yield "Produce without acks", 9, {"Closed": response is None}
+
+
+def mutations(fixture: Fixture) -> Iterator[Response]:
+    """The first topic overdraws `controller_mutation_rate` for minutes. Only old versions are served after that."""
+    fixture.set_quota("limited", "controller_mutation_rate", 0.01)
+    # Kafka applies this ACL after the controller has applied the quota.
+    fixture.create_acls(acl("limited", "All", "Topic", "limited-", prefixed=True))
+    grow = {"Name": "limited-a", "Count": 6, "Assignments": None}
+    requests = [
+        ("CreateTopics", 7, {"Topics": [new_topic("limited-a", 5)]}),
+        ("CreateTopics", 7, {"Topics": [new_topic(name) for name in ("limited-a", "limited-b", "denied")]}),
+        ("CreateTopics", 7, {"Topics": [new_topic("limited-b")], "validateOnly": True}),
+        ("CreateTopics", 5, {"Topics": [new_topic("limited-b")]}),
+        *(("CreatePartitions", version, {"Topics": [grow], "TimeoutMs": 30000}) for version in (3, 2)),
+        *(("DeleteTopics", version, {"TopicNames": ["limited-b"], "TimeoutMs": 30000}) for version in (5, 4)),
+    ]
+    for at, (api, version, body) in enumerate(requests):
+        # A throttled connection is not read.
+        response = Connection(fixture.port, "limited").call(api, body, version)
+        yield f"{api} {at}", version, response | {"Throttled": response["ThrottleTimeMs"] > 0}
+
+
 def compare_tool(work: Path, kafka: Fixture, tested: Fixture) -> None:
     sides = [f"{name}={side.node.address}={work / name}" for name, side in (("kafka", kafka), ("tested", tested))]
     java = ["java", *QUICK, f"-Dlog4j2.configurationFile={JAVA_LOG}", "-cp", f"{CACHE}/classes:{CACHE}/jars/*"]
@@ -200,10 +252,10 @@ def compare_tool(work: Path, kafka: Fixture, tested: Fixture) -> None:
 
 
 def compare(work: Path, names: list[str], **properties: str) -> Comparison:
-    comparison = Comparison()
+    comparison, accounts = Comparison(), [*names, "revoked", "limited"]
     with (
-        Fixture(work / "kafka", "kafka", names, **properties) as kafka,
-        Fixture(work / "tested", "millstream", names, **properties) as tested,
+        Fixture(work / "kafka", "kafka", accounts, **properties) as kafka,
+        Fixture(work / "tested", "millstream", accounts, **properties) as tested,
     ):
         for side in tested, kafka:
             side.start()
@@ -223,6 +275,8 @@ def compare(work: Path, names: list[str], **properties: str) -> Comparison:
             comparison.run("broker", user, brokers, broker_probes)
             if user in EVERY_VERSION or user.startswith("Cluster"):
                 comparison.run("controller", user, controllers, controller_probes)
+        comparison.add("revocation", "revoked", revocation(kafka), revocation(tested))
+        comparison.add("quota", "limited", mutations(kafka), mutations(tested))
         for side in kafka, tested:
             _, port = side.add_broker()
             for user in names:
@@ -237,18 +291,8 @@ def main() -> None:
     full = parser.parse_args().full
     runs = [(users(full), "false")]
     if full:
-        runs.append(
-            (
-                [
-                    "root",
-                    "nobody",
-                    "Topic_Read_literal_alone",
-                    "Group_Read_prefixed_alone",
-                    "Cluster_Describe_literal_alone",
-                ],
-                "true",
-            )
-        )
+        few = "root nobody Topic_Read_literal_alone Group_Read_prefixed_alone Cluster_Describe_literal_alone"
+        runs.append((few.split(), "true"))
     for names, allow_everyone in runs:
         with tempfile.TemporaryDirectory(prefix="millstream-compare-tools.") as work:
             comparison = compare(Path(work), names, allow_everyone_if_no_acl_found=allow_everyone)

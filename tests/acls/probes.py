@@ -7,6 +7,9 @@ from fixture import Fixture, acl, acl_filter, new_topic
 from protocol import SCHEMAS, Codec, Connection, encode_request, record_batch, versions
 
 TOPIC, GROUP, TXN, MISSING = "app-topic", "app-group", "app-txn", "app-missing"
+# Only `*` matches this topic, so most requests mix allowed and denied ones.
+OTHER = "other-topic"
+OFFSETS = "__consumer_offsets"
 # The creation of this topic fails right after it is authorized.
 INVALID = "app-in valid"
 # What literal ACLs have to name.
@@ -16,6 +19,7 @@ NAMES = {
     "TransactionalId": [TXN, MISSING],
     "User": ["User:app-owner"],
 }
+METADATA_TOPIC_ID = (1).to_bytes(16)
 BATCH, TRANSACTIONAL_BATCH = record_batch(), record_batch(transactional=True)
 
 
@@ -42,7 +46,7 @@ def envelope(request: bytes, user: str, address: bytes = bytes([127, 0, 0, 1])) 
 
 def broker_probes(fixture: Fixture) -> Iterator[Probe]:
     def named(key: str = "Name", **fields) -> list[dict]:
-        return [{key: name, **fields} for name in (TOPIC, MISSING)]
+        return [{key: name, **fields} for name in (TOPIC, MISSING, OTHER)]
 
     def identified(key: str = "Name", **fields) -> list[dict]:
         return [topic | {"TopicId": fixture.topic_ids.get(topic[key], b"?" * 16)} for topic in named(key, **fields)]
@@ -51,6 +55,8 @@ def broker_probes(fixture: Fixture) -> Iterator[Probe]:
     data = identified(PartitionData=[{"Records": BATCH}])
     yield Probe("Produce one", produce | {"TopicData": data[:1]})
     yield Probe("Produce several", produce | {"TopicData": data})
+    yield Probe("Produce invalid acks", produce | {"Acks": 7, "TopicData": data})
+    yield Probe("Produce internal", produce | {"TopicData": [data[0] | {"Name": OFFSETS}]}, "3-12")
     data = identified(PartitionData=[{"Index": 7, "Records": TRANSACTIONAL_BATCH}])
     yield Probe("Produce transactional", produce | {"TransactionalId": TXN, "TopicData": data})
     wanted = identified("Topic", Partitions=[{"PartitionMaxBytes": 1}])
@@ -58,6 +64,9 @@ def broker_probes(fixture: Fixture) -> Iterator[Probe]:
     yield Probe("Fetch several", {"Topics": wanted})
     yield Probe("Fetch session", {"Topics": wanted, "SessionEpoch": 0}, "7+")
     yield Probe("Fetch follower", {"Topics": wanted[:1], "ReplicaId": 7, "ReplicaState": {"ReplicaId": 7}})
+    internal = [{"Topic": name, "Partitions": [{"Partition": 99}]} for name in (OFFSETS, "__cluster_metadata")]
+    yield Probe("Fetch internal", {"Topics": internal}, "4-12")
+    yield Probe("Fetch metadata log", {"Topics": [{"TopicId": METADATA_TOPIC_ID, "Partitions": [{}]}]}, "13+")
     yield Probe("Fetch debugging", {"Topics": wanted[:1], "ReplicaId": -2, "ReplicaState": {"ReplicaId": -2}})
     for replica in -1, 7:
         yield Probe(
@@ -76,6 +85,7 @@ def broker_probes(fixture: Fixture) -> Iterator[Probe]:
     yield Probe("Metadata all", {"Topics": []}, "0")
     yield Probe("Metadata names", metadata | {"Topics": named()}, "4+")
     yield Probe("Metadata ids", metadata | {"Topics": [topic | {"Name": None} for topic in identified()]}, "12+")
+    yield Probe("Metadata internal", metadata | {"Topics": [{"Name": OFFSETS}]}, "4+")
     yield Probe("Metadata creating", {"Topics": [{"Name": INVALID}]})
     yield Probe("DescribeTopicPartitions all", {})
     yield Probe("DescribeTopicPartitions page", {"ResponsePartitionLimit": 1})
@@ -108,6 +118,9 @@ def broker_probes(fixture: Fixture) -> Iterator[Probe]:
     yield Probe("InitProducerId idempotent", {"TransactionalId": None})
     yield Probe("InitProducerId transactional", {"TransactionalId": MISSING, "TransactionTimeoutMs": 2**31 - 1})
     yield Probe("AddPartitionsToTxn client", {f"V3AndBelow{name}": value for name, value in partitions.items()}, "0-3")
+    for label, topics in ("mixed", named(Partitions=[0])), ("internal", [{"Name": OFFSETS, "Partitions": [0]}]):
+        body = {f"V3AndBelow{name}": value for name, value in (producer | {"Topics": topics}).items()}
+        yield Probe(f"AddPartitionsToTxn {label}", body, "0-3")
     yield Probe("AddPartitionsToTxn broker", {"Transactions": [partitions]}, "4+")
     yield Probe("AddOffsetsToTxn", producer | {"GroupId": GROUP})
     yield Probe("EndTxn", producer)
@@ -131,6 +144,7 @@ def broker_probes(fixture: Fixture) -> Iterator[Probe]:
 CONFIGS = [
     (2, TOPIC, "retention.ms"),
     (2, MISSING, "retention.ms"),
+    (2, OTHER, "retention.ms"),
     (4, "", "log.retention.ms"),
     (16, "metrics", "interval.ms"),
     (32, GROUP, "consumer.session.timeout.ms"),
@@ -149,7 +163,7 @@ def shared_probes() -> Iterator[Probe]:
 
 def forwarded_probes(fixture: Fixture) -> Iterator[Probe]:
     patient = {"TimeoutMs": 30000}
-    names = [TOPIC, MISSING, "twice", "twice"]
+    names = [TOPIC, MISSING, OTHER, "twice", "twice"]
     yield Probe(
         "CreateTopics", {"Topics": [new_topic(name) for name in [*names, "__cluster_metadata"]], "validateOnly": True}
     )

@@ -1,15 +1,17 @@
 """Authorization without Kafka: the walk over all APIs, revocation, forwarding, quotas, the audit log and the CLI."""
 
 import json
+import shutil
 import struct
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError
 from fixture import CLUSTER, DENIALS, Fixture, acl, acl_filter, new_topic
 from nodes import Failed, wait
-from probes import BATCH, TOPIC, broker_probes, controller_probes, envelope
+from probes import BATCH, METADATA_TOPIC_ID, TOPIC, broker_probes, controller_probes, envelope
 from protocol import API_NAMES, NO_ID, Connection, decode_response, encode_request, errors, leaves
 
 LOGIN_APIS = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
@@ -23,7 +25,7 @@ LISTINGS = {
     "DescribeDelegationToken": "Tokens",
 }
 RECOVERY_REQUEST = struct.pack(">hhihi", 19795, 0, 1, -1, 1)
-INVALID_REQUEST, TOKEN_NOT_FOUND, THROTTLED, UNKNOWN_TOPIC_ID = 42, 62, 89, 100
+INVALID_REQUEST, TOKEN_NOT_FOUND, SESSION_NOT_FOUND, THROTTLED, UNKNOWN_TOPIC_ID = 42, 62, 70, 89, 100
 
 
 class Authorization(unittest.TestCase):
@@ -41,9 +43,9 @@ class Authorization(unittest.TestCase):
     def revoke(self, **fields) -> None:
         self.cluster.succeed("DeleteAcls", {"Filters": [acl_filter(**fields)]})
 
-    def set_quota(self, user: str, key: str, value: float) -> None:
-        entry = {"Entity": [{"EntityType": "user", "EntityName": user}], "Ops": [{"Key": key, "Value": value}]}
-        self.cluster.succeed("AlterClientQuotas", {"Entries": [entry]})
+    def read_errors(self, port: int, user: str, topic: str) -> set[int]:
+        """29 if the user may not read the topic, which does not exist; otherwise 3."""
+        return errors(Connection(port, user).call("Fetch", {"Topics": [{"Topic": topic, "Partitions": [{}]}]}, 12))
 
     def walk(self):
         """Every version of every probe on both kinds of listener. An API without a probe fails the test."""
@@ -86,6 +88,8 @@ class Authorization(unittest.TestCase):
                     self.assertEqual(response["ClusterAuthorizedOperations"], 0)
                 elif probe.api in ("RenewDelegationToken", "ExpireDelegationToken"):
                     self.assertEqual(errors(response), {TOKEN_NOT_FOUND})
+                elif probe.name == "Fetch metadata log":
+                    self.assertEqual(errors(response), {UNKNOWN_TOPIC_ID})
                 else:
                     self.assertTrue(errors(response) & DENIALS, response)
                     self.assertLessEqual(errors(response), DENIALS | {INVALID_REQUEST, UNKNOWN_TOPIC_ID})
@@ -103,16 +107,17 @@ class Authorization(unittest.TestCase):
 
     def test_claim_of_a_newer_metadata_log_needs_cluster_action(self) -> None:
         partition = {"FetchOffset": 10**6, "LastFetchedEpoch": 99, "HighWatermark": 10**6}
-        response = Connection(self.cluster.controller_port, "bob").call(
-            "Fetch",
-            {
-                "ClusterId": self.cluster.admin.call("DescribeCluster", {})["ClusterId"],
-                "ReplicaState": {"ReplicaId": 1},
-                "Topics": [{"TopicId": NO_ID[1:] + b"\x01", "Partitions": [partition]}],
-            },
-        )
-        self.assertEqual(errors(response), {31})
-        self.cluster.create_topic("still-serving")
+        claim = {
+            "ClusterId": self.cluster.admin.call("DescribeCluster", {})["ClusterId"],
+            "ReplicaState": {"ReplicaId": 1},
+            "Topics": [{"TopicId": METADATA_TOPIC_ID, "Partitions": [partition]}],
+        }
+        bob = Connection(self.cluster.controller_port, "bob")
+        self.assertEqual(errors(bob.call("Fetch", claim)), {31})
+        self.cluster.create_acls(acl("bob", "ClusterAction", "Cluster", CLUSTER))
+        # From a broker, the same request shows that the controller runs on an outdated disk.
+        bob.exchange(encode_request("Fetch", 18, claim))
+        self.assertNotEqual(self.cluster.node.process.wait(60), 0)
 
     def test_denied_request_creates_no_topic(self) -> None:
         self.cluster.create_acls(acl("bob", "Describe", "Topic", "*"))
@@ -175,6 +180,16 @@ class Authorization(unittest.TestCase):
                 (errors(response), "secret" in str(response)), ({29}, False) if is_denied else (set(), True)
             )
 
+    def test_fetch_session_is_unknown_to_other_connections(self) -> None:
+        self.cluster.create_topic(TOPIC)
+        self.cluster.produce(TOPIC)
+        root, topics = self.login("root"), [{"Topic": TOPIC, "Partitions": [{"PartitionMaxBytes": 1}]}]
+        session = root.call("Fetch", {"SessionEpoch": 0, "Topics": topics}, 12)["SessionId"]
+        incremental = {"SessionId": session, "SessionEpoch": 1}
+        response = self.login("bob").call("Fetch", incremental, 12)
+        self.assertEqual((errors(response), response["Responses"]), ({SESSION_NOT_FOUND}, []))
+        self.assertIn("secret", str(root.call("Fetch", incremental, 12)))
+
     def test_regex_subscription_matches_only_describable_topics(self) -> None:
         self.cluster.populate()
         self.cluster.create_acls(acl("alice", "Read", "Group", "g"), acl("alice", "Read", "Topic", TOPIC))
@@ -215,9 +230,10 @@ class Authorization(unittest.TestCase):
 
     def test_mutation_quota_and_automatic_creation_through_another_broker(self) -> None:
         self.cluster.create_acls(acl("*", "All", "Topic", "*"))
-        self.set_quota("alice", "controller_mutation_rate", 0.1)
+        self.cluster.set_quota("alice", "controller_mutation_rate", 0.1)
         _, port = self.cluster.add_broker()
-        self.assertEqual(errors(Connection(port, "bob").call("Metadata", {"Topics": [{"Name": "auto"}]})), set())
+        bob = Connection(port, "bob")
+        wait("the topic is created", lambda: not errors(bob.call("Metadata", {"Topics": [{"Name": "auto"}]})))
         self.expect_log('"User:bob" from 127.0.0.1 created topic "auto"')
         response = Connection(port, "alice").call(
             "CreateTopics", {"Topics": [new_topic("auto"), new_topic("a", 12), new_topic("b")]}
@@ -231,12 +247,12 @@ class Authorization(unittest.TestCase):
         self.assertEqual(errors(self.login("alice").call("DeleteTopics", delete, 5)), {THROTTLED})
         old = self.login("alice").call("DeleteTopics", delete, 4)
         self.assertEqual((errors(old), old["ThrottleTimeMs"] > 120_000), (set(), True))
-        self.assertEqual(errors(Connection(port, "bob").call("CreateTopics", {"Topics": [new_topic("b")]})), set())
+        self.assertEqual(errors(bob.call("CreateTopics", {"Topics": [new_topic("b")]})), set())
 
     def test_user_quota_binds_only_its_principal(self) -> None:
         self.cluster.create_topic(TOPIC)
         self.cluster.create_acls(acl("*", "Write", "Topic", TOPIC))
-        self.set_quota("alice", "producer_byte_rate", 1)
+        self.cluster.set_quota("alice", "producer_byte_rate", 1)
         produce = {"Acks": 1, "TimeoutMs": 30000, "TopicData": [{"Name": TOPIC, "PartitionData": [{"Records": BATCH}]}]}
         self.assertGreater(self.login("alice").call("Produce", produce, 9)["ThrottleTimeMs"], 0)
         self.assertEqual(self.login("bob").call("Produce", produce, 9)["ThrottleTimeMs"], 0)
@@ -254,7 +270,7 @@ class Authorization(unittest.TestCase):
     def test_acls_survive_a_restart_and_are_never_ignored_in_silence(self) -> None:
         cluster, node = self.cluster, self.cluster.node
         cluster.create_acls(acl("alice", "Read", "Topic", "closed"))
-        node.kill()
+        cluster.crash()
         node.properties["allow.everyone.if.no.acl.found"] = "true"
         node.start()
         for user, topic, error in ("bob", "closed", 29), ("alice", "closed", 3), ("bob", "open", 3):
@@ -273,6 +289,58 @@ class Authorization(unittest.TestCase):
         node.start()
         self.expect_log("the cluster has ACLs")
         self.assertRaisesRegex(Failed, "authorizer.class.name", cluster.millstream, "acls", "list")
+
+    def test_restarted_broker_serves_nothing_until_its_acls_are_current(self) -> None:
+        cluster, read = self.cluster, acl("alice", "Read", "Topic", "t")
+        cluster.create_acls(read)
+        member, port = cluster.add_broker()
+        self.assertEqual(self.read_errors(port, "alice", "t"), {3})
+        member.stop()
+        cluster.delete_acl(read)
+        cluster.node.stop()
+        (member.directory / "log").write_text("")
+        member.start(wait_for_port=False)
+
+        def first_response() -> set[int]:
+            wait("the broker listens", member.is_listening, pause=0.002)
+            return self.read_errors(port, "alice", "t")
+
+        with ThreadPoolExecutor() as pool:
+            response = pool.submit(first_response)
+            wait("the broker misses its controller", lambda: "waiting for a controller" in member.log)
+            cluster.node.start()
+            self.assertEqual(response.result(), {29})
+
+    def test_acls_survive_the_recovery_of_the_controller(self) -> None:
+        cluster, revoked = self.cluster, acl("bob", "Read", "Topic", "t")
+        cluster.create_acls(acl("alice", "Read", "Topic", "t"), revoked)
+        cluster.delete_acl(revoked)
+        member, _ = cluster.add_broker()
+        cluster.crash()
+        shutil.rmtree(cluster.node.log_dirs[0])
+        properties = str(cluster.node.directory / "server.properties")
+        cluster.millstream("cluster", "recover", properties, "-b", member.address, "--execute")
+        cluster.node.start()
+        self.assertEqual([self.read_errors(cluster.port, user, "t") for user in ("alice", "bob")], [{3}, {29}])
+
+    def test_audit_log_has_its_own_level(self) -> None:
+        node = self.cluster.node
+        node.stop()
+        for levels, is_audited in ("warn,millstream::audit=info", True), ("info,millstream::audit=off", False):
+            (node.directory / "log").write_text("")
+            node.before = ["env", f"RUST_LOG={levels}"]
+            node.start()
+            self.assertEqual(self.read_errors(self.cluster.port, "bob", "t"), {29})
+            node.stop()
+            self.assertEqual(("was denied" in node.log, "listening on" in node.log), (is_audited, not is_audited))
+
+    def test_explain_agrees_with_the_broker_when_the_cluster_overrides_a_topic(self) -> None:
+        self.cluster.create_acls(acl("*", "Create", "Topic", "t", deny=True), acl("bob", "Create", "Cluster", CLUSTER))
+        for user, allowed in ("alice", False), ("bob", True):
+            explained = json.loads(self.cluster.millstream("acls", "explain", user, "create", "--topic", "t", "--json"))
+            response = self.login(user).call("CreateTopics", {"Topics": [new_topic("t")]})
+            self.assertEqual((explained["allowed"], response["Topics"][0]["ErrorCode"] == 0), (allowed, allowed))
+            self.assertEqual(explained["acl"]["resource_type"], "Cluster" if allowed else "Topic")
 
     def test_command_line(self) -> None:
         def acls(arguments: str):
