@@ -134,8 +134,8 @@ def transactions(level: Level) -> Iterator[Step]:
         ("spring", FULL, HEAVY, "spring", "libraries spring"),
         *((f"version-{n}", FULL, HEAVY, "java", f"libraries java --transaction-version {n}") for n in (0, 1)),
         ("bank", DEFAULT, HEAVY, "go", f"bank one --kills {kills}"),
-        ("bank-mixed", CI, WHOLE, "go java", f"bank mixed --kills {50 if level == FULL else 1}"),
-        ("bank-three", FULL, WHOLE, "go", "bank three"),
+        ("bank-mixed", FULL, WHOLE, "go java", "bank mixed"),
+        ("bank-three", CI, WHOLE, "go", f"bank three --kills {kills}"),
         ("bank-migration", FULL, WHOLE, "go java", "bank migration --kills 10"),
         ("directory", FULL, WHOLE, "java", "directory"),
         *((name, FULL, WHOLE, "java", f"application {name}") for name in ("relay", "streams")),
@@ -144,6 +144,20 @@ def transactions(level: Level) -> Iterator[Step]:
     ]:
         command = f"tests/transactions/run {arguments}"
         yield suite(f"transactions/{name}", first_level, share, f"python {toolchains}", command)
+
+
+def security() -> Iterator[Step]:
+    for name, level, share, toolchains, libraries in [
+        ("go", DEFAULT, LIGHT, "go", "millstream kafka-go franz-go sarama"),
+        ("python", CI, LIGHT, "node", "confluent-kafka kafka-python aiokafka kafkajs"),
+        ("java", CI, HEAVY, "java-versions", "java java-2.1.0"),
+        ("older-python", FULL, LIGHT, "python-older", "older-confluent-kafka older-kafka-python older-aiokafka"),
+    ]:
+        command = f"tests/clients/authentication.sh {libraries}"
+        yield suite(f"security/logins-{name}", level, share, f"python {toolchains}", command)
+    yield suite("security/acls", DEFAULT, HEAVY, "java python", "tests/acls/run scenarios")
+    yield suite("security/acl-matrix", FULL, WHOLE, "java python", "tests/acls/run matrix")
+    yield suite("security/credentials", FULL, WHOLE, "java", "tests/clients/compare-credentials.sh")
 
 
 def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
@@ -208,7 +222,7 @@ def measurements(level: Level) -> Iterator[Step]:
 
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
-    suites = [*groups(), *clients(), *transactions(level), *systems(level, against_kafka)]
+    suites = [*groups(), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
     return [*prerequisites(), *source_checks(level), *suites, *measurements(level)]
 
 
