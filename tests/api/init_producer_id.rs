@@ -107,7 +107,6 @@ fn producer_id_and_epoch_are_sent_together_or_not_at_all() {
                 transaction_timeout_ms: 1000,
                 producer_id,
                 producer_epoch,
-                ..plain()
             };
             let response: InitProducerIdResponse = client.call(NEWEST, &request);
             assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
