@@ -5,6 +5,7 @@
 use crate::broker::{self, Broker, Directory, Topic};
 use crate::client::Client;
 use crate::compaction::{cleaned, log_bytes, read};
+use crate::consumers::{Consumer, all_of, settle};
 use crate::flush;
 use crate::members::until;
 use crate::records::{batch, batch_at, builder, headers, large, now_ms, sequenced};
@@ -31,6 +32,10 @@ const EFFECTS: &[(&str, &str)] = &[
     (
         "transaction.partition.verification.enable",
         "transaction_verification",
+    ),
+    (
+        "group.consumer.assignment.interval.ms",
+        "consumer_assignment_interval",
     ),
     // of a topic, and of brokers as its default
     ("cleanup.policy", "cleanup_policy_compacts"),
@@ -1087,4 +1092,27 @@ fn transaction_verification() {
         "false",
     );
     assert_eq!(producer.produce(11, &topic, 0), ErrorCode::NONE);
+}
+
+#[test]
+fn consumer_assignment_interval() {
+    const INTERVAL: &str = "group.consumer.assignment.interval.ms";
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &["group.consumer.max.assignment.interval.ms=600000"],
+    );
+    let topic = broker.topic("t", 2);
+    let partitions = all_of(&[(&topic, 2)]);
+    let join = |id| Consumer::of(&broker, "g", id, &["t"]);
+    let (mut first, mut second) = (join("first"), join("second"));
+    settle(&mut [&mut first], &partitions);
+
+    set(&mut first.client, BROKER, "", INTERVAL, "600000");
+    settle(&mut [&mut second, &mut first], &partitions);
+    assert_eq!((first.owned.len(), second.owned.len()), (2, 0));
+
+    unset(&mut first.client, BROKER, "", INTERVAL);
+    settle(&mut [&mut second, &mut first], &partitions);
+    assert_eq!((first.owned.len(), second.owned.len()), (1, 1));
 }

@@ -245,11 +245,15 @@ pub fn help() -> String {
 impl BrokerConfig {
     /// A broker property's value in normal form: of the first place that has it, else null.
     pub fn value(&self, name: &str) -> Option<&str> {
+        self.explicit(name)
+            .or_else(|| broker_property(name)?.default)
+    }
+
+    /// The value from a dynamic setting or the file, without the default.
+    pub(super) fn explicit(&self, name: &str) -> Option<&str> {
         let places = [&self.own, &self.cluster, &self.set];
-        match places.iter().find_map(|place| place.get(name)) {
-            Some(value) => Some(value),
-            None => broker_property(name)?.default,
-        }
+        let value = places.iter().find_map(|place| place.get(name))?;
+        Some(value)
     }
 }
 
