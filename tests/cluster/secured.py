@@ -111,15 +111,16 @@ class Security:
     def check_denials(self, topic: str, partitions: int) -> None:
         """No leader takes a record from `guest`, and no secret is in a broker's log."""
         errors = []
-        guest = Producer({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0, **self.client("guest")})
         for partition in range(partitions):
+            # After one denial librdkafka fails the topic's other records without sending them.
+            guest = Producer({"bootstrap.servers": self.cluster.bootstrap, "log_level": 0, **self.client("guest")})
             guest.produce(
                 topic,
                 b"denied",
                 partition=partition,
                 on_delivery=lambda error, _: errors.append(error and error.code()),
             )
-        guest.flush(60)
+            guest.flush(60)
         if errors != [KafkaError.TOPIC_AUTHORIZATION_FAILED] * partitions:
             raise Failed(f"a user without Write got {errors}")
         for node in self.cluster.brokers:
