@@ -24,7 +24,6 @@ mod difference;
 mod features;
 mod files;
 mod image;
-mod json;
 mod lifecycle;
 mod lineage;
 mod log;
