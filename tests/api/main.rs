@@ -19,6 +19,7 @@ mod broker;
 mod callers;
 mod changed_disks;
 mod client;
+mod cluster_check;
 mod cluster_clients;
 mod cluster_commands;
 mod cluster_views;
