@@ -2,6 +2,7 @@
 
 mod apis;
 mod check;
+mod dev;
 mod features;
 mod lag;
 mod log_dirs;
@@ -49,6 +50,7 @@ enum Command {
     Replicas(replicas::Replicas),
     Move(moving::MoveReplicas),
     Recover(recover::Recover),
+    Dev(dev::Dev),
 }
 
 impl Cluster {
@@ -69,6 +71,7 @@ impl Cluster {
             Command::Replicas(replicas) => replicas.run(&self.connect),
             Command::Recover(recover) => recover.run(&self.connect),
             Command::Move(replicas) => replicas.run(&self.connect),
+            Command::Dev(dev) => dev.run(&self.connect),
         }
     }
 }
