@@ -66,6 +66,11 @@ setup_python() {
     virtual_environment venv python3 requirements.txt
 }
 
+setup_yaml() {
+    need python3 python3
+    virtual_environment venv-yaml python3 yaml.txt
+}
+
 setup_python_older() {
     local python
     python=$(interpreter 3.11) || { say "no Python 3.11, for which the older clients are pinned"; exit 3; }
