@@ -125,7 +125,7 @@ impl Coordinator {
         if let Entry::Consumer { group, entry } = &entry {
             self.check_entry(group, entry)?;
         }
-        self.pending.supersede(&entry);
+        self.pending.apply_tombstone(&entry);
         self.take_in(entry);
         Ok(())
     }
@@ -625,7 +625,7 @@ impl Coordinator {
             {
                 self.record_undo(group, topic, *partition);
             }
-            self.pending.supersede(&entry);
+            self.pending.apply_tombstone(&entry);
             self.take_in(entry);
         }
     }
