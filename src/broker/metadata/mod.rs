@@ -80,6 +80,7 @@ pub use quotas::{
 pub use replay::{ReplayError, registered_endpoints, registered_features};
 pub use snapshot::{register_broker, snapshot_records};
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
+pub(crate) use topics::TRANSACTIONS_TOPIC_NAME;
 pub use topics::{
     ConfigCheck, CreatedTopic, Decision, METADATA_TOPIC_NAME, MorePartitions, NewTopic,
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,
