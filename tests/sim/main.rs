@@ -48,6 +48,7 @@ mod committer;
 mod compaction;
 mod consumer;
 mod conversation;
+mod coordinators;
 mod cutting;
 mod disk;
 mod disk_faults;

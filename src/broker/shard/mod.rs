@@ -509,6 +509,7 @@ impl Shard {
                     Waiting::GroupBatches(id, number) => {
                         self.coordinators.group_batches_read(
                             &mut self.partitions,
+                            now,
                             (id, number),
                             outcome,
                             out,

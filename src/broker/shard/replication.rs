@@ -366,6 +366,8 @@ impl Shard {
             self.step_down(slot, out);
         } else {
             self.partitions.wake_watchers(slot, out);
+            self.coordinators
+                .on_new_leader_epoch(&mut self.partitions, slot, out);
         }
         self.take_turn(now, slot, image, out);
     }
