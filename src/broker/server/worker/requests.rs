@@ -19,7 +19,7 @@ impl Worker {
         let Some(live) = self.connections.get_mut(id) else {
             return;
         };
-        // What came behind a refused request is dropped with it.
+        // Requests pipelined after a rejected one are dropped, as are those of a closed connection.
         if !live.connection.awaits(slot) {
             return;
         }
