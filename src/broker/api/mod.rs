@@ -368,7 +368,7 @@ impl Head {
 
     /// The same for the answers that are given all the time: their bytes lie in the shard's pieces.
     fn reply_from<'a, B: Body<'a>>(&self, pool: &mut Pool, body: &B) -> Progress {
-        match self.encode_from(pool, body) {
+        match self.encode_from(pool, 0, body) {
             Ok(frame) => Progress::Reply(Reply {
                 refusal: frame.refusal,
                 ..Reply::from(frame.bytes.freeze())
@@ -377,8 +377,15 @@ impl Head {
         }
     }
 
-    fn encode_from<'a, B: Body<'a>>(&self, pool: &mut Pool, body: &B) -> Result<Frame, String> {
-        let memory = pool.lend_for_read(limits::REPLY_BYTES_USUAL);
+    /// Encodes into the pool's memory, with room for `extra_bytes` more than usual.
+    fn encode_from<'a, B: Body<'a>>(
+        &self,
+        pool: &mut Pool,
+        extra_bytes: usize,
+        body: &B,
+    ) -> Result<Frame, String> {
+        let memory =
+            pool.lend_for_read((limits::REPLY_BYTES_USUAL + extra_bytes).min(limits::PIECE_BYTES));
         let room = memory.capacity();
         let encoded = encode_response_into(memory, self.version, self.correlation_id, body);
         match self.checked(encoded) {

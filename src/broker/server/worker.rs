@@ -25,6 +25,7 @@ use crate::store::TaskOutcome;
 use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How often a shard checks whether a broker-wide budget has granted its loan.
@@ -130,6 +131,9 @@ pub struct Worker {
     frames: Vec<Frame>,
     /// Connections with answers that have not been given to the socket.
     answered: Vec<u64>,
+    /// The tickets of fetches that have records now. They resume after all events at hand, so that one response carries
+    /// the records of all partitions that were appended to together.
+    woken: VecDeque<u64>,
     post: Post,
     /// The stop has begun, here on shard 0.
     stop_asked: bool,
@@ -226,6 +230,7 @@ impl Worker {
             timers: SortedSet::new(),
             frames: Vec::new(),
             answered: Vec::new(),
+            woken: VecDeque::new(),
             post: Post::new(shards),
             stop_asked: false,
             draining: None,
@@ -339,7 +344,12 @@ impl Worker {
 
     /// Sends the answers that events have brought, those of one connection together.
     pub fn send_answers(&mut self, now: Now, out: &mut Outbox) {
-        while !self.answered.is_empty() {
+        while !(self.answered.is_empty() && self.woken.is_empty()) {
+            while let Some(ticket) = self.woken.pop_front() {
+                self.keep_routed(out);
+                self.resume(now, ticket, api::Event::Moved, out);
+                self.settle(now, out);
+            }
             self.keep_routed(out);
             let mut answered = std::mem::take(&mut self.answered);
             for id in answered.drain(..) {

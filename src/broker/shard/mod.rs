@@ -476,8 +476,18 @@ impl Shard {
                 );
             }
             Token::Partition { slot, operation } => {
-                if let Outcome::Appended { took_ns, .. } = &completion.outcome {
+                if let Outcome::Appended {
+                    pieces,
+                    result,
+                    took_ns,
+                } = &completion.outcome
+                {
                     self.partitions.metrics.appended(*took_ns);
+                    if self.partitions.has_subscriptions(slot)
+                        && let Ok(written) = result
+                    {
+                        self.partitions.share_append(slot, pieces, *written);
+                    }
                 }
                 let partition = self.partitions.slots[slot as usize]
                     .as_mut()

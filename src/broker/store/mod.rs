@@ -908,9 +908,10 @@ impl Store {
                     count <= pieces.len(),
                     "the kernel wrote more than it was given"
                 );
-                pieces.advance(count);
-                pieces.append(rest);
-                if !pieces.is_empty() && !planted(Mutation::ShortWriteNotResumed) {
+                let is_short = count < pieces.len() || !rest.is_empty();
+                if is_short && !planted(Mutation::ShortWriteNotResumed) {
+                    pieces.advance(count);
+                    pieces.append(rest);
                     let position = position + count as u64;
                     self.submit_append(batches, bytes, position, pieces, out);
                     return None;

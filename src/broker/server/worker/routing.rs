@@ -130,7 +130,7 @@ impl Worker {
             } => self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
-            Mail::Moved { ticket } => self.resume(now, ticket, api::Event::Moved, out),
+            Mail::Moved { ticket } => self.woken.push_back(ticket),
             mail => self.shard.handle_mail(now, mail, out),
         }
     }
