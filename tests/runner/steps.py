@@ -20,6 +20,7 @@ BROKER = "broker"
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink""".split()
+TOOLCHAINS += ["javascript", "chromium"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -51,6 +52,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("fmt", "cargo fmt --all --check", nice=URGENT)
     yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/shell", "tests/lint/run shell", needs=("setup/lint",), nice=URGENT)
+    yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
     yield rust("unit", "--lib", share=WHOLE)
     yield rust("api", "--test api", share=WHOLE)
@@ -187,6 +189,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
 
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
+    yield suite("console/pages", DEFAULT, WHOLE, "chromium", "node tests/console/pages.js")
+    yield suite("console/access", DEFAULT, HEAVY, "chromium", "node tests/console/access.js")
     yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
     yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"

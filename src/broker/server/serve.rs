@@ -12,6 +12,7 @@ use super::watch;
 use super::worker::Event;
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
+use crate::console::Node;
 use crate::io::Socket;
 use crate::store::Task;
 use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
@@ -21,20 +22,26 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// Runs a broker until SIGTERM or SIGINT has stopped it cleanly.
+/// Runs a broker until SIGTERM or SIGINT has stopped it cleanly. It opens no HTTP listener: `attach` is called once,
+/// just before the shards run, with what such a listener needs.
 ///
 /// # Errors
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
-pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
+pub fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
     super::preflight::check(&config)?;
     super::security::load(&config)?;
     let seat = find_cluster(&config)?;
     sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
     raise_descriptors();
     let listeners = open_listeners(&config)?;
+    let bound = listeners
+        .iter()
+        .map_while(|listener| sys::local_address(&listener.socket).ok())
+        .collect();
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.to_owned());
     for directory in &config.log_dirs {
         tracing::info!("the data is in {}", absolute(directory).display());
@@ -63,7 +70,7 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
         }
     })?;
     let threads = Threads::start(&config, node.recovery_threads)?;
-    run(&config, node, &threads)
+    run(&config, node, &threads, bound, attach)
 }
 
 /// What a shard's thread needs to start.
@@ -75,7 +82,13 @@ struct Start {
     go: Receiver<Arc<Vec<Waker>>>,
 }
 
-fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(), StartError> {
+fn run(
+    config: &BrokerConfig,
+    node: Prepared,
+    placement: &Threads,
+    bound: Vec<SocketAddr>,
+    attach: &dyn Fn(Node),
+) -> Result<(), StartError> {
     let Prepared {
         workers,
         cluster_id,
@@ -88,6 +101,7 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
     let (mail_senders, inboxes): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
     let (ready, readiness) = bounded(shards);
     let (go, wait) = bounded(shards);
+    let has_started = Arc::new(AtomicBool::new(false));
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
         for (shard, ((worker, events), inbox)) in
@@ -105,6 +119,7 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
                     events,
                     inbox,
                     senders: mail_senders.clone(),
+                    has_started: has_started.clone(),
                 },
                 ready: ready.clone(),
                 go: wait.clone(),
@@ -132,7 +147,9 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
         });
         match started {
             Ok(wakers) => {
-                watch::start_console(config, cluster_id, senders.clone(), wakers.clone());
+                let (senders, to_wake) = (senders.clone(), wakers.clone());
+                let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
+                attach(node);
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
             }
             Err(error) => {

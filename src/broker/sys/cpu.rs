@@ -33,7 +33,7 @@ pub fn pin(core: usize) -> bool {
 }
 
 /// Gives the calling thread about a tenth of a core that a shard also wants.
-pub(super) fn lower_priority() {
+pub fn lower_priority() {
     // SAFETY: takes no pointer. On Linux it affects only the calling thread, and raising the value cannot fail.
     unsafe { libc::nice(10) };
 }
