@@ -6,6 +6,7 @@
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod affinity;
 mod alter_client_quotas;
 mod alter_configs;
@@ -70,6 +71,7 @@ mod pending;
 mod produce;
 mod quorum;
 mod recovery;
+mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -83,6 +85,7 @@ mod txn_calls;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod voters;
 mod write_txn_markers;
 
 pub use fetch::Fetch;
@@ -252,6 +255,7 @@ fn begin_for_controllers(
     context.session.is_follower = true;
     let api = match progress {
         Progress::Disconnect(_) => None,
+        _ if head.key == <crate::wire::QuorumRequest<'_> as Body<'_>>::KEY => None,
         _ => Some((context.session.counted_as(head.key), head.version)),
     };
     (api, progress)
@@ -325,6 +329,9 @@ impl Api {
         };
         if self.forwarding != table::Forwarding::Never {
             attribution::attribute_changes(context, head);
+        }
+        if context.is_for_voter() {
+            voters::route_to_voter(context);
         }
         progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
     }
@@ -422,6 +429,11 @@ impl Context<'_> {
     /// Whether the connection came in by a controller's listener.
     fn is_for_controllers(&self) -> bool {
         self.session.listener >= self.config.listeners.len()
+    }
+
+    /// Whether it came in by the controller listener of a node in a quorum of several.
+    fn is_for_voter(&self) -> bool {
+        self.is_for_controllers() && self.config.voter.is_some()
     }
 
     /// Whether a client calls itself as it did before, and has no quota: then nothing has to be noted or

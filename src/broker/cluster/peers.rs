@@ -272,6 +272,21 @@ impl Peers {
         self.fail(id, "it was hung up", context);
     }
 
+    /// Ends the pause of every peer that refused its last connection, because a node has just started.
+    pub(super) fn retry_refused(&mut self) {
+        for peer in self.peers.values_mut().filter(|peer| peer.refuses) {
+            peer.pause_us = PAUSE_US_MIN;
+            if let Stage::Pausing { until_us } = &mut peer.stage {
+                *until_us = 0;
+            }
+        }
+    }
+
+    /// How many requests to a peer have no response yet.
+    pub(super) fn in_flight(&self, id: PeerId) -> usize {
+        self.peers.get(&id).map_or(0, |peer| peer.asked.len())
+    }
+
     fn fail(&mut self, id: PeerId, why: &str, context: &mut PeerContext<'_>) {
         if let Some(peer) = self.peers.get(&id) {
             let stage = peer.stage;

@@ -78,7 +78,9 @@ pub use quotas::{
     leftover_quotas,
 };
 pub use replay::{ReplayError, registered_endpoints, registered_features};
+pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
+pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
 pub use topics::{
     ConfigCheck, CreatedTopic, Decision, METADATA_TOPIC_NAME, MorePartitions, NewTopic,

@@ -7,6 +7,7 @@
 mod boot;
 mod complaints;
 mod discover;
+mod discover_voters;
 mod event_loop;
 mod inventory;
 mod load_estimate;
@@ -24,6 +25,7 @@ mod shared;
 mod signals;
 mod threads;
 mod utilization;
+mod voter_start;
 mod watch;
 mod worker;
 

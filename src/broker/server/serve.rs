@@ -269,7 +269,7 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     for (listener, advertised) in controllers.zip(&config.advertised_controller_listeners) {
         match open_listener(config, listener, advertised) {
             Ok(listening) => open.push(listening),
-            Err(why) if !config.is_broker() => return Err(why),
+            Err(why) if !config.is_broker() || config.voter.is_some() => return Err(why),
             // A broker alone needs nobody to reach it as a controller.
             Err(why) => {
                 tracing::warn!("other brokers cannot join this one: {why}");
@@ -334,7 +334,7 @@ const LISTEN_AGAIN: u32 = 20;
 const LISTEN_PAUSE: Duration = Duration::from_millis(20);
 
 /// The address that a listener binds; no host stands for every address.
-fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
+pub(super) fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
     let (host, port) = (listener.host.as_str(), listener.port);
     if host.is_empty() {
         return Ok(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
@@ -348,7 +348,7 @@ fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
         .ok_or_else(|| failed("the name has no address".into()))
 }
 
-fn listen_error(address: SocketAddr, error: &std::io::Error) -> StartError {
+pub(super) fn listen_error(address: SocketAddr, error: &std::io::Error) -> StartError {
     let port = address.port();
     let host = match address.ip() {
         every if every.is_unspecified() => String::new(),

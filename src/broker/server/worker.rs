@@ -65,7 +65,7 @@ macro_rules! context_of {
     ($worker:ident, $now:ident, $live:ident, $asks:ident) => {
         crate::api::Context {
             now: $now,
-            image: $worker.shard.image(),
+            image: $worker.shard.image_for($live.session.listener),
             config: $worker.shard.config(),
             identity: &$worker.identity,
             session: &mut $live.session,

@@ -8,6 +8,7 @@
 //! parts of the answer as completions bring them.
 
 mod acceptor;
+mod active;
 mod admin;
 mod assignment;
 mod checkpoints;
@@ -27,6 +28,7 @@ mod groups;
 mod inspect;
 mod install;
 mod leader_channel;
+mod leadership;
 mod mail;
 mod markers;
 mod missing;
@@ -58,6 +60,7 @@ mod timers;
 mod transactions;
 mod txn_offsets;
 mod verification;
+mod voter;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
 pub(crate) use assignment::{ShardAssigner, TopicOwners, data_shards};
@@ -95,6 +98,7 @@ pub use stop::LOCK;
 pub use strays::FoundDirectory;
 pub(crate) use subscriptions::SessionRead;
 pub(crate) use verification::transactional_header;
+pub(crate) use voter::{QuorumAnswer, QuorumAsk, QuorumView, VoterHost};
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 
@@ -382,6 +386,9 @@ impl Shard {
             Ask::Admin(ask) => self
                 .control
                 .admin(&mut self.partitions, now, from, ask, out),
+            Ask::Quorum(ask) => self
+                .control
+                .ask_voter(&mut self.partitions, now, from, *ask, out),
             Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
             Ask::Install(change) => self.install(now, from, change, out),
         }

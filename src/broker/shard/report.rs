@@ -46,9 +46,8 @@ impl Shard {
         }
         report.cluster = self
             .control
-            .controller
-            .as_ref()
-            .map(|_| self.cluster_report());
+            .controller_figures()
+            .map(|figures| self.cluster_report(figures));
     }
 
     /// The figures of each of its logs.
@@ -171,26 +170,20 @@ impl Shard {
         }
     }
 
-    fn cluster_report(&self) -> ClusterReport {
-        let quorum = self.control.quorum();
+    fn cluster_report(&self, controller: super::voter::ControllerFigures) -> ClusterReport {
         let fenced = self
             .partitions
             .image
             .brokers()
             .filter(|broker| broker.fenced)
             .count();
-        let controller = self
-            .control
-            .controller
-            .as_ref()
-            .expect("only the controller reports the cluster");
         let mut report = ClusterReport {
             brokers_active: self.partitions.image.brokers().count() - fenced,
             brokers_fenced: fenced,
             topics: 0,
             partitions: 0,
-            epoch: quorum.epoch,
-            log_end: quorum.log_end,
+            epoch: controller.epoch,
+            log_end: controller.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
             unclean_elections: controller.unclean_elections,

@@ -42,6 +42,7 @@ mod task;
 mod topic_id;
 mod trim;
 mod unsynced;
+mod voter_files;
 
 pub use cleaning::{Compacted, HeldSegment};
 pub use compaction::{
@@ -54,6 +55,7 @@ pub use metadata_copy::MetadataWrite;
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
 pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;
+pub(crate) use voter_files::{VoterAppend, VoterWrite};
 
 use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};

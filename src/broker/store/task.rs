@@ -10,6 +10,7 @@ use super::metadata_copy::MetadataWrite;
 use super::quarantine::{self, Reason, Sweep};
 use super::relocation::{CopyStep, Placed, Relocation, TakePlace};
 use super::topic_id;
+use super::voter_files::VoterWrite;
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
 use crate::io::{self, Disk, File, FileRange, Pieces};
 use crate::log;
@@ -99,6 +100,8 @@ pub enum Task {
     },
     /// Updates a broker's copy of the metadata log. -> `Finished`.
     WriteMetadataCopy(Box<MetadataWrite>),
+    /// Updates a metadata voter's journal and log. -> `Finished`.
+    WriteVoterFiles(Box<VoterWrite>),
     /// Writes a file that can be made again; not synced. -> `Finished`.
     Note {
         /// The file.
@@ -289,7 +292,10 @@ impl io::Task for Task {
     }
 
     fn is_control(&self) -> bool {
-        matches!(self, Task::Sync { .. } | Task::WriteMetadataCopy(_))
+        matches!(
+            self,
+            Task::Sync { .. } | Task::WriteMetadataCopy(_) | Task::WriteVoterFiles(_)
+        )
     }
 
     fn is_awaited(&self) -> bool {
@@ -303,6 +309,7 @@ impl io::Task for Task {
             | Task::Truncate { .. }
             | Task::TakePlace(_)
             | Task::WriteMetadataCopy(_)
+            | Task::WriteVoterFiles(_)
             | Task::Convert(_)
             | Task::Sift(_)
             | Task::ReadBatches(_)
@@ -390,6 +397,7 @@ impl io::Task for Task {
                 Written(written.map(|()| content.len() as u64))
             }
             Task::WriteMetadataCopy(write) => Finished(write.run(disk)),
+            Task::WriteVoterFiles(write) => Finished(write.run(disk)),
             Task::Note { path, content } => Finished(files::note(disk, &path, &content)),
             Task::SetAside { directory, renamed } => {
                 Finished(files::set_aside(disk, &directory, &renamed))
