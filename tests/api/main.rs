@@ -7,6 +7,7 @@
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -99,6 +100,7 @@ mod recover;
 mod registration;
 mod released;
 mod released_cluster;
+mod remove_raft_voter;
 mod renew_delegation_token;
 mod replication;
 mod retention;
@@ -117,6 +119,7 @@ mod txn_commands;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod voters;
 mod write_txn_markers;
 
 #[test]

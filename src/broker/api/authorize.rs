@@ -321,7 +321,8 @@ impl<'a> Context<'a> {
         Some(Authorizer {
             acls: self.image.acl_index(),
             super_users: &config.super_users,
-            allow_if_no_acl: config.allow_if_no_acl,
+            // As in Kafka, only super users are served until the ACLs are loaded.
+            allow_if_no_acl: config.allow_if_no_acl && self.image.metadata_version() > 0,
             principal: self.session.principal(),
             address: self.session.peer,
         })

@@ -21,9 +21,9 @@ use crate::wire::{
     ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
     DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode, FetchEpochEndOffset,
     FetchLeader, FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotPartitionResponse, FetchSnapshotRequest,
-    FetchSnapshotResponse, FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records,
-    RequestHeader,
+    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotNodeEndpoint,
+    FetchSnapshotPartitionResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records, RequestHeader,
 };
 use bytes::BytesMut;
 
@@ -190,6 +190,17 @@ impl Leader {
         }
     }
 
+    /// A broker of Apache Kafka that learns of a leader without its endpoint halts.
+    fn endpoints(&self) -> Vec<FetchNodeEndpoint<'_>> {
+        let endpoints = self.node.iter().map(|(id, host, port)| FetchNodeEndpoint {
+            node_id: id.0,
+            host: host.as_str().into(),
+            port: (*port).into(),
+            rack: None,
+        });
+        endpoints.collect()
+    }
+
     /// Kafka's brokers take a response without it for one of an earlier epoch.
     fn to_wire(&self) -> FetchLeader {
         FetchLeader {
@@ -239,15 +250,6 @@ pub(super) fn routine(mut progress: Progress) -> Progress {
 
 /// Tells the sender who leads the quorum.
 fn lead_elsewhere(head: &Head, leader: &Leader, error: ErrorCode) -> Progress {
-    let endpoints = leader
-        .node
-        .iter()
-        .map(|(id, host, port)| FetchNodeEndpoint {
-            node_id: id.0,
-            host: host.as_str().into(),
-            port: (*port).into(),
-            rack: None,
-        });
     head.reply(&FetchResponse {
         responses: metadata_topic(FetchPartitionResponse {
             error_code: error,
@@ -255,7 +257,7 @@ fn lead_elsewhere(head: &Head, leader: &Leader, error: ErrorCode) -> Progress {
             current_leader: leader.to_wire(),
             ..Default::default()
         }),
-        node_endpoints: endpoints.collect(),
+        node_endpoints: leader.endpoints(),
         ..Default::default()
     })
 }
@@ -297,6 +299,7 @@ fn log_answered(leader: &Leader, head: &Head, answer: &LogAnswer) -> Progress {
     };
     head.reply(&FetchResponse {
         responses: metadata_topic(partition),
+        node_endpoints: leader.endpoints(),
         ..Default::default()
     })
 }
@@ -380,11 +383,18 @@ fn snapshot_answered(
         None if leader.is_local => partition.error_code = ErrorCode::SNAPSHOT_NOT_FOUND,
         None => partition.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
     }
+    let endpoints = leader.node.iter().filter(|_| head.version >= 1);
+    let endpoints = endpoints.map(|(id, host, port)| FetchSnapshotNodeEndpoint {
+        node_id: id.0,
+        host: host.as_str().into(),
+        port: *port,
+    });
     head.reply(&FetchSnapshotResponse {
         topics: vec![FetchSnapshotTopicResponse {
             name: METADATA_TOPIC_NAME.into(),
             partitions: vec![partition],
         }],
+        node_endpoints: endpoints.collect(),
         ..Default::default()
     })
 }

@@ -138,8 +138,21 @@ pub(super) fn change(
         );
     }
     if !context.is_for_voter() {
-        let why = "This node runs as a single controller: restart it with all controllers in controller.quorum.bootstrap.servers.";
-        return reply(ErrorCode::UNSUPPORTED_VERSION, Some(why));
+        let (error, why) = if change.is_addition {
+            let why = "This node runs as a single controller: restart it with all controllers in controller.quorum.bootstrap.servers.";
+            (ErrorCode::UNSUPPORTED_VERSION, why.to_owned())
+        } else if change.node == context.identity.node {
+            (
+                ErrorCode::INVALID_REQUEST,
+                format!("Node {} is the only voter.", change.node),
+            )
+        } else {
+            (
+                ErrorCode::VOTER_NOT_FOUND,
+                format!("Node {} is not a voter.", change.node),
+            )
+        };
+        return reply(error, Some(&why));
     }
     let deadline_us =
         context.now.monotonic_us + timeout_ms.clamp(0, CHANGE_TIMEOUT_MS_MAX) as u64 * 1000;

@@ -50,8 +50,8 @@ pub use configs::{
 pub use coordination::coordinating_partition;
 pub use credentials::CredentialChange;
 pub(crate) use credentials::{alter_credentials, remove_expired_tokens};
-pub(crate) use features::update_features_for;
 pub use features::{FeatureUpdate, UpgradeType, update_features};
+pub(crate) use features::{check_controller_support, update_features_for};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};
 pub use image::{
     Acl, Broker, Controller, DelegationToken, ELR_VERSION, Endpoint, GROUP_VERSION, Image,

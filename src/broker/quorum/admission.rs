@@ -78,6 +78,12 @@ impl Voter {
                     ErrorCode::DUPLICATE_VOTER,
                     format!("Node {node} is already a voter."),
                 )),
+                None if !self.may_vote(node) => Err(Refusal::new(
+                    ErrorCode::UNSUPPORTED_VERSION,
+                    format!(
+                        "At kraft.version 0, add node {node} to controller.quorum.voters of every node instead."
+                    ),
+                )),
                 None => Ok(()),
             };
         }
@@ -215,7 +221,7 @@ impl Voter {
                 duplicate = duplicate.or(namesakes().any(is_running).then_some(node));
                 continue;
             }
-            let votes = status.auto_join
+            let votes = (status.auto_join && self.may_vote(node))
                 || namesakes().any(|member| member.role != Role::Observer)
                 || self
                     .config
@@ -233,6 +239,14 @@ impl Voter {
             self.warn(now, format!("two controllers run with node.id={node}: the second is not admitted to the quorum"));
         }
         None
+    }
+
+    /// At kraft.version 0, Kafka's brokers know only the voters in their configuration.
+    fn may_vote(&self, node: NodeId) -> bool {
+        let voters = &self.config.static_voters;
+        self.state().quorum.kraft_version > 0
+            || voters.is_empty()
+            || voters.iter().any(|(voter, _)| *voter == node)
     }
 
     fn with(&self, member: Member) -> Vec<Member> {

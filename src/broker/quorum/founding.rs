@@ -61,12 +61,17 @@ pub(super) fn plan(
             )
         });
     }
-    if let Some((address, _)) = peers
-        .servers
-        .iter()
-        .find(|(_, probe)| *probe == Probe::Untried)
-    {
-        return Err(format!("waiting for the controller at {address}"));
+    // A new log may be that of a replaced disk, formatted for itself alone, so any silent controller may have the real one.
+    let is_awaited = |probe: Probe| {
+        probe == Probe::Untried
+            || (probe == Probe::Failed
+                && own.log.end == Offset(0)
+                && !planted(Mutation::QuorumFoundedByMajority))
+    };
+    if let Some((address, _)) = peers.servers.iter().find(|(_, probe)| is_awaited(*probe)) {
+        return Err(format!(
+            "waiting for the controller at {address}: all controllers have to run once to found the quorum"
+        ));
     }
     let nodes = expected_voters(own, found, config, peers)?;
     if !nodes.contains(&own.member.node) {

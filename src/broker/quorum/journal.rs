@@ -4,11 +4,11 @@
 //! synced before the next is written, so only the last one can be torn.
 
 use super::codec;
-use super::members::MemberId;
+use super::members::{Member, MemberId};
 use super::storage::{self, Applied};
 use crate::batch::{self, crc32c};
-use crate::metadata::{LogPosition, QuorumState};
-use crate::types::Offset;
+use crate::metadata::{LogFault, LogPosition, QuorumState, State};
+use crate::types::{NodeId, Offset, Uuid};
 use crate::wire::QuorumJournalFrame;
 use raft::eraftpb::{Entry, HardState};
 
@@ -21,6 +21,7 @@ const HEADER_BYTES: usize = 8;
 #[derive(Debug)]
 pub struct Journal {
     pub(super) member: MemberId,
+    owner: (NodeId, Uuid),
     /// Its state has only the position. `None` on a node that belongs to no quorum yet.
     pub(super) checkpoint: Option<Applied>,
     pub(super) hard_state: HardState,
@@ -58,8 +59,11 @@ impl Journal {
             }
             rest = &rest[HEADER_BYTES + body.len()..];
         }
-        let has_frame_after_damage = body(rest)
-            .is_some_and(|body| intact_body(&rest[HEADER_BYTES + body.len()..]).is_some());
+        // The damage may be in a length, so a later frame is found by the member id that each body begins with.
+        let has_frame_after_damage = (1..rest.len().saturating_sub(HEADER_BYTES)).any(|start| {
+            rest[start + HEADER_BYTES..].starts_with(&first.member_id.to_be_bytes())
+                && intact_body(&rest[start..]).is_some()
+        });
         let terms = [base_term]
             .into_iter()
             .chain(entries.iter().map(|entry: &Entry| entry.term));
@@ -68,11 +72,24 @@ impl Journal {
             && (checkpoint.is_some() || entries.is_empty());
         (is_consistent && !has_frame_after_damage && first.member_id > 0).then(|| Journal {
             member: first.member_id as u64,
+            owner: (NodeId(first.node_id), first.directory),
             checkpoint,
             hard_state,
             entries,
             bytes: (bytes.len() - rest.len()) as u64,
         })
+    }
+
+    /// Whether it was written for that node and directory, and not copied from another.
+    pub fn belongs_to(&self, node: NodeId, directory: Uuid) -> bool {
+        self.owner == (node, directory)
+    }
+
+    /// Applies every entry, committed or not, to the state of [`Journal::snapshot`].
+    pub fn replay(&self, state: &mut State) -> Result<(), LogFault> {
+        self.entries
+            .iter()
+            .try_for_each(|entry| state.replay_log(storage::batches(entry)).map(drop))
     }
 
     /// The metadata snapshot that the journal continues, if the node belongs to a quorum.
@@ -108,14 +125,16 @@ impl Journal {
 }
 
 pub(super) fn frame<'a>(
-    member: MemberId,
+    member: &Member,
     checkpoint: Option<&Applied>,
     hard_state: &HardState,
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Vec<u8> {
     let checkpoint = checkpoint.map_or_else(Vec::new, |checkpoint| checkpoint.encode(&[]));
     let body = codec::encode(&QuorumJournalFrame {
-        member_id: member as i64,
+        member_id: member.id as i64,
+        node_id: member.node.0,
+        directory: member.directory,
         checkpoint: checkpoint[..].into(),
         term: hard_state.term as i32,
         vote: hard_state.vote as i64,
@@ -145,8 +164,8 @@ fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quorum::{Member, Role};
-    use crate::types::{LeaderEpoch, NodeId, Uuid};
+    use crate::quorum::Role;
+    use crate::types::LeaderEpoch;
 
     fn frames() -> Vec<Vec<u8>> {
         let member = Member {
@@ -160,7 +179,7 @@ mod tests {
             quorum_id: Uuid([1; 16]),
             index: 1,
             term: 1,
-            members: vec![member],
+            members: vec![member.clone()],
             ..Default::default()
         };
         checkpoint.state.position = LogPosition {
@@ -179,9 +198,9 @@ mod tests {
             ..Default::default()
         };
         vec![
-            frame(7, Some(&checkpoint), &state(1), [].iter()),
-            frame(7, None, &state(2), [entry(2, 2), entry(3, 2)].iter()),
-            frame(7, None, &state(3), [entry(3, 3)].iter()),
+            frame(&member, Some(&checkpoint), &state(1), [].iter()),
+            frame(&member, None, &state(2), [entry(2, 2), entry(3, 2)].iter()),
+            frame(&member, None, &state(3), [entry(3, 3)].iter()),
         ]
     }
 
@@ -224,8 +243,10 @@ mod tests {
 
     #[test]
     fn damage_before_a_synced_frame_is_refused() {
-        let mut frames = frames();
-        frames[1][HEADER_BYTES + 3] ^= 1;
-        assert!(Journal::parse(&frames.concat()).is_none());
+        for position in 0..frames()[1].len() {
+            let mut frames = frames();
+            frames[1][position] ^= 1;
+            assert!(Journal::parse(&frames.concat()).is_none(), "{position}");
+        }
     }
 }

@@ -119,7 +119,7 @@ impl Voter {
                 endpoints: seed.endpoints,
                 role: Role::Observer,
             },
-            writer: Writer::new(checkpoint_rules(&seed.config), &log, journal_bytes, now),
+            writer: Writer::new(checkpoint_rules(&seed.config, id), &log, journal_bytes, now),
             node: raft_node(id, log),
             peers: Peers::new(&seed.config),
             config: seed.config,
@@ -266,9 +266,20 @@ impl Voter {
             .filter(|_| self.leader().is_none())
             .filter_map(|status| members::address_of(&status.leader, listener));
         let mut addresses = self.config.servers.clone();
+        let logged = self.state().quorum.voters.iter().flatten();
+        let logged = logged.filter(|voter| {
+            !self.is_member() && voter.id != self.own.node && self.config.static_voters.is_empty()
+        });
+        let logged =
+            logged.filter_map(|voter| voter.endpoints.iter().find(|(name, ..)| name == listener));
+        let logged = logged.map(|(_, host, port)| Address {
+            host: host.clone(),
+            port: *port,
+        });
         for address in others
             .filter_map(|member| member.address(listener))
             .chain(leaders)
+            .chain(logged)
         {
             if !addresses.contains(&address) {
                 addresses.push(address);
@@ -396,6 +407,30 @@ impl Voter {
             MessageType::MsgHeartbeat if message.commit > last_index => {
                 self.is_outdated |= message.term >= raft.term;
                 false
+            }
+            MessageType::MsgAppend if message.term >= raft.term => {
+                let claims = message
+                    .entries
+                    .iter()
+                    .map(|entry| (entry.index, entry.term));
+                let contradicts = |(index, term): (u64, u64)| {
+                    index <= raft.raft_log.committed
+                        && raft
+                            .raft_log
+                            .term(index)
+                            .is_ok_and(|own| own != 0 && own != term)
+                };
+                if claims
+                    .chain([(message.index, message.log_term)])
+                    .any(contradicts)
+                {
+                    self.failure = Some(format!(
+                        "the quorum's leader lacks metadata that this voter has committed, as after a voter was restored from a \
+                         backup. Run `millstream cluster recover` on this node; to give up that metadata instead, remove its {}",
+                        metadata::DIRECTORY
+                    ));
+                }
+                self.failure.is_none()
             }
             MessageType::MsgAppendResponse => {
                 message.term != raft.term || message.index <= last_index
@@ -636,7 +671,7 @@ impl Voter {
             HardState::default(),
         );
         self.own.id = member_id(&mut self.random, self.own.node);
-        self.writer = Writer::new(checkpoint_rules(&self.config), &log, None, now);
+        self.writer = Writer::new(checkpoint_rules(&self.config, self.own.id), &log, None, now);
         self.node = raft_node(self.own.id, log);
         self.outgoing.clear();
         self.is_outdated = false;
@@ -684,7 +719,7 @@ impl Voter {
                     return;
                 }
             }
-            self.node.advance_apply_to(self.node.store().applied.index);
+            self.report_applied();
             if let Some(released) = self.writer.hold(held, number) {
                 self.release(released);
             }
@@ -748,6 +783,16 @@ impl Voter {
         self.outgoing.extend(released.messages);
         if let Some(number) = released.ready {
             self.node.on_persist_ready(number);
+            self.report_applied();
+        }
+    }
+
+    /// A snapshot is applied before it is durable, which the library does not allow for.
+    fn report_applied(&mut self) {
+        let log = &self.node.raft.raft_log;
+        let applied = self.node.store().applied.index.min(log.persisted);
+        if applied > log.applied {
+            self.node.advance_apply_to(applied);
         }
     }
 
@@ -809,7 +854,7 @@ impl Voter {
     pub fn poll_write(&mut self, now: Now) -> Option<DiskWrite> {
         let hard_state = self.node.raft.hard_state();
         self.writer
-            .poll(now, self.own.id, &hard_state, self.node.mut_store())
+            .poll(now, &self.own, &hard_state, self.node.mut_store())
     }
 
     /// Whether the files have everything, or cannot be brought that far.
@@ -850,10 +895,12 @@ fn member_id(random: &mut dyn FnMut() -> u64, node: NodeId) -> MemberId {
     }
 }
 
-fn checkpoint_rules(config: &VoterConfig) -> CheckpointRules {
+/// Each member's limits are up to an eighth lower, so that the voters do not all write a snapshot at once.
+fn checkpoint_rules(config: &VoterConfig, member: MemberId) -> CheckpointRules {
+    let stagger = |limit: u64| limit - limit / 1024 * ((member >> 1) % 128);
     CheckpointRules {
-        journal_bytes: config.bytes_between_snapshots,
-        interval_us: config.snapshot_interval_ms.saturating_mul(1000),
+        journal_bytes: stagger(config.bytes_between_snapshots),
+        interval_us: stagger(config.snapshot_interval_ms.saturating_mul(1000)),
     }
 }
 

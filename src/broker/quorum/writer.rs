@@ -3,7 +3,7 @@
 //! One write is in flight at a time. What Raft hands over meanwhile is staged, and shares the next sync.
 
 use super::journal;
-use super::members::MemberId;
+use super::members::Member;
 use super::storage::{self, MemoryLog};
 use crate::metadata::{LogPosition, QuorumState, State};
 use crate::types::{Now, Uuid};
@@ -21,6 +21,8 @@ pub struct DiskWrite {
     pub snapshot: Option<State>,
     pub journal: Option<JournalWrite>,
     pub quorum_state: Option<QuorumState>,
+    /// Writes `quorum-state` before the journal instead: Kafka's own would mark the first checkpoint as superseded.
+    pub is_first_checkpoint: bool,
     pub segment: Option<SegmentWrite>,
 }
 
@@ -200,7 +202,7 @@ impl Writer {
     pub(super) fn poll(
         &mut self,
         now: Now,
-        member: MemberId,
+        member: &Member,
         hard_state: &HardState,
         log: &mut MemoryLog,
     ) -> Option<DiskWrite> {
@@ -242,6 +244,7 @@ impl Writer {
                 (self.journal_bytes, self.segment_bytes, self.checkpoint_us) =
                     (frame.len() as u64, 0, now_us);
                 write.journal = Some(JournalWrite::Replace(frame.into()));
+                write.is_first_checkpoint = self.checkpoint.0 == 0;
                 log.compact(self.checkpoint.0.min(log.applied.index));
                 self.checkpoint = (log.applied.index, log.applied.state.position);
                 self.batches.clear();

@@ -52,7 +52,15 @@ pub fn plan(
         }
     };
     let mut own = target.sources(disk, &cluster_id)?;
-    let copy = choose_base(disk, &target, brokers, &own, options.force)?;
+    // A surviving voter's log is intact, and yet it cannot form a quorum.
+    let copy = if config.voter.is_some() {
+        let copies = newest_copy(brokers).into_iter().chain(newest_copy(&own));
+        copies
+            .max_by_key(|(_, state)| metadata_copy::age(state))
+            .or_else(|| Some((config.node_id, target.staged(disk)?)))
+    } else {
+        choose_base(disk, &target, brokers, &own, options.force)?
+    };
     if let Some((_, state)) = &copy {
         discard_forked_logs(&mut target, &mut own, state);
     }

@@ -12,7 +12,7 @@ use crate::metadata::{self, Endpoint, QuorumState, Refused, State};
 use crate::quorum::{Format, FoundLog, JOURNAL_NAME, Journal, Seed};
 use crate::shard::Random;
 use crate::store::files;
-use crate::types::{NodeId, Offset};
+use crate::types::{NodeId, Offset, Uuid};
 use std::path::Path;
 
 /// What this node's voter starts from; `None` if it has none.
@@ -26,7 +26,7 @@ pub(super) fn read(
         return Ok(None);
     };
     let path = config.metadata_log_dir.join(metadata::DIRECTORY);
-    let (journal, state, mut found) = read_files(config, disk, &path)
+    let (journal, state, mut found) = read_files(config, disk, &path, node.home.id)
         .map_err(|why| StartError(format!("{}: {why}", path.display())))?;
     if state.position.end > Offset(0) && !node.home.is_known {
         return Err(StartError(format!(
@@ -81,6 +81,7 @@ fn read_files(
     config: &BrokerConfig,
     disk: &dyn Disk,
     path: &Path,
+    directory: Uuid,
 ) -> Result<(Option<Journal>, State, FoundLog), String> {
     let read = |path: &Path| files::read_if_there(disk, path).map_err(|error| error.to_string());
     let quorum_state = read(&path.join(QuorumState::NAME))?
@@ -88,7 +89,8 @@ fn read_files(
     let quorum_state = quorum_state
         .transpose()
         .map_err(|fault| fault.to_string())?;
-    let journal = read_journal(disk, path, quorum_state.as_ref())?;
+    let journal = read_journal(disk, path, quorum_state.as_ref())?
+        .filter(|journal| journal.belongs_to(config.node_id, directory));
     let mut found = FoundLog {
         insync_replicas_min: config.topic_defaults.insync_replicas_min,
         ..FoundLog::default()

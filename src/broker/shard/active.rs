@@ -34,6 +34,8 @@ pub(super) struct ActiveController {
     /// Brokers with an expired session whose fence is being appended.
     pub(super) fencing: Vec<NodeId>,
     pub(super) mutation_buckets: MutationBuckets,
+    /// The other members of its quorum.
+    pub(super) other_controllers: Vec<NodeId>,
 }
 
 impl ActiveController {
@@ -57,6 +59,7 @@ impl ActiveController {
             random: Random::new(seed),
             fencing: Vec::new(),
             mutation_buckets: MutationBuckets::default(),
+            other_controllers: Vec::new(),
         }
     }
 
@@ -228,6 +231,13 @@ impl ActiveController {
                 updates,
                 validate_only,
             } => {
+                if let Err(why) = metadata::check_controller_support(
+                    &self.state.image,
+                    &self.other_controllers,
+                    &updates,
+                ) {
+                    return (Vec::new(), vec![Err(why)]);
+                }
                 let from_file = config.with_dynamic(&SortedMap::new(), &SortedMap::new());
                 let min_isr = from_file.topic_defaults.insync_replicas_min;
                 metadata::update_features_for(
@@ -339,26 +349,33 @@ pub(super) fn refused(ask: &AdminAsk, why: &Refusal) -> AdminAnswer {
     }
 }
 
-/// Turns every item that would have succeeded into that error.
+/// Turns every item that would have succeeded into that error. NOT_CONTROLLER replaces other errors too, because they
+/// may rest on changes that are never committed.
 pub(super) fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
+    fn fail<T>(result: Result<T, Refusal>, why: &Refusal) -> Result<T, Refusal> {
+        Err(result
+            .err()
+            .filter(|_| why.code != ErrorCode::NOT_CONTROLLER)
+            .unwrap_or_else(|| why.clone()))
+    }
     match answer {
         AdminAnswer::Created(topics) => AdminAnswer::Created(
             topics
                 .into_iter()
-                .map(|(name, result)| (name, result.and_then(|_| Err(why.clone()))))
+                .map(|(name, result)| (name, fail(result, why)))
                 .collect(),
         ),
         AdminAnswer::Grown(topics) => AdminAnswer::Grown(
             topics
                 .into_iter()
-                .map(|(name, result)| (name, result.and_then(|()| Err(why.clone()))))
+                .map(|(name, result)| (name, fail(result, why)))
                 .collect(),
         ),
         AdminAnswer::Deleted(topics) => AdminAnswer::Deleted(
             topics
                 .into_iter()
                 .map(|topic| TopicDeleted {
-                    result: topic.result.and_then(|_| Err(why.clone())),
+                    result: fail(topic.result, why),
                     ..topic
                 })
                 .collect(),
@@ -366,13 +383,13 @@ pub(super) fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
         AdminAnswer::Altered(results) => AdminAnswer::Altered(
             results
                 .into_iter()
-                .map(|result| result.and_then(|()| Err(why.clone())))
+                .map(|result| fail(result, why))
                 .collect(),
         ),
         AdminAnswer::Configured(resources) => AdminAnswer::Configured(
             resources
                 .into_iter()
-                .map(|(resource, result)| (resource, result.and_then(|()| Err(why.clone()))))
+                .map(|(resource, result)| (resource, fail(result, why)))
                 .collect(),
         ),
         AdminAnswer::AclsDeleted(results) => {

@@ -38,7 +38,7 @@ pub(super) struct Leadership {
     held: VecDeque<(Offset, Held)>,
     /// Each with its deadline in microseconds.
     voter_changes: Vec<(ReturnTo, VoterChange, u64)>,
-    /// Since when a broker has been reporting a later epoch, in microseconds.
+    /// Since when a broker has been reporting metadata that this leader lacks, in microseconds.
     pub(super) outdated_since_us: Option<u64>,
 }
 
@@ -121,6 +121,8 @@ impl Leadership {
             self.propose(now, voter, records);
         }
         while let Some((from, ask)) = self.next_request(voter) {
+            let nodes = voter.members().iter().map(|member| member.node);
+            self.active.other_controllers = nodes.filter(|node| *node != config.node_id).collect();
             let broker = match &ask {
                 AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) => Some(NodeId(heartbeat.broker_id)),
                 AdminAsk::Broker(BrokerAsk::Register(registration)) => {

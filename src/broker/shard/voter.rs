@@ -159,15 +159,20 @@ impl VoterHost {
         (self.voter.state().position.epoch == epoch).then_some(epoch)
     }
 
+    /// A broker has shown metadata that this leader lacks. Returns whether it has kept its majority since the first such
+    /// report: then it was not merely deposed, but the whole quorum was restored from a backup.
+    fn stays_outdated(&mut self, now: Now) -> bool {
+        let grace_us = 5 * self.voter.election_timeout_us();
+        self.leadership.as_mut().is_some_and(|leadership| {
+            now.monotonic_us
+                > *leadership.outdated_since_us.get_or_insert(now.monotonic_us) + grace_us
+        })
+    }
+
     fn view(&mut self, now: Now, committed_epoch: Option<LeaderEpoch>) -> QuorumAnswer {
-        let mut is_serving = self.serving_epoch().is_some();
-        if let Some(leadership) = &mut self.leadership
-            && committed_epoch.is_some_and(|epoch| epoch > leadership.epoch)
-        {
-            // Either this leader has been deposed and is about to notice, or the whole quorum was restored from a backup.
-            let since_us = *leadership.outdated_since_us.get_or_insert(now.monotonic_us);
-            is_serving &= now.monotonic_us > since_us + 5 * self.voter.election_timeout_us();
-        }
+        let is_serving = self.serving_epoch().is_some_and(|epoch| {
+            committed_epoch.is_none_or(|committed| committed <= epoch) || self.stays_outdated(now)
+        });
         QuorumAnswer::View(QuorumView {
             epoch: self.voter.epoch(),
             leader: self
@@ -208,7 +213,7 @@ impl VoterHost {
                 self.view(now, None)
             }
             QuorumAsk::Log(_, ask, reader) => {
-                return self.published.serve_log(
+                let served = self.published.serve_log(
                     now,
                     from,
                     ask,
@@ -216,6 +221,13 @@ impl VoterHost {
                     (self.voter.state(), &Epochs::default()),
                     out,
                 );
+                return served.or_else(|why| {
+                    if self.stays_outdated(now) {
+                        Err(why)
+                    } else {
+                        Ok(())
+                    }
+                });
             }
             QuorumAsk::Snapshot(id, position) => {
                 let part = self
@@ -401,6 +413,7 @@ fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
         quorum_state: write
             .quorum_state
             .map(|state| (QuorumState::NAME, state.format())),
+        is_quorum_state_early: write.is_first_checkpoint,
         ..VoterWrite::default()
     };
     match write.journal {

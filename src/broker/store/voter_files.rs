@@ -7,7 +7,7 @@ use super::{Content, files};
 use crate::io::{Disk, OpenMode};
 use bytes::Bytes;
 use std::io::Result;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Space that stays allocated beyond the end of the journal and the segment, so that a full disk does not stop the
 /// quorum at once.
@@ -18,6 +18,8 @@ const RESERVE_BYTES: u64 = 1 << 20;
 pub struct VoterWrite {
     pub(crate) directory: PathBuf,
     pub(crate) snapshot: Option<(String, Box<dyn Content>)>,
+    /// Whether `quorum_state` comes here instead of last.
+    pub(crate) is_quorum_state_early: bool,
     /// A file that is replaced atomically.
     pub(crate) replace: Option<(&'static str, Bytes)>,
     /// A file that is truncated to that length and synced.
@@ -38,7 +40,7 @@ pub(crate) struct VoterAppend {
 }
 
 impl VoterWrite {
-    pub(super) fn run(self, disk: &dyn Disk) -> Result<()> {
+    pub(super) fn run(mut self, disk: &dyn Disk) -> Result<()> {
         let directory = &self.directory;
         if self.replace.is_some() {
             files::make_directory(disk, directory)?;
@@ -49,6 +51,11 @@ impl VoterWrite {
         if let Some((name, content)) = self.snapshot {
             files::write_beside(disk, &directory.join(name), ".part", &content.bytes())?;
         }
+        update(
+            disk,
+            directory,
+            self.quorum_state.take_if(|_| self.is_quorum_state_early),
+        )?;
         if let Some((name, content)) = &self.replace {
             files::replace(disk, &directory.join(name), content)?;
         }
@@ -81,12 +88,18 @@ impl VoterWrite {
             }
             disk.sync_directory(directory)?;
         }
-        if let Some((name, text)) = self.quorum_state {
-            let path = directory.join(name);
-            if files::read_if_there(disk, &path)?.as_deref() != Some(text.as_bytes()) {
-                files::replace(disk, &path, text.as_bytes())?;
-            }
-        }
-        Ok(())
+        update(disk, directory, self.quorum_state)
     }
+}
+
+/// Replaces a file unless it has that text.
+fn update(disk: &dyn Disk, directory: &Path, file: Option<(&str, String)>) -> Result<()> {
+    let Some((name, text)) = file else {
+        return Ok(());
+    };
+    let path = directory.join(name);
+    if files::read_if_there(disk, &path)?.as_deref() == Some(text.as_bytes()) {
+        return Ok(());
+    }
+    files::replace(disk, &path, text.as_bytes())
 }

@@ -158,6 +158,10 @@ message! {
     QuorumJournalFrame<'a> versions [0] flexible [0+] {
         /// The member that the journal belongs to.
         member_id:   i64                 [0+];
+        /// Its node, which tells a journal that was copied from another.
+        node_id:     i32                 [0+];
+        /// Its metadata directory.
+        directory:   Uuid                [0+];
         /// In the first frame of a member of a quorum, a [`QuorumCheckpoint`].
         checkpoint:  Octets<'a>          [0+];
         /// The current term.
