@@ -260,7 +260,7 @@ impl Voters {
 
 /// Why a controller that advertises these APIs cannot be a voter here.
 pub(crate) fn check_voter_apis(response: &ApiVersionsResponse<'_>) -> Result<(), String> {
-    let serves = |key: ApiKey| response.api_keys.iter().any(|api| api.api_key == key);
+    let serves = |key: ApiKey| response.api_keys.iter().any(|api| api.api_key == key.0);
     if serves(ApiKey::VOTE) {
         return Err("it is a controller of Apache Kafka, and Java and Millstream voters cannot share a quorum: stop all of Kafka's controllers first".into());
     }

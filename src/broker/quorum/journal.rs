@@ -164,7 +164,7 @@ fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quorum::Role;
+    use crate::quorum::members::Role;
     use crate::types::LeaderEpoch;
 
     fn frames() -> Vec<Vec<u8>> {

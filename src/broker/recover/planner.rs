@@ -5,7 +5,7 @@ use super::target::Target;
 use super::{
     Options, Plan, RecoverError, RecoveredPartition, Replica, Source, metadata_copy, topics,
 };
-use crate::config::{BrokerConfig, Controllers};
+use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::metadata::{
     self, Image, LogPosition, NO_LEADER, Partition, State, UNASSIGNED_DIRECTORY, VoterNode,

@@ -8,7 +8,6 @@
 
 use super::mail::Mail;
 use super::{ControlPlane, Outbox, Partitions, ReplicaNews, Shard};
-use crate::config::Controllers;
 use crate::io::File;
 use crate::store::is_of_the_disk;
 use crate::types::{PartitionId, ShardId, Uuid};
