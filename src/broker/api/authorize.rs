@@ -306,6 +306,8 @@ impl<'a> Context<'a> {
         if count <= DENIALS_LOGGED_MAX {
             let api = if caller.api == RecoveryStateRequest::KEY {
                 "RecoveryState"
+            } else if caller.api == crate::wire::DescribeDiagnosticsRequest::KEY {
+                "DescribeDiagnostics"
             } else {
                 caller.api.name()
             };

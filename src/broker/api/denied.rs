@@ -33,6 +33,7 @@ top_level_errors! {
     describe_acls: DescribeAclsResponse with error_message;
     describe_client_quotas: DescribeClientQuotasResponse with error_message;
     describe_cluster: DescribeClusterResponse with error_message;
+    describe_diagnostics: DescribeDiagnosticsResponse;
     describe_log_dirs: DescribeLogDirsResponse;
     describe_quorum: DescribeQuorumResponse with error_message;
     envelope: EnvelopeResponse;

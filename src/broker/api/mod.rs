@@ -33,6 +33,7 @@ mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_delegation_token;
+mod describe_diagnostics;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;

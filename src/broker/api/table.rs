@@ -3,7 +3,7 @@
 use super::*;
 use crate::security::Operation::{self, *};
 use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use crate::wire::RecoveryStateRequest;
+use crate::wire::{DescribeDiagnosticsRequest, RecoveryStateRequest};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -219,6 +219,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         Access::Cluster(ClusterAction, denied::assign_replicas_to_dirs)),
     // -- Millstream's own
     Api::recovery(Access::Cluster(ClusterAction, denied::recovery_state)),
+    Api::new(DescribeDiagnosticsRequest::KEY, "describe_diagnostics", (0, 0), describe_diagnostics::begin,
+        Access::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
 ];
 
 /// The APIs that a broker listener advertises, by key.
@@ -299,6 +301,11 @@ impl Api {
 
     const fn parsed_from(mut self, version: i16) -> Api {
         self.parsed_from = version;
+        self
+    }
+
+    const fn unadvertised(mut self) -> Api {
+        self.listeners = Listeners::BrokerUnadvertised;
         self
     }
 

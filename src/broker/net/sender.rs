@@ -299,7 +299,7 @@ impl Sender {
                     ColdMode::Read => Way::Cold,
                     ColdMode::Splice => Way::Splice,
                 };
-                metrics.counters.cold_ranges += 1;
+                metrics.page_cache_miss();
                 return Ok(0);
             }
             Ok(Some(0)) => return Err(Disconnect::File(cut_short())),

@@ -173,6 +173,7 @@ impl Start {
         // Built after pinning, so that its memory is on this CPU's NUMA node.
         let mut worker = build();
         worker.measure_with(sys::monotonic_ns);
+        worker.set_memory_bytes(sys::memory::limit_bytes());
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
         let kernel = match Kernel::new(self.kernel, tasks) {

@@ -17,7 +17,7 @@ use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
 use crate::metadata::Image;
-use crate::metrics::{Report, Requests};
+use crate::metrics::{Arrival, Report, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
 use crate::shard::{Mail, Outbox, Shard, TimePart};
 use crate::sorted::{SortedMap, SortedSet};
@@ -84,6 +84,7 @@ macro_rules! context_of {
 // Declared after the macro, which they use.
 mod connections;
 mod console;
+mod diagnostics;
 mod lifecycle;
 mod migration;
 mod refusals;
@@ -110,6 +111,7 @@ pub struct Worker {
     loan_poll_us: u64,
     utilization: Utilization,
     metrics: Requests,
+    diagnostics: diagnostics::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -154,6 +156,7 @@ struct Live {
 struct Request {
     connection: u64,
     slot: SlotId,
+    arrival: Arrival,
     pending: Pending,
     lent: Option<Lent>,
 }
@@ -212,6 +215,7 @@ impl Worker {
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),
+            diagnostics: diagnostics::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),
@@ -302,6 +306,7 @@ impl Worker {
     /// The events that follow were there at `now`, however long each of them waits for those before it.
     pub fn begin_round(&mut self, now: Now) {
         self.came_us = now.monotonic_us;
+        self.metrics.slow.tick(now);
     }
 
     /// Takes one event. What earlier events of the same round left in the outbox stays there.

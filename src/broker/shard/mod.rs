@@ -18,6 +18,7 @@ mod controller;
 mod cut;
 mod delete_records;
 mod deprecated;
+mod diagnostics;
 mod directories;
 mod failure;
 mod feed;

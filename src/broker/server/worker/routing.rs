@@ -4,7 +4,9 @@ use super::Worker;
 use crate::api;
 use crate::cluster::Proposal;
 use crate::io::{Completion, Outcome, Token};
-use crate::shard::{AdminAsk, Answer, Ask, InspectAsk, Mail, Outbox, ReturnTo, StopStep};
+use crate::shard::{
+    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, StopStep,
+};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, Now, ShardId};
 
@@ -142,7 +144,7 @@ impl Worker {
             Ask::Forward { .. }
             | Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
-            | Ask::Inspect(InspectAsk::CommittedMetadata)
+            | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId) => true,
             Ask::Admin(_) => !self.shard.has_controller(),
             _ => false,
@@ -157,6 +159,11 @@ impl Worker {
     #[cold]
     #[inline(never)]
     fn ask_cluster(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        // It needs the connections, and shares this cold path to keep the check out of `handle_ask`.
+        if let Ask::Inspect(InspectAsk::Diagnostics(sections, group)) = &ask {
+            let part = self.diagnose(now, *sections, group.as_deref());
+            return out.answer(from, Answer::Inspected(Inspected::Diagnostics(part)));
+        }
         self.with_cluster(now, out, |cluster, shard, context| match ask {
             Ask::ChangeInSyncSet { id, change } => {
                 cluster.propose(Proposal { from, id, change }, shard, context)
