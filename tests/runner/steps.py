@@ -187,6 +187,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
 
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
+    yield suite("doctor/findings", DEFAULT, WHOLE, "python", "tests/doctor/run findings")
+    yield suite("doctor/kafka", FULL, WHOLE, "java python", "tests/doctor/run kafka")
     yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
     yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"

@@ -2,6 +2,7 @@
 //! and shows what came in between: rates, and quantiles of the times of each API and stage.
 
 mod page;
+mod slow;
 mod view;
 
 pub(crate) use view::size;
@@ -70,6 +71,11 @@ pub(super) struct Stats {
     /// Tags are named like the rows.
     #[arg(long, value_name = "FILE")]
     hdr: Option<PathBuf>,
+
+    /// Print the ten slowest requests of each of the last 15 minutes, and exit. TOTAL leaves out WAIT, the time for
+    /// which a fetch waits for records or a join for its group. Needs Describe on the cluster.
+    #[arg(long, conflicts_with_all = ["at", "interval", "count", "topics", "hdr"])]
+    slow: bool,
 }
 
 /// Whose figures are wanted.
@@ -82,6 +88,9 @@ pub(crate) struct Wanted {
 
 impl Stats {
     pub(super) fn run(self) -> Result<(), Failure> {
+        if self.slow {
+            return slow::run(&self.connect, self.node);
+        }
         let wanted = match &self.at {
             Some(address) => Wanted::at(address, &self.connect)?,
             None => find(&mut Client::new(&self.connect), self.node.map(NodeId))?,
