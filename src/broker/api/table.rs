@@ -3,7 +3,7 @@
 use super::*;
 use crate::security::Operation::{self, *};
 use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use crate::wire::{QuorumRequest, RecoveryStateRequest};
+use crate::wire::{DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -225,6 +225,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::of_controller(QuorumRequest::KEY, (0, 0), voters::exchange,
         Access::Cluster(ClusterAction, denied::quorum)),
     Api::recovery(Access::Cluster(ClusterAction, denied::recovery_state)),
+    Api::new(DescribeDiagnosticsRequest::KEY, "describe_diagnostics", (0, 0), describe_diagnostics::begin,
+        Access::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
 ];
 
 /// The APIs that a broker listener advertises, by key.
@@ -305,6 +307,11 @@ impl Api {
 
     const fn parsed_from(mut self, version: i16) -> Api {
         self.parsed_from = version;
+        self
+    }
+
+    const fn unadvertised(mut self) -> Api {
+        self.listeners = Listeners::BrokerUnadvertised;
         self
     }
 
