@@ -17,7 +17,7 @@ use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
 use crate::metadata::Image;
-use crate::metrics::{Report, Requests};
+use crate::metrics::{Arrival, Report, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
 use crate::shard::{Mail, Outbox, Shard, TimePart};
 use crate::sorted::{SortedMap, SortedSet};
@@ -66,7 +66,7 @@ macro_rules! context_of {
     ($worker:ident, $now:ident, $live:ident, $asks:ident) => {
         crate::api::Context {
             now: $now,
-            image: $worker.shard.image(),
+            image: $worker.shard.image_for($live.session.listener),
             config: $worker.shard.config(),
             identity: &$worker.identity,
             session: &mut $live.session,
@@ -85,6 +85,7 @@ macro_rules! context_of {
 // Declared after the macro, which they use.
 mod connections;
 mod console;
+mod diagnostics;
 mod lifecycle;
 mod migration;
 mod refusals;
@@ -111,6 +112,7 @@ pub struct Worker {
     loan_poll_us: u64,
     utilization: Utilization,
     metrics: Requests,
+    diagnostics: diagnostics::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -158,6 +160,7 @@ struct Live {
 struct Request {
     connection: u64,
     slot: SlotId,
+    arrival: Arrival,
     pending: Pending,
     lent: Option<Lent>,
 }
@@ -216,6 +219,7 @@ impl Worker {
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),
+            diagnostics: diagnostics::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),
@@ -307,6 +311,7 @@ impl Worker {
     /// The events that follow were there at `now`, however long each of them waits for those before it.
     pub fn begin_round(&mut self, now: Now) {
         self.came_us = now.monotonic_us;
+        self.metrics.slow.tick(now);
     }
 
     /// Takes one event. What earlier events of the same round left in the outbox stays there.
