@@ -44,6 +44,7 @@ pub struct FoundLog {
 pub(super) fn plan(
     now: Now,
     own: &Status,
+    state: &State,
     found: &FoundLog,
     config: &VoterConfig,
     peers: &Peers,
@@ -92,6 +93,9 @@ pub(super) fn plan(
             }
         }
     }
+    if planted(Mutation::QuorumFoundedByMajority) && 2 * voters.len() <= nodes.len() {
+        return Err("waiting for a majority of the voters".into());
+    }
     let age = |status: &Status| (status.log.epoch, status.log.end);
     let rank = |status: &Status| (age(status), status.format, Reverse(status.member.node));
     let better_voter = voters.iter().copied().find(|voter| rank(voter) > rank(own));
@@ -108,7 +112,9 @@ pub(super) fn plan(
         .iter()
         .filter(|voter| voter.log.end > Offset(0))
         .count();
-    let has_history = logs > 0 || voters.iter().any(|voter| voter.has_partitions);
+    // A founding that was interrupted leaves a log in which no node has registered.
+    let is_used = state.image.brokers().count() + state.image.controllers().count() > 0;
+    let has_history = is_used || voters.iter().any(|voter| voter.has_partitions);
     if has_history && 2 * logs <= nodes.len() {
         return Err(format!(
             "only {logs} of {} voters have the metadata log of this cluster: restore their disks, or run `millstream cluster recover`",

@@ -24,6 +24,8 @@ const ELECTION_TICKS: usize = 10;
 const CAMPAIGN_STAGGER_US: u64 = 60_000;
 /// A leader resigns when a write takes this many election timeouts.
 const STALL_TIMEOUTS: u64 = 5;
+/// A founding without a commit is given up for another quorum after this many election timeouts without a leader.
+const ABANDON_TIMEOUTS: u64 = 4;
 /// How long a condition lasts before it is logged, and how often it is logged again, in microseconds.
 const WARN_AFTER_US: u64 = 3_000_000;
 const WARN_AGAIN_US: u64 = 60_000_000;
@@ -392,21 +394,31 @@ impl Voter {
                 ),
             );
         };
-        for (message, checkpoint) in messages {
-            if message.to == self.own.id && self.may_step(&message) {
+        for (mut message, checkpoint) in messages {
+            if message.to == self.own.id && self.may_step(&mut message) {
                 self.step(now, message, checkpoint);
             }
         }
     }
 
     /// Keeps out the messages that contradict this node's log, on which the library would panic.
-    fn may_step(&mut self, message: &Message) -> bool {
+    fn may_step(&mut self, message: &mut Message) -> bool {
         let raft = &self.node.raft;
         let last_index = raft.raft_log.last_index();
         match message.msg_type {
-            MessageType::MsgHeartbeat if message.commit > last_index => {
-                self.is_outdated |= message.term >= raft.term;
-                false
+            // The leader names an index that this voter has acknowledged. After a restore, another entry may be there.
+            MessageType::MsgHeartbeat if message.commit > raft.raft_log.committed => {
+                let is_verifiable = message.commit_term > 0;
+                let has_entry = message.commit <= last_index
+                    && (!is_verifiable
+                        || raft
+                            .raft_log
+                            .match_term(message.commit, message.commit_term));
+                self.is_outdated |= !has_entry && message.term >= raft.term;
+                if !is_verifiable {
+                    message.commit = 0;
+                }
+                has_entry
             }
             MessageType::MsgAppend if message.term >= raft.term => {
                 let claims = message
@@ -438,7 +450,9 @@ impl Voter {
             // Both can make it the leader, whose log has to be durable.
             MessageType::MsgRequestVoteResponse => raft.raft_log.persisted == last_index,
             MessageType::MsgTimeoutNow => {
-                raft.raft_log.persisted == last_index || !raft.prs().is_singleton()
+                // A campaign reads the log from the applied index on, which a snapshot moves only once it is durable.
+                raft.raft_log.applied == self.node.store().applied.index
+                    && (raft.raft_log.persisted == last_index || !raft.prs().is_singleton())
             }
             _ => true,
         }
@@ -549,8 +563,12 @@ impl Voter {
             self.node.tick();
             self.admit(now);
         } else if self.is_outdated {
-            self.rejoin(now);
+            self.rejoin(now, "this voter's journal lacks entries that it has acknowledged, as after a restore from a backup");
+        } else if self.is_abandoned(now) {
+            self.rejoin(now, "the quorum that this voter belongs to has never worked, and another one has been founded");
         } else if !self.is_member() {
+            // It may be a voter that has no snapshot yet, and grants no vote until the lease of its last leader has ended.
+            self.node.tick();
             self.try_to_found(now);
         } else if self.writer.is_synced() {
             // A sole voter has nobody to wait for.
@@ -605,11 +623,17 @@ impl Voter {
         let Some(own) = self.status().filter(|_| self.writer.is_idle()) else {
             return;
         };
-        let (members, term) =
-            match founding::plan(now, &own, &self.found, &self.config, &self.peers) {
-                Ok(plan) => plan,
-                Err(waiting) => return self.warn(now, waiting),
-            };
+        let (members, term) = match founding::plan(
+            now,
+            &own,
+            self.state(),
+            &self.found,
+            &self.config,
+            &self.peers,
+        ) {
+            Ok(plan) => plan,
+            Err(waiting) => return self.warn(now, waiting),
+        };
         let state = match founding::genesis(
             now,
             self.state().clone(),
@@ -654,14 +678,25 @@ impl Voter {
         self.early_campaign = Some((term, now.monotonic_us));
     }
 
+    /// Whether this node has joined a founding that was repeated without it, because the founder had lost its disk.
+    fn is_abandoned(&self, now: Now) -> bool {
+        let applied = &self.node.store().applied;
+        let is_elsewhere = |status: &Status| {
+            status.quorum_id.is_some_and(|id| id != applied.quorum_id) && !status.leader.is_empty()
+        };
+        applied.index == 1
+            && self.node.raft.leader_id == INVALID_ID
+            && now.monotonic_us
+                >= self.role_since_us + ABANDON_TIMEOUTS * self.election_timeout_us()
+            && self.peers.current(now).any(is_elsewhere)
+    }
+
     /// Gives up this member's identity: votes and acknowledgements that it has forgotten must not count twice.
-    fn rejoin(&mut self, now: Now) {
+    fn rejoin(&mut self, now: Now, why: &str) {
         if self.writer.is_writing() {
             return;
         }
-        tracing::warn!(
-            "this voter's journal lacks entries that it has acknowledged, as after a restore from a backup: joining the quorum again"
-        );
+        tracing::warn!("{why}: joining the quorum again");
         self.found.voters = self.voters().map(|voter| voter.node).collect();
         let log = MemoryLog::new(
             Applied {
@@ -739,6 +774,8 @@ impl Voter {
             }
             let changes = members::conf_changes(self.members(), &members);
             tracing::info!("the metadata quorum now has {}", describe(&members));
+            // The commit index is synced, or a restart would bring back voters whose disks are lost.
+            self.writer.stage(&[]);
             // A change may make Raft send a snapshot, which has to list the new member.
             let applied = &mut self.node.mut_store().applied;
             (applied.index, applied.term, applied.members) = (entry.index, entry.term, members);
@@ -837,7 +874,11 @@ impl Voter {
 
     pub fn take_bundles(&mut self) -> Vec<Bundle> {
         let mut by_member: SortedMap<MemberId, Vec<Message>> = SortedMap::new();
-        for message in self.outgoing.drain(..) {
+        for mut message in self.outgoing.drain(..) {
+            if message.msg_type == MessageType::MsgHeartbeat {
+                // 0 if the entry is compacted.
+                message.commit_term = self.node.raft.raft_log.term(message.commit).unwrap_or(0);
+            }
             by_member.entry(message.to).or_default().push(message);
         }
         let bundles = by_member.into_iter().map(|(to, messages)| Bundle {
