@@ -69,6 +69,7 @@ mod scenario;
 mod several;
 mod toy;
 mod trace;
+mod voters;
 mod weather;
 mod world;
 

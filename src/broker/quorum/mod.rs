@@ -21,6 +21,8 @@ mod founding;
 mod journal;
 mod members;
 mod peers;
+#[cfg(feature = "mutations")]
+mod probe;
 mod storage;
 mod voter;
 mod writer;
@@ -31,5 +33,7 @@ pub use founding::{Format, FoundLog};
 pub use journal::{JOURNAL_NAME, Journal};
 pub use members::{Member, MemberId};
 pub use peers::Status;
+#[cfg(feature = "mutations")]
+pub use probe::{VoterProbe, VoterProgress};
 pub use voter::{Event, Seed, Voter};
 pub use writer::{DiskWrite, JournalWrite};

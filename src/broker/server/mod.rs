@@ -29,6 +29,8 @@ mod voter_start;
 mod watch;
 mod worker;
 
+#[cfg(feature = "mutations")]
+pub use crate::quorum::{VoterProbe, VoterProgress};
 pub use boot::{Listening, StartError, boot};
 pub use member::{Seat, boot_member};
 pub use progress::Progress;

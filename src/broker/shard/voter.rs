@@ -541,6 +541,11 @@ impl Shard {
         self.control.voter.is_some()
     }
 
+    #[cfg(feature = "mutations")]
+    pub(crate) fn voter(&self) -> Option<&Voter> {
+        self.control.voter.as_ref().map(|host| &host.voter)
+    }
+
     /// The image that the requests of a listener see. A voter's controller listeners serve before its broker has one.
     #[inline(always)]
     pub(crate) fn image_for(&self, listener: usize) -> &Arc<Image> {

@@ -43,6 +43,12 @@ impl Worker {
         self.shard.is_accepting()
     }
 
+    /// The node's metadata voter, if it has one. Known to shard 0.
+    #[cfg(feature = "mutations")]
+    pub fn voter_probe(&self) -> Option<crate::quorum::VoterProbe<'_>> {
+        self.shard.voter().map(crate::quorum::VoterProbe::new)
+    }
+
     /// Why the broker stops by itself, if it does. Known to shard 0.
     pub fn failure(&self) -> Option<&str> {
         self.shard.failure().or_else(|| self.cluster.failure())
