@@ -78,10 +78,10 @@ def slow_requests(cluster: Cluster, running: Applications) -> None:
     """A paused follower delays a produce with acks=all."""
     create(cluster, "delayed")
     producer = running.producer("delayed-producer")
+    producer.produce("delayed", b"x")
+    assert producer.flush(60) == 0
     leader = producer.list_topics("delayed", 30).topics["delayed"].partitions[0].leader
     follower = cluster.brokers[2 if leader == 2 else 1]
-    producer.produce("delayed", b"x")
-    producer.flush(30)
 
     def is_listed() -> bool:
         follower.signal(signal.SIGSTOP)
@@ -144,7 +144,7 @@ def find_mistakes(cluster: Cluster, running: Applications) -> None:
             assert not name.startswith(("steady", "brisk")) or finding["check"] == "lag_beyond_page_cache", finding
             found = {it for it in missing if it[:2] == (finding["check"], name) and it[2] in json.dumps(finding)}
             if found:
-                say(json.dumps(finding, indent=1))
+                say(f"{finding['problem']} {finding['evidence']}")
             missing -= found
         assert not missing or time.monotonic() < deadline, (missing, report)
 

@@ -97,7 +97,7 @@ pub(super) fn poll_timeouts(seen: &Observation) -> Vec<Finding> {
                 let what = match (is_certain(event), &event.reason) {
                     (true, Some(_)) => "reported that it exceeded",
                     (true, None) => "did not follow a rebalance within",
-                    (false, _) => "left and rejoined without restarting, as clients do that exceed",
+                    (false, _) => "left and rejoined without restarting, so it probably exceeded",
                 };
                 format!(
                     "{} ago, {} {what} max.poll.interval.ms ({} ms)",
