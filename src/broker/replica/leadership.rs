@@ -303,6 +303,10 @@ impl Leadership {
             self.partition_epoch = partition.partition_epoch;
             self.take_over(partition, brokers);
         } else if let Some(followers) = &mut self.followers {
+            if partition.partition_epoch == self.partition_epoch {
+                // The response to a change that completes a reassignment names only the ISR.
+                followers.adding_count = partition.adding.len();
+            }
             followers.register(self.me, brokers);
         }
         self.raise(now)
@@ -327,7 +331,12 @@ impl Leadership {
                 let at = known.iter().position(|follower| follower.id == *id);
                 let mut follower =
                     at.map_or_else(|| Follower::new(*id), |at| known.swap_remove(at));
-                follower.in_sync = partition.isr.contains(id);
+                let in_sync = partition.isr.contains(id);
+                if follower.in_sync && !in_sync {
+                    // It may have lost its log: only a new fetch makes it eligible again.
+                    follower.broker_epoch = None;
+                }
+                follower.in_sync = in_sync;
                 follower.joining = false;
                 let at = partition.replicas.iter().position(|it| it == id);
                 let directory = at.and_then(|at| partition.directories.get(at));
