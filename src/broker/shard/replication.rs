@@ -418,6 +418,14 @@ impl Shard {
         if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
             return;
         }
+        // A fetch confirms the whole log, so it waits for the sync that `flush.messages` demands.
+        let log = partition.store.log();
+        if matches!(partition.turn, Some(Turn::Follow(..)))
+            && log.replica_end() < log.log_end()
+            && !partition.store.is_offline()
+        {
+            return;
+        }
         let is_unclean =
             matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
         if is_unclean && self.restore_outdated_log(slot, out) {
