@@ -23,6 +23,7 @@ use millstream::wire::{
 use serde_json::Value;
 use std::fs::File;
 use std::io::{IsTerminal, LineWriter};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -234,7 +235,8 @@ impl Wanted {
     /// Fetches a page of JSON, of the broker that is meant and no other.
     pub(crate) fn page(&self, path: &str, timeout: Duration) -> Result<Value, Failure> {
         let address = &self.address;
-        let document = page::get(address, &self.access, path, timeout)?;
+        let document = page::get(address, &self.access, path, timeout)
+            .map_err(|failure| self.explain(failure))?;
         let cluster_id = document["cluster_id"].as_str();
         let node = document["node"].as_i64();
         let (Some(found_cluster), Some(found_node)) = (cluster_id, node) else {
@@ -253,6 +255,20 @@ impl Wanted {
                 )
             }
             _ => Ok(document),
+        }
+    }
+
+    /// A loopback address that a broker reported leads to this machine, which need not be the broker's.
+    fn explain(&self, failure: Failure) -> Failure {
+        let host = &self.address.host;
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        match &self.identity {
+            Some((_, node)) if is_loopback && failure.is_connection() => failure.advise(format!(
+                "broker {node} serves its metrics only on its own machine: run this command there, or set its \
+                 millstream.metrics.listener to an address that this machine reaches"
+            )),
+            _ => failure,
         }
     }
 
