@@ -38,7 +38,8 @@ pub use retention::LogDirRoom;
 
 use crate::config::Address;
 use crate::group::{Bookmark, StandingPage};
-use crate::metrics::Report;
+use crate::metrics::{Report, Supplement};
+use crate::sorted::SortedMap;
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use cluster::ClusterView;
 use std::fmt;
@@ -113,6 +114,7 @@ struct Console {
 #[derive(Default)]
 struct Memory {
     said: Vec<Option<Said>>,
+    supplements: SortedMap<ShardId, Supplement>,
     window: window::Window,
 }
 
@@ -198,6 +200,7 @@ impl Console {
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
                 let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
+                body += &prometheus::supplement::text(&self.supplements(&said));
                 if said.iter().all(|shard| shard.answers)
                     && let Some(report) = self
                         .cluster
@@ -269,6 +272,18 @@ impl Console {
     fn lags(&self, said: &[Said], view: Option<&ClusterView<'_>>) -> groups::Lags {
         let mut times = self.times.lock().expect("nobody panics with it");
         groups::gather(&self.watched, said, view, &mut times)
+    }
+
+    /// Each shard's latest supplement. A silent shard is not waited for a second time.
+    fn supplements(&self, said: &[Said]) -> SortedMap<ShardId, Supplement> {
+        let responsive = said.iter().filter(|said| said.answers);
+        let fresh: Vec<_> = responsive
+            .map(|said| said.report.shard)
+            .filter_map(|shard| Some((shard, self.cluster.as_ref()?.supplement(shard)?)))
+            .collect();
+        let mut memory = self.memory.lock().expect("nobody panics with it");
+        memory.supplements.extend(fresh);
+        memory.supplements.clone()
     }
 
     /// Asks the shards, and remembers.

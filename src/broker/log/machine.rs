@@ -121,6 +121,10 @@ pub struct Log {
     pub(super) keeps_tombstones: bool,
     /// The disk was too full for the derived files when the log was loaded.
     lacks_derived_files: bool,
+    /// Loading it may have added an entry to the quarantine.
+    pub(crate) has_quarantined: bool,
+    /// The high watermark follows [`Log::replica_end`] by itself.
+    is_sole_replica: bool,
 }
 
 /// Where a batch is to be written.
@@ -265,6 +269,8 @@ impl Log {
             last_read: 0,
             keeps_tombstones: false,
             lacks_derived_files: false,
+            has_quarantined: false,
+            is_sole_replica: false,
         };
         log.settle(log_start, log.high, log_end);
         log
@@ -548,6 +554,7 @@ impl Log {
         if !self.awaits_flush(log_end) {
             self.replica_end = log_end;
         }
+        self.commit_if_sole_replica();
         Completed {
             from,
             log_end,
@@ -641,6 +648,21 @@ impl Log {
             true => self.replica_end.max(offset),
             false => self.log_end,
         };
+        self.commit_if_sole_replica();
+    }
+
+    /// With `true`, the high watermark follows [`Log::replica_end`] from now on.
+    #[deprecated(note = "call `set_high_watermark` with `replica_end` after each append and flush")]
+    pub fn set_sole_replica(&mut self, sole: bool) {
+        self.is_sole_replica = sole;
+        self.commit_if_sole_replica();
+    }
+
+    #[inline]
+    fn commit_if_sole_replica(&mut self) {
+        if self.is_sole_replica {
+            self.set_high_watermark(self.replica_end);
+        }
     }
 
     /// The append failed and the file is cut back: all staged batches are forgotten.

@@ -30,6 +30,7 @@ mod histogram;
 mod logs;
 mod report;
 mod requests;
+mod supplement;
 mod transactions;
 
 pub use histogram::{Histogram, Snapshot};
@@ -39,5 +40,6 @@ pub use report::{
     Row, Unsynced,
 };
 pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub use supplement::{ControllerCounters, ShardTraffic, Supplement};
 pub use transactions::TransactionReport;
 pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

@@ -2,6 +2,7 @@
 
 use super::histogram::Histogram;
 use super::report::{ApiReport, Row};
+use super::supplement::ShardTraffic;
 use crate::limits::{API_KEYS, API_VERSIONS};
 use crate::sorted::SortedMap;
 use crate::types::{Now, TopicId};
@@ -15,8 +16,6 @@ pub struct Counters {
     pub connections_opened: u64,
     /// Connections that are gone.
     pub connections_closed: u64,
-    /// The outcomes of logins.
-    pub authentications: Authentications,
     /// Bytes received.
     pub bytes_received: u64,
     /// Receives that brought something.
@@ -45,12 +44,6 @@ pub struct Counters {
     pub bytes_replicated_throttled: u64,
     /// Microseconds that the event loop has worked.
     pub worked_us: u64,
-    /// Messages sent to other shards.
-    pub shard_messages: u64,
-    /// The batches that carried them.
-    pub shard_batches: u64,
-    /// Connections taken over from other shards.
-    pub connections_migrated: u64,
 }
 
 /// Counts of logins by outcome.
@@ -193,6 +186,8 @@ impl Api {
 pub struct Requests {
     /// What connections have moved.
     pub counters: Counters,
+    pub(crate) authentications: Authentications,
+    pub(crate) shard_traffic: ShardTraffic,
     apis: Vec<Option<Box<Api>>>,
     queue: [Histogram; 4],
     send: [Histogram; 4],
@@ -208,6 +203,8 @@ impl Default for Requests {
     fn default() -> Requests {
         Requests {
             counters: Counters::default(),
+            authentications: Authentications::default(),
+            shard_traffic: ShardTraffic::default(),
             apis: (0..=API_KEYS).map(|_| None).collect(),
             queue: Default::default(),
             send: Default::default(),

@@ -53,6 +53,8 @@ pub enum Event {
     Image(Sender<Arc<Image>>),
     /// The console wants the shard's transactions.
     Transactions(Sender<crate::metrics::TransactionReport>),
+    /// The console wants the figures that supplement the shard's report.
+    Supplement(Sender<crate::metrics::Supplement>),
     /// The console wants to know how far groups have come, from that place on.
     Standings(Option<Bookmark>, Sender<StandingPage>),
     /// The console wants to know when records were written.
@@ -321,6 +323,9 @@ impl Worker {
             }
             Event::Transactions(to) => {
                 let _ = to.send(self.shard.transaction_report(now));
+            }
+            Event::Supplement(to) => {
+                let _ = to.send(self.supplement());
             }
             Event::Standings(from, to) => {
                 let _ = to.send(self.shard.group_standings(now, from));

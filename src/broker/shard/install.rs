@@ -434,7 +434,7 @@ impl Shard {
         image: &Image,
         out: &mut Outbox,
     ) {
-        if opened.has_quarantined {
+        if opened.log.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
         let config = topic_config(&self.partitions.config, image, &partition.topic);

@@ -4,8 +4,8 @@ use super::retention::rules;
 use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{
-    ClusterReport, LogReport, MemberReport, OpenTransaction, PartitionTransactions, Report, Row,
-    TransactionReport, Unsynced,
+    ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
+    PartitionTransactions, Report, Row, Supplement, TransactionReport, Unsynced,
 };
 use crate::txn;
 use crate::types::{Now, ShardId};
@@ -51,6 +51,24 @@ impl Shard {
             .map(|_| self.cluster_report());
     }
 
+    /// The part of the supplement that concerns its partitions and the cluster.
+    pub(crate) fn supplement(&self) -> Supplement {
+        let partitions = self.partitions.served();
+        let controller = self.control.controller.as_ref();
+        Supplement {
+            uncleanable: partitions
+                .filter(|partition| partition.store.is_uncleanable())
+                .map(|partition| (partition.topic.clone(), partition.id.index.0))
+                .collect(),
+            quarantine: (self.partitions.id == ShardId(0)).then(|| self.control.sweeper.report()),
+            controller: controller.map(|controller| ControllerCounters {
+                unclean_elections: controller.unclean_elections,
+                metadata_errors: controller.write_errors,
+            }),
+            ..Supplement::default()
+        }
+    }
+
     /// The figures of each of its logs.
     pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
         let clock = self.partitions.config.retention_clock;
@@ -78,7 +96,6 @@ impl Shard {
                 },
                 segments: log.segments().count(),
                 is_offline: partition.store.is_offline(),
-                is_uncleanable: partition.store.is_uncleanable(),
                 replicas,
                 insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
                 insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
@@ -167,7 +184,6 @@ impl Shard {
                 Some(_) => RUNNING,
             },
             log_dirs_offline: self.partitions.failed_dirs.len(),
-            quarantine: self.control.sweeper.report(),
         }
     }
 
@@ -179,11 +195,6 @@ impl Shard {
             .brokers()
             .filter(|broker| broker.fenced)
             .count();
-        let controller = self
-            .control
-            .controller
-            .as_ref()
-            .expect("only the controller reports the cluster");
         let mut report = ClusterReport {
             brokers_active: self.partitions.image.brokers().count() - fenced,
             brokers_fenced: fenced,
@@ -193,8 +204,6 @@ impl Shard {
             log_end: quorum.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
-            unclean_elections: controller.unclean_elections,
-            metadata_errors: controller.write_errors,
         };
         for topic in self.partitions.image.topics() {
             report.topics += 1;

@@ -36,6 +36,10 @@ pub(super) fn start_console(
         listener: config
             .listener_with_role(ListenerRole::InterBroker)
             .cloned(),
+        supplement: {
+            let (senders, wakers) = (senders.clone(), wakers.clone());
+            Box::new(move |shard| ask_one(&senders, &wakers, shard, Event::Supplement))
+        },
         transactions: {
             let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
             Box::new(move || {

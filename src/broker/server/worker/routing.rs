@@ -18,7 +18,7 @@ impl Worker {
     #[inline]
     pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
         self.keep_routed(out);
-        self.post.flush(&mut self.metrics.counters, send);
+        self.post.flush(&mut self.metrics.shard_traffic, send);
     }
 
     /// Handles a batch that another shard has flushed.
