@@ -46,9 +46,8 @@ impl Shard {
         }
         report.cluster = self
             .control
-            .controller
-            .as_ref()
-            .map(|_| self.cluster_report());
+            .controller_figures()
+            .map(|figures| self.cluster_report(figures));
     }
 
     /// The part of the supplement that concerns its partitions and the cluster.
@@ -187,8 +186,7 @@ impl Shard {
         }
     }
 
-    fn cluster_report(&self) -> ClusterReport {
-        let quorum = self.control.quorum();
+    fn cluster_report(&self, controller: super::voter::ControllerFigures) -> ClusterReport {
         let fenced = self
             .partitions
             .image
@@ -200,8 +198,8 @@ impl Shard {
             brokers_fenced: fenced,
             topics: 0,
             partitions: 0,
-            epoch: quorum.epoch,
-            log_end: quorum.log_end,
+            epoch: controller.epoch,
+            log_end: controller.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
         };
