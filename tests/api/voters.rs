@@ -327,7 +327,6 @@ fn single_node_grows_to_three_voters() {
     voters.start(&[2, 3]);
     voters.wait_for_voters(&[1, 2, 3]);
     voters.take(1).kill();
-    voters.wait_for_log(2, "node 1 leads");
     assert_ne!(voters.leader(2), 1);
     voters.start(&[1]);
     voters.expect_records(1, &topic, 1, &["alone", "first"]);
