@@ -24,6 +24,12 @@ pub struct Voters {
 impl Voters {
     /// With `controller.quorum.voters`; nothing runs yet.
     pub fn new(count: usize) -> Voters {
+        Voters::on((0..count).map(|_| Directory::new()).collect())
+    }
+
+    /// The same on directories that may already hold data.
+    pub fn on(directories: Vec<Directory>) -> Voters {
+        let count = directories.len();
         let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
         let voters: Vec<_> = (1..)
             .zip(&ports)
@@ -31,7 +37,7 @@ impl Voters {
             .collect();
         Voters {
             nodes: (0..count).map(|_| None).collect(),
-            directories: (0..count).map(|_| Directory::new()).collect(),
+            directories,
             ports,
             quorum: format!("controller.quorum.voters={}", voters.join(",")),
             settings: Vec::new(),
