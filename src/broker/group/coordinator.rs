@@ -128,7 +128,7 @@ impl Coordinator {
         if let Entry::Consumer { group, entry } = &entry {
             self.check_entry(group, entry)?;
         }
-        self.pending.supersede(&entry);
+        self.pending.apply_tombstone(&entry);
         self.take_in(entry);
         Ok(())
     }
@@ -629,7 +629,7 @@ impl Coordinator {
             {
                 self.record_undo(group, topic, *partition);
             }
-            self.pending.supersede(&entry);
+            self.pending.apply_tombstone(&entry);
             self.take_in(entry);
         }
     }

@@ -20,7 +20,7 @@ impl Worker {
     #[inline]
     pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
         self.keep_routed(out);
-        self.post.flush(&mut self.metrics.counters, send);
+        self.post.flush(&mut self.metrics.shard_traffic, send);
     }
 
     /// Handles a batch that another shard has flushed.
@@ -132,7 +132,7 @@ impl Worker {
             } => self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
-            Mail::Moved { ticket } => self.resume(now, ticket, api::Event::Moved, out),
+            Mail::Moved { ticket } => self.woken.push_back(ticket),
             mail => self.shard.handle_mail(now, mail, out),
         }
     }
