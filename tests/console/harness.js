@@ -169,14 +169,14 @@ export async function newTab(broker) {
     await context.route(/\/console\/.*\.(js|css)$/, (route) =>
       route.fulfill({ path: path.join(process.env.CONSOLE_FILES, route.request().url().split("/console/")[1]) }));
   }
-  const loaded = () => page.waitForFunction(() => document.querySelector("main[aria-busy=false], .gate .card") && !document.querySelector("[aria-busy=true]"));
+  const loaded = () => page.waitForFunction(() => document.querySelector("main[aria-busy=false]:not([data-left]), .gate .card") && !document.querySelector("[aria-busy=true]"));
   return {
     page,
     problems,
     loaded,
     async open(hash) {
       const url = `${broker.url}/console/#/${hash}`;
-      await page.evaluate(() => document.querySelector("main")?.setAttribute("aria-busy", "true"));
+      await page.evaluate(() => document.querySelector("main")?.toggleAttribute("data-left", true));
       await (page.url() === url ? page.reload() : page.goto(url));
       await loaded();
     },

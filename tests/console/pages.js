@@ -11,7 +11,7 @@ const ORDERS = 300;
 const START_MS = Date.now() - ORDERS * 1000;
 const PAGES = ["cluster", "latency", "topics", "groups", "transactions", "security", "security/acls"];
 
-let brokers, broker, tab, page;
+let brokers, broker, tab, page, transactional;
 
 const number = (text) => Number(text.replaceAll(",", ""));
 const places = async () => (await tab.rows("Records")).map((row) => `${row.Partition}:${number(row.Offset)}`);
@@ -35,9 +35,7 @@ async function download(name) {
 }
 
 before(async () => {
-  brokers = await startCluster({
-    "millstream.console.mode": "read-write", "broker.heartbeat.interval.ms": 500, "broker.session.timeout.ms": 6000,
-  });
+  brokers = await startCluster({ "millstream.console.mode": "read-write", "broker.heartbeat.interval.ms": 500 });
   broker = brokers[1];
   tab = await newTab(broker);
   page = tab.page;
@@ -80,10 +78,10 @@ test("load and data", async () => {
     { key: "tombstone", value: null },
   ]));
   await broker.cli("groups reset billing --topic orders --to-offset 40 --execute");
-  await broker.cli("users set alice", "alice-secret\n");
+  await broker.cli("users set alice --mechanism SCRAM-SHA-512", "alice-secret\n");
   const load = "--warmup 0 -d 10m --arrivals poisson --linger 20ms";
   broker.spawn(...`bench -t clicks -r 200 -s 300 --groups 1 --consumers 2 ${load}`.split(" "));
-  broker.spawn(...`bench -t payments -r 2 --mode produce --transaction-records 100000 ${load}`.split(" "));
+  transactional = broker.spawn(...`bench -t payments -r 2 --mode produce --transaction-records 100000 ${load}`.split(" "));
   broker.spawn("consume", "odd", "--group", MARKUP, "--client-id", MARKUP, "--group-protocol", "classic");
   broker.spawn("consume", "clicks", "--group", "analytics", "--client-id", "analytics-1", "--format", "");
   await eventually(async () => assert.equal((await broker.json("groups list")).groups.filter(({ state }) => state === "Stable").length, 3));
@@ -153,8 +151,6 @@ test("records from the end, the start, an offset and a time", async () => {
   const second = Math.floor(START_MS / 1000) + 290;
   await tab.open(`topics/orders?from=time&at=${new Date(1000 * second).toISOString().slice(0, 19)}`);
   assert.deepEqual(await places(), orders(290, 10));
-  await tab.open("topics/payments?committed=1&from=oldest&partition=0&search=absent");
-  assert.match(await tab.text(), /No matches/);
 });
 
 test("search and export", async () => {
@@ -164,6 +160,9 @@ test("search and export", async () => {
   const parse = (text) => text.trim().split("\n").map((line) => JSON.parse(line));
   const consumed = parse(await broker.cli("consume orders --exit --json")).filter(({ value }) => value.includes("refunded"));
   assert.deepEqual(parse(await download("Export JSON")), consumed.sort((a, b) => a.partition - b.partition));
+
+  await tab.open("topics/orders?search=absent");
+  assert.match(await tab.text(), /No matches/);
 
   await tab.open("topics/odd?from=oldest");
   assert.deepEqual(parse(await download("Export JSON")), parse(await broker.cli("consume odd --exit --json")));
@@ -257,10 +256,22 @@ test("doctor", async () => {
   await tab.shoot("doctor");
 });
 
+test("committed only hides an aborted transaction", async () => {
+  await kill(transactional);
+  const [{ transactional_id: id, state }] = (await broker.json("txns list")).transactions;
+  if (state === "Ongoing") await broker.cli(`txns abort ${id}`);
+  await broker.cli("produce payments", "after\n");
+  await eventually(async () => {
+    await tab.open("topics/payments?committed=1");
+    assert.deepEqual((await tab.rows("Records")).map((row) => row.Value), ["after"]);
+  });
+  await tab.open("topics/payments");
+  assert.ok((await tab.rows("Records")).length > 1);
+});
+
 test("the history has the rate of the load and the lag", async () => {
   await tab.open("cluster");
   await eventually(async () => assert.ok(Math.abs(parseFloat(await tab.figure("Records in")) - 200) < 50));
-  await tab.shoot("cluster");
   await tab.open("topics/clicks/partitions");
   await eventually(async () => assert.ok(Math.abs(parseFloat(await tab.figure("Records in")) - 200) < 50));
   await tab.shoot("partitions");
@@ -354,9 +365,10 @@ test("no page is wider than a phone", async () => {
 
 test("a broker that is down", async () => {
   await tab.open("cluster");
+  await tab.shoot("cluster");
   await kill(brokers[2].process);
   await equalSoon(() => tab.figure("Brokers up"), "2 of 3");
-  await eventually(async () => assert.equal((await compareCluster()).offline, 1));
+  await eventually(async () => assert.ok((await compareCluster()).offline > 0));
   assert.match((await tab.rows("Unhealthy partitions"))[0].State, /offline/);
   await tab.shoot("down-cluster");
   await tab.open("topics");

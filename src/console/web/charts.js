@@ -154,7 +154,7 @@ export function timeChart(title, series, now, format) {
   const stops = [...new Set(points.map(([at]) => at))].sort((a, b) => a - b);
   const x = timeAxis(Math.max(Math.min(stops[0], now - 6e4), now - 36e5), now);
   const y = linearAxis(points.reduce((max, [, value]) => Math.max(max, value ?? 0), 0), format);
-  const shapes = series.map((one, index) => line(one.points, x, y, index, series.length <= 3));
+  const shapes = series.map((one, index) => line(one.points, x, y, index, series.length === 1));
   const describe = (/** @type {number} */ stop) => [
     h("time", {}, clock(stop)),
     legend(series, (one) => format(one.points.findLast(([at]) => at <= stop)?.[1])),

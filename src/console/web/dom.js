@@ -75,28 +75,31 @@ function nodes(children) {
 /**
  * Makes these the children of `parent`, reusing the elements that it has, so that focus, selection, scrolling and
  * typed text survive a refresh. An element with `data-key` is reused only for that key, and one with `data-keep` is
- * left as it is.
+ * left as it is. The children are consumed.
  * @param {Element} parent
  * @param {...Child} children
  */
 export function render(parent, ...children) {
   const wanted = nodes(children);
-  const keys = new Set(wanted.map(keyOf));
-  /** @type {Map<string, ChildNode[]>} */
-  const reusable = new Map();
-  for (const node of [...parent.childNodes]) {
-    const key = keyOf(node);
-    if (!keys.has(key)) node.remove();
-    else if (!reusable.get(key)?.push(node)) reusable.set(key, [node]);
+  /** @type {Map<string, Node[]>} */
+  const unmatched = new Map();
+  for (const node of wanted) {
+    if (!unmatched.get(keyOf(node))?.push(node)) unmatched.set(keyOf(node), [node]);
+  }
+  /** @type {Map<Node, ChildNode>} */
+  const reused = new Map();
+  for (const old of [...parent.childNodes]) {
+    const node = unmatched.get(keyOf(old))?.shift();
+    if (node) reused.set(node, old);
+    else old.remove();
   }
   let next = parent.firstChild;
   for (const node of wanted) {
-    const old = reusable.get(keyOf(node))?.shift();
+    const old = reused.get(node);
     if (old) update(old, node);
     if (old && old === next) next = old.nextSibling;
     else parent.insertBefore(old ?? node, next);
   }
-  for (const node of [...reusable.values()].flat()) node.remove();
 }
 
 /** @param {Node} node */

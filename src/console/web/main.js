@@ -40,8 +40,7 @@ export class Page {
   #params;
   #title;
   #outlet;
-  /** @type {Child[] | null} */
-  #content = null;
+  #hasContent = false;
   /** @type {((delay: number) => void) | null} */
   #reload = null;
 
@@ -93,7 +92,7 @@ export class Page {
   /** @param {...Child} content */
   show(...content) {
     if (this.signal.aborted) return;
-    this.#content = content;
+    this.#hasContent = true;
     render(this.#outlet, ...content);
   }
 
@@ -109,7 +108,7 @@ export class Page {
       const signal = AbortSignal.any([this.signal, attempt.signal]);
       if (signal.aborted) return;
       const started = performance.now();
-      if (!document.hidden || !this.#content) await load(signal).catch((error) => signal.aborted || this.fail(error));
+      if (!document.hidden || !this.#hasContent) await load(signal).catch((error) => signal.aborted || this.fail(error));
       if (signal.aborted) return;
       this.#outlet.ariaBusy = "false";
       // A slow cluster is asked less often.
@@ -129,12 +128,12 @@ export class Page {
     const status = error instanceof ApiError ? error.status : 0;
     if (status === 401) {
       start();
-    } else if (this.#content && status !== 403 && status !== 404) {
+    } else if (this.#hasContent && status !== 403 && status !== 404) {
       const stale = banner("bad", `${messageOf(error)} The figures below are out of date.`);
-      render(this.#outlet, h("div", { "data-key": "stale" }, stale), ...this.#content);
+      if (!this.#outlet.querySelector("[data-key=stale]")) this.#outlet.prepend(h("div", { "data-key": "stale" }, stale));
     } else {
       const title = { 403: "Not allowed", 404: "Not found" }[status] ?? "Not available";
-      this.#content = null;
+      this.#hasContent = false;
       render(this.#outlet, header(this.path[1] ?? this.#title),
         h("div", { class: "card" }, empty(status === 403 ? "lock" : "alert", title, messageOf(error))));
     }

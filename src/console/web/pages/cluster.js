@@ -44,7 +44,7 @@ export function cluster(page) {
     if (!isAskingQuorum) loadQuorum();
     latest = /** @type {Cluster} */ (await call("cluster", {}, signal));
     page.show(...view(latest, quorum));
-  });
+  }, 4000);
 }
 
 /**
@@ -102,7 +102,7 @@ function brokerTable(brokers, controller) {
   return table("Brokers", [
     { title: "Broker", cell: (broker) => h("b", {}, broker.id) },
     { title: "State", cell: ({ id, state }) => [badge(state === "up" ? "good" : "bad", state), id === controller && badge("info", "controller")] },
-    { title: "Address", cell: (broker) => h("code", {}, broker.address) },
+    { title: "Address", class: "optional", cell: (broker) => h("code", {}, broker.address) },
     { title: "Rack", class: "optional", cell: (broker) => broker.rack ?? UNKNOWN },
     { title: "Version", class: "optional", cell: (broker) => broker.version ?? UNKNOWN },
     { title: "Leaders", class: "number", cell: (broker) => count(broker.leaders) },

@@ -51,7 +51,7 @@ function findings({ findings, skipped }) {
         (resource === "topic" || resource === "group") && h("a", { href: hrefOf(`${resource}s`, name) }, `Open ${resource}`)),
       h("div", { class: "details" },
         h("div", {}, h("h3", {}, "Evidence"), h("ul", {}, evidence.map((line) => h("li", {}, line)))),
-        h("div", {}, h("h3", {}, "Fix"), h("p", {}, fix),
+        h("div", {}, h("h3", {}, "Fix"), h("p", {}, fix.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part))),
           h("p", {}, settings.map(({ scope, name }) => h("span", { class: "setting" }, h("code", {}, name), h("small", {}, scope))))))));
 }
 
@@ -65,9 +65,12 @@ function checkTable({ findings, skipped }, checks) {
     found: findings.filter(({ check }) => check === key).length,
     reasons: skipped.filter(({ check }) => check === key).map(({ reason }) => reason),
   }));
+  const result = (/** @type {(typeof rows)[0]} */ { found, reasons }) => [
+    found ? badge("warn", plural(found, "finding")) : reasons.length ? badge("plain", "incomplete") : badge("good", "passed"),
+    h("small", { class: "name" }, reasons.join("; ")),
+  ];
   return table("Checks", [
-    { title: "Check", cell: ({ title }) => title.charAt(0).toUpperCase() + title.slice(1) },
-    { title: "Result", cell: ({ found, reasons }) => (found ? badge("warn", plural(found, "finding")) : reasons.length ? badge("plain", "incomplete") : badge("good", "passed")) },
-    { title: "Remarks", class: "wide", cell: ({ reasons }) => h("span", { class: "name muted" }, reasons.join("; ")) },
+    { title: "Check", cell: ({ title }) => h("span", { class: "name" }, title) },
+    { title: "Result", class: "wide", cell: result },
   ], rows);
 }

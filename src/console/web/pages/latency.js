@@ -176,11 +176,12 @@ function view(page, all, before, texts, choose) {
     h("div", { class: "columns two tall", "data-key": "charts" },
       card("Percentiles", chosen, drawn.length ? percentileChart(drawn) : placeholder("No requests yet.")),
       card("Heat map", chosen, heatMap(columns, describe))),
-    h("div", { class: "columns two", "data-key": "tables" },
-      percentiles("Requests", rows.filter(isApi).sort((a, b) => a.name.localeCompare(b.name))),
+    h("div", { class: "columns two dense", "data-key": "tables" },
+      percentiles("Requests", rows.filter(isApi).sort((a, b) => b.total - a.total)),
       percentiles("Stages", rows.filter((row) => !isApi(row)))),
     card("Shards", null, shardTable(brokers, before)),
-    card("Slowest requests", `Up to ${SLOW_PER_MINUTE} of each minute, without the wait of long polls`, slowTable(brokers)),
+    h("div", { class: "dense", "data-key": "slowest" },
+      card("Slowest requests", `Up to ${SLOW_PER_MINUTE} of each minute, without the wait of long polls`, slowTable(brokers))),
   ];
 }
 
@@ -223,10 +224,9 @@ function slowTable(brokers) {
     h("span", { class: `color-${index}`, style: `width: ${(100 * (us ?? 0)) / slowest}%`, title: ["Queue", "Process", "Send"][index] })));
   return table("Slowest requests", [
     { title: "Time", cell: (row) => clock(row.at_ms) },
-    { title: "Broker", class: "optional", cell: (row) => row.node },
-    { title: "Request", cell: (row) => row.api },
-    { title: "Client", cell: (row) => [h("span", { class: "name" }, row.client_id), h("small", {}, row.client_host)] },
-    { title: "Partition", cell: (row) => (row.topic === null ? UNKNOWN : [link("topics", row.topic), row.partition !== null && `-${row.partition}`]) },
+    { title: "Request", cell: (row) => [h("span", {}, row.api), h("small", {}, `on ${row.node}`)] },
+    { title: "Client", cell: (row) => h("div", { class: "clipped", title: row.client_id }, h("bdi", {}, row.client_id), h("small", {}, row.client_host)) },
+    { title: "Partition", cell: (row) => (row.topic === null ? UNKNOWN : h("div", { class: "clipped" }, link("topics", row.topic), row.partition !== null && `-${row.partition}`)) },
     { title: "Total", class: "number", cell: (row) => h("b", {}, time(row.total_us)) },
     { title: "Stages", class: "optional", cell: bar },
     { title: "Queue", class: "number keyed color-0", cell: (row) => time(row.queue_us) },

@@ -30,6 +30,15 @@ function idOf({ partition, offset }) {
 }
 
 /**
+ * Narrow windows leave out the date.
+ * @param {KafkaRecord} record
+ */
+function timestamp(record) {
+  const [time, date] = dateTime(record.timestamp).split(" ").reverse();
+  return h("span", {}, date && h("span", { class: "optional" }, `${date} `), time);
+}
+
+/**
  * The offsets of these records, with neighbours joined.
  * @param {KafkaRecord[]} records
  */
@@ -217,7 +226,7 @@ export function recordBrowser(page, topic, draw) {
       isSearch && !isLive() && (isRunning ? "searching…" : next ? "more to search" : "search complete"),
     ];
     const action = isRunning ? button(isLive() ? "Pause" : "Stop", stop)
-      : isLive() ? button("Resume", restart) : next && button(isSearch ? "Continue search" : "Load more", () => begin(loadPage));
+      : isLive() ? button("Resume", restart) : isSearch && next && button("Continue search", () => begin(loadPage));
     return h("div", { class: "status", "data-key": "status" },
       h("span", { role: "status", class: isRunning ? "running" : null }, text.filter(Boolean).join(" · ")),
       h("div", { class: "actions" },
@@ -234,7 +243,7 @@ export function recordBrowser(page, topic, draw) {
       if (page.param("search")) return empty("search", next ? "No matches so far" : "No matches", "The search is for plain text, in any case.");
       return empty("topics", "No records", isLive() ? "New records appear here as they are written." : "There are none from this position on.");
     }
-    const opener = (/** @type {KafkaRecord} */ record) => button([icon("chevron"), dateTime(record.timestamp)], () => toggle(record), {
+    const opener = (/** @type {KafkaRecord} */ record) => button([icon("chevron"), timestamp(record)], () => toggle(record), {
       class: "opener", "aria-expanded": open.has(idOf(record)),
     });
     const expanded = (/** @type {KafkaRecord} */ record) => {
@@ -252,15 +261,18 @@ export function recordBrowser(page, topic, draw) {
 
   /** @param {number} partitions */
   function view(partitions) {
-    const { error, warnings } = state;
+    const { error, warnings, next, records, isRunning } = state;
     if (error instanceof ApiError && error.status === 403) {
       return h("section", { class: "card" }, empty("lock", "Not allowed", "Records need Read on the topic."));
     }
-    return h("section", { class: "card records", "aria-busy": state.isRunning && !isLive() },
+    return h("section", { class: "card records", "aria-busy": isRunning && !isLive() },
       controls(partitions),
       h("div", { class: "stack padded", "data-key": "problems" }, !!error && banner("bad", messageOf(error)), warnings.map((text) => banner("warn", text))),
       status(),
-      list());
+      list(),
+      !!next && records.length > 0 && h("footer", {},
+        button("Load more", () => isRunning || begin(loadPage), { "aria-disabled": isRunning }),
+        records.length === SHOWN_MAX && `The list keeps the last ${SHOWN_MAX} records.`));
   }
 
   // After the caller has this browser to draw.

@@ -180,14 +180,14 @@ async function settings(page, topic, signal) {
   if (!loaded) return h("section", { class: "card" }, empty("lock", "Not allowed", "Settings need DescribeConfigs on the topic."));
   const rows = loaded.settings.filter(({ name }) => name.includes(page.param("filter").toLowerCase()));
   const edit = (/** @type {Setting} */ setting) =>
-    page.viewer.writable && button("Edit", () => alterSetting(page, topic, setting), { class: "link", "aria-label": `Edit ${setting.name}` });
+    button("Edit", () => alterSetting(page, topic, setting), { class: "link", "aria-label": `Edit ${setting.name}` });
   return h("section", { class: "card" },
     h("div", { class: "toolbar" }, filter(page, "Filter settings")),
     table("Settings", [
-      { title: "Name", class: "wide", cell: ({ name, documentation }) => [h("code", { class: "name" }, name), h("p", { class: "help" }, documentation)] },
+      { title: "Name", class: "wide", cell: ({ name, documentation }) => [h("code", { class: "name" }, name), h("p", { class: "help optional" }, documentation)] },
       { title: "Value", cell: (setting) => [h("code", { class: "name" }, setting.value ?? UNKNOWN), h("small", {}, readable(setting))] },
-      { title: "Set by", cell: ({ source }) => badge(source === "topic" ? "info" : "plain", source) },
-      { title: page.viewer.writable ? "Change" : "", class: "number", cell: edit },
+      { title: "Set by", class: "optional", cell: ({ source }) => badge(source === "topic" ? "info" : "plain", source) },
+      ...(page.viewer.writable ? [{ title: "Change", class: "number", cell: edit }] : []),
     ], rows, { row: ({ name }) => ({ "data-key": name }) }));
 }
 
