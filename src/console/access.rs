@@ -98,8 +98,15 @@ impl Access {
             let message = "Too many failed logins. Try again in a minute.";
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
-        let viewer = self.authenticate(node, form).inspect_err(|failure| {
+        let viewer = self.authenticate(node, form).map_err(|failure| {
             tracing::info!("console: failed login from {peer}: {:?}", failure.message);
+            // The details name internal addresses and files.
+            let message = match failure.status {
+                StatusCode::UNAUTHORIZED => "The credentials are wrong.",
+                StatusCode::BAD_REQUEST => &failure.message,
+                _ => "The console cannot connect to its broker. The broker's log says why.",
+            };
+            Failure::new(failure.status, message)
         })?;
         lock(&self.attempts).forgive(peer);
         let token = URL_SAFE_NO_PAD.encode(random_bytes::<32>());
@@ -163,7 +170,7 @@ impl Access {
                 return if BasicAuth::new("", password).accepts(&given) {
                     self.anonymous(node)
                 } else {
-                    Err(rejected("Wrong password."))
+                    Err(rejected("wrong password"))
                 };
             }
             Gate::Loopback | Gate::Closed(_) => {
@@ -180,7 +187,7 @@ impl Access {
             .ok_or_else(|| Failure::invalid("This mechanism is not enabled."))?;
         let client = self.client(node, Some(sasl))?;
         client.check_login().map_err(|error| match error {
-            Error::Handshake(message) => rejected(&message),
+            Error::Handshake(message) if !message.starts_with("TLS ") => rejected(&message),
             other => other.into(),
         })?;
         let user = Some(form.user.clone());

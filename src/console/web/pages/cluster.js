@@ -58,7 +58,8 @@ function view(cluster, quorum) {
   const isDegraded = down > 0 || health.total > 0 || disks.some((disk) => !disk.online);
   const isDenied = quorum instanceof ApiError && quorum.status === 403;
   const state = health.offline ? badge("bad", "Partitions offline")
-    : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded") : badge("good", "Healthy");
+    : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded")
+      : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
   return [
     header("Cluster", { note: [state, h("code", {}, cluster.id)] }),
     warnings(cluster.warnings),
