@@ -288,7 +288,7 @@ impl Script<'_> {
 
     fn troubled_founding(&mut self) {
         let at_us = self.timeouts(0, 4);
-        match self.random.below(4) {
+        match self.random.below(5) {
             0 => {
                 self.begin_at(at_us / 4, Trigger::Time);
                 self.cut_at_random(0);
@@ -296,6 +296,15 @@ impl Script<'_> {
             1 => {
                 self.begin_at(at_us, Trigger::Joining);
                 self.strike();
+            }
+            // An erased voter returns while all that have run so far are down.
+            2 => {
+                self.begin_at(0, Trigger::Commit);
+                self.add(0, 0, Fault::Mistake(Mistake::Disk));
+                for role in 0..self.plan.voters {
+                    let down_us = if role == 0 { 0 } else { self.timeouts(2, 5) };
+                    self.add(0, role, Fault::Crash(Crash::Kill, down_us));
+                }
             }
             _ => {
                 let triggers = [Trigger::Time, Trigger::Joining, Trigger::Election];
