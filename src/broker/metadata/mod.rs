@@ -24,7 +24,6 @@ mod difference;
 mod features;
 mod files;
 mod image;
-mod json;
 mod lifecycle;
 mod lineage;
 mod log;
@@ -82,6 +81,7 @@ pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
 pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
+pub(crate) use topics::TRANSACTIONS_TOPIC_NAME;
 pub use topics::{
     ConfigCheck, CreatedTopic, Decision, METADATA_TOPIC_NAME, MorePartitions, NewTopic,
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,

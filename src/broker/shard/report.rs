@@ -4,8 +4,8 @@ use super::retention::rules;
 use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{
-    ClusterReport, LogReport, MemberReport, OpenTransaction, PartitionTransactions, Report, Row,
-    TransactionReport, Unsynced,
+    ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
+    PartitionTransactions, Report, Row, Supplement, TransactionReport, Unsynced,
 };
 use crate::txn;
 use crate::types::{Now, ShardId};
@@ -50,6 +50,24 @@ impl Shard {
             .map(|figures| self.cluster_report(figures));
     }
 
+    /// The part of the supplement that concerns its partitions and the cluster.
+    pub(crate) fn supplement(&self) -> Supplement {
+        let partitions = self.partitions.served();
+        let controller = self.control.controller.as_ref();
+        Supplement {
+            uncleanable: partitions
+                .filter(|partition| partition.store.is_uncleanable())
+                .map(|partition| (partition.topic.clone(), partition.id.index.0))
+                .collect(),
+            quarantine: (self.partitions.id == ShardId(0)).then(|| self.control.sweeper.report()),
+            controller: controller.map(|controller| ControllerCounters {
+                unclean_elections: controller.unclean_elections,
+                metadata_errors: controller.write_errors,
+            }),
+            ..Supplement::default()
+        }
+    }
+
     /// The figures of each of its logs.
     pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
         let clock = self.partitions.config.retention_clock;
@@ -77,7 +95,6 @@ impl Shard {
                 },
                 segments: log.segments().count(),
                 is_offline: partition.store.is_offline(),
-                is_uncleanable: partition.store.is_uncleanable(),
                 replicas,
                 insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
                 insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
@@ -166,7 +183,6 @@ impl Shard {
                 Some(_) => RUNNING,
             },
             log_dirs_offline: self.partitions.failed_dirs.len(),
-            quarantine: self.control.sweeper.report(),
         }
     }
 
@@ -186,8 +202,6 @@ impl Shard {
             log_end: controller.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
-            unclean_elections: controller.unclean_elections,
-            metadata_errors: controller.write_errors,
         };
         for topic in self.partitions.image.topics() {
             report.topics += 1;

@@ -37,6 +37,10 @@ pub(super) fn node(
         listener: config
             .listener_with_role(ListenerRole::InterBroker)
             .cloned(),
+        supplement: {
+            let (senders, wakers) = (senders.clone(), wakers.clone());
+            Box::new(move |shard| ask_one(&senders, &wakers, shard, Event::Supplement))
+        },
         transactions: {
             let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
             Box::new(move || {
