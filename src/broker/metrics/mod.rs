@@ -35,6 +35,7 @@ mod oversized;
 mod report;
 mod requests;
 mod slow;
+mod supplement;
 mod transactions;
 
 pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
@@ -49,5 +50,6 @@ pub use report::{
 };
 pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
+pub use supplement::{ControllerCounters, ShardTraffic, Supplement};
 pub use transactions::TransactionReport;
 pub(crate) use transactions::{OpenTransaction, PartitionTransactions};
