@@ -4,6 +4,7 @@ Each runs between `resume` and `pause`. After `pause`, on a healed cluster, `che
 that fails or times out may or may not have taken effect, and either is accepted.
 """
 
+import faulthandler
 import json
 import threading
 import time
@@ -74,6 +75,7 @@ class Workload(ABC):
     def pause(self) -> None:
         self.running.clear()
         if not self.thread.is_alive() or not self.stepping.acquire(timeout=PATIENCE_SECONDS):
+            faulthandler.dump_traceback()
             raise Failed(f"{type(self).__name__} has ended or hangs")
         self.stepping.release()
 
@@ -207,6 +209,7 @@ class Transactions(Workload):
         self.producer: Producer | None = None
         self.outcomes: dict[int, Outcome] = {}
         self.offsets = Consumer({**client_settings(cluster), "group.id": "ledger-writer"})
+        self.group_metadata = self.offsets.consumer_group_metadata()
         self.groups = [Group(cluster, "classic"), Group(cluster, "consumer")]
         super().__init__(cluster, 0.05)
 
@@ -216,27 +219,41 @@ class Transactions(Workload):
         try:
             if self.producer is None:
                 self.producer = Producer({**client_settings(self.cluster), "transactional.id": "ledger-writer"})
-                self.producer.init_transactions(REQUEST_SECONDS)
+                self.call(self.producer.init_transactions)
             self.transact(self.producer, number)
-        except KafkaException:
-            # The next producer's initialization ends the transaction one way or the other.
-            if self.producer is not None:
-                self.producer.purge()
-            self.producer = None
+        except KafkaException as error:
+            self.recover(error)
         self.counts[self.outcomes[number].value] += 1
+
+    def call(self, method: Callable[..., None], *arguments: object) -> None:
+        """librdkafka resumes a transactional call that has timed out, and allows no other call before it has ended."""
+        while True:
+            try:
+                return method(*arguments, REQUEST_SECONDS)
+            except KafkaException as error:
+                if not error.args[0].retriable() or self.closed.is_set():
+                    raise
+
+    def recover(self, error: KafkaException) -> None:
+        assert self.producer is not None
+        if not error.args[0].fatal():
+            with suppress(KafkaException):
+                return self.call(self.producer.abort_transaction)
+        # The next producer's initialization ends the transaction one way or the other.
+        self.counts[f"producers ended by {error.args[0].name()}"] += 1
+        self.producer = None
 
     def transact(self, producer: Producer, number: int) -> None:
         producer.begin_transaction()
         for partition in range(LEDGER_PARTITIONS):
             producer.produce(LEDGER, str(number), partition=partition)
-        group = self.offsets.consumer_group_metadata()
-        producer.send_offsets_to_transaction([TopicPartition(LEDGER, 0, number)], group, REQUEST_SECONDS)
+        self.call(producer.send_offsets_to_transaction, [TopicPartition(LEDGER, 0, number)], self.group_metadata)
         if number % 5 == 0:
             producer.flush(REQUEST_SECONDS)
-            producer.abort_transaction(REQUEST_SECONDS)
+            self.call(producer.abort_transaction)
         else:
             self.outcomes[number] = Outcome.UNKNOWN
-            producer.commit_transaction(REQUEST_SECONDS)
+            self.call(producer.commit_transaction)
             self.outcomes[number] = Outcome.COMMITTED
 
     def check(self) -> list[str]:
