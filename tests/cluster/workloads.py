@@ -202,14 +202,15 @@ class Group:
 
 
 class Transactions(Workload):
-    """Each transaction writes its number to every partition and commits it as an offset; every fifth is aborted."""
+    """Each transaction writes its number to every partition; every fifth is aborted.
+
+    It commits no offsets: librdkafka 2.16 never sends TxnOffsetCommit if its cached group coordinator has left the
+    cluster's metadata. tests/transactions/bank.py covers offsets in transactions."""
 
     def __init__(self, cluster: Cluster):
         cluster.eventually("topics", "create", LEDGER, "-p", str(LEDGER_PARTITIONS), "-r", "3", "--if-not-exists")
         self.producer: Producer | None = None
         self.outcomes: dict[int, Outcome] = {}
-        self.offsets = Consumer({**client_settings(cluster), "group.id": "ledger-writer"})
-        self.group_metadata = self.offsets.consumer_group_metadata()
         self.groups = [Group(cluster, "classic"), Group(cluster, "consumer")]
         super().__init__(cluster, 0.05)
 
@@ -225,11 +226,11 @@ class Transactions(Workload):
             self.recover(error)
         self.counts[self.outcomes[number].value] += 1
 
-    def call(self, method: Callable[..., None], *arguments: object) -> None:
+    def call(self, method: Callable[[float], None]) -> None:
         """librdkafka resumes a transactional call that has timed out, and allows no other call before it has ended."""
         while True:
             try:
-                return method(*arguments, REQUEST_SECONDS)
+                return method(REQUEST_SECONDS)
             except KafkaException as error:
                 if not error.args[0].retriable() or self.closed.is_set():
                     raise
@@ -247,7 +248,6 @@ class Transactions(Workload):
         producer.begin_transaction()
         for partition in range(LEDGER_PARTITIONS):
             producer.produce(LEDGER, str(number), partition=partition)
-        self.call(producer.send_offsets_to_transaction, [TopicPartition(LEDGER, 0, number)], self.group_metadata)
         if number % 5 == 0:
             producer.flush(REQUEST_SECONDS)
             self.call(producer.abort_transaction)
@@ -268,9 +268,7 @@ class Transactions(Workload):
         partitions = [[it[2] for it in sorted(records) if it[0] == index] for index in range(LEDGER_PARTITIONS)]
 
         def lagging() -> list[str]:
-            [found] = self.offsets.committed([TopicPartition(LEDGER, 0)], REQUEST_SECONDS)
-            offset = [] if found.offset == last else [f"transaction {last} is committed, its offset is {found.offset}"]
-            return offset + [line for group in self.groups for line in group.differences(records)]
+            return [line for group in self.groups for line in group.differences(records)]
 
         return atomicity_violations(self.outcomes, partitions) or settled(lagging)
 
