@@ -19,7 +19,7 @@ BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
-    python-older python-oldest valgrind spring flink""".split()
+    python-older python-oldest valgrind spring flink yaml""".split()
 TOOLCHAINS += ["javascript", "chromium"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
@@ -208,6 +208,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
+    yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
+    yield suite("cluster/voter-faults", FULL, WHOLE, "java python debian",
+                "tests/cluster/faults --voters 3 --rounds 200")
+    yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml", "tests/cluster/deployments")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
     yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")
     yield suite("kafka-go-suite", FULL, WHOLE, "go java", "tests/clients/kafka-go-suite.sh")
