@@ -17,6 +17,8 @@ pub struct Audit {
     pub journals: Vec<Journal>,
     /// The committed voters: member id and node id.
     pub voters: Vec<(u64, NodeId)>,
+    /// The voters before their last change.
+    former_voters: Vec<(u64, NodeId)>,
     /// The highest index that any voter has applied.
     pub committed: u64,
     /// The last look at each machine's voter, which may have ended since.
@@ -38,6 +40,7 @@ impl Audit {
             ledger: Rc::default(),
             journals: vec![Journal::default(); plan.machines.len()],
             voters: Vec::new(),
+            former_voters: Vec::new(),
             committed: 0,
             seen: vec![VoterProgress::default(); plan.machines.len()],
             erased: Vec::new(),
@@ -128,7 +131,7 @@ impl Audit {
                     world.note(format_args!("voters: {voters:?}"));
                     let nodes = voters.iter().map(|(_, node)| *node).collect();
                     self.ledger.borrow_mut().voter_sets.push(nodes);
-                    self.voters = voters;
+                    self.former_voters = std::mem::replace(&mut self.voters, voters);
                     triggers.push((Trigger::VoterChange, machine));
                 }
             }
@@ -174,7 +177,7 @@ impl Audit {
         }
     }
 
-    /// The leader counts with the voters that it has applied, which may be older or newer than those of the entry.
+    /// The leader counts with the voters that it has applied, which may be one change behind those of other machines.
     fn check_commit(
         &mut self,
         world: &World<Worker>,
@@ -186,12 +189,10 @@ impl Audit {
         }
         self.read_journals(world);
         let has_entry = |journal: &Journal| journal.has(now.applied, now.applied_term);
-        let mut probes = (0..self.seen.len()).filter_map(|machine| self.probe(world, machine));
+        let sets = [voters, &self.voters[..], &self.former_voters[..]];
         assert!(
-            self.is_on_majority(voters, has_entry)
-                || self.is_on_majority(&self.voters, has_entry)
-                || probes.any(|probe| probe.progress.is_leader
-                    && self.is_on_majority(&probe.voters(), has_entry)),
+            sets.iter()
+                .any(|voters| self.is_on_majority(voters, has_entry)),
             "entry {} is applied, but is not durable on a majority",
             now.applied
         );

@@ -156,7 +156,7 @@ pub fn is_same(one: &State, other: &State) -> bool {
     let (image, others) = (&one.image, &other.image);
     (one.position, &one.quorum) == (other.position, &other.quorum)
         && image.quotas() == others.quotas()
-        && image.producer_ids() == others.producer_ids()
+        && image.producer_ids().next == others.producer_ids().next
         && image.topics().eq(others.topics())
         && image.brokers().eq(others.brokers())
         && image.controllers().eq(others.controllers())

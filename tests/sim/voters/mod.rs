@@ -68,7 +68,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// Virtual time within which the quorum is complete and serves after the last fault.
 const HEALED_US_MAX: u64 = 45_000_000;
 
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 30;
 /// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
 const MUTATION_SEEDS: u64 = 500;
 

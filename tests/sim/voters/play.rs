@@ -14,8 +14,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 const WRITERS: usize = 2;
-/// Virtual time within which controllers that are shut down together have ended.
-const SHUTDOWN_US_MAX: u64 = 10_000_000;
+/// Virtual time within which controllers that are shut down together have ended. A broker may drain for 10 s, waiting
+/// for the response to a request that it has forwarded.
+const SHUTDOWN_US_MAX: u64 = 15_000_000;
 
 #[derive(Clone, Default, Debug)]
 pub struct Summary {
