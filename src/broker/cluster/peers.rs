@@ -99,7 +99,7 @@ struct Peer {
     correlation: i32,
     pause_us: u64,
     settings: CallerSettings,
-    /// Its addresses whose failure is in the broker's log, and that have not been reached since.
+    /// Its addresses whose failure is in the broker's log, and that have not responded since.
     complained_of: Vec<Address>,
     /// Nothing is asked of it.
     is_watched: bool,
@@ -601,6 +601,7 @@ impl Peers {
                 },
             ) => {
                 peer.resolved.confirm();
+                peer.complained_of.retain(|it| *it != peer.address);
                 let question = peer.asked.pop_front().expect("answers follow questions");
                 self.news.push_back(News::Answer {
                     peer: id,
@@ -631,7 +632,6 @@ impl Peers {
     fn on_ready(&mut self, id: PeerId, caller: u64) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         peer.pause_us = PAUSE_US_MIN;
-        peer.complained_of.retain(|it| *it != peer.address);
         peer.resolved.on_connect();
         if peer.is_watched {
             peer.resolved.confirm();
