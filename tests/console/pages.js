@@ -354,6 +354,15 @@ test("a reset changes nothing until its preview is confirmed", async () => {
   assert.match(refused.json.error, /the group has members/);
 });
 
+test("a long table has pages", async () => {
+  await broker.cli("topics alter made -p 53");
+  await tab.open("topics/made/partitions");
+  const partitions = async () => (await tab.rows("Partitions")).map((row) => number(row.Partition));
+  await equalSoon(async () => (await partitions()).length, 50);
+  await press("Next");
+  await equalSoon(partitions, [50, 51, 52]);
+});
+
 test("no page is wider than a phone", async () => {
   await page.setViewportSize({ width: 380, height: 800 });
   for (const hash of [...PAGES, "topics/odd", "topics/orders/settings", `groups/${encodeURIComponent(MARKUP)}`]) {

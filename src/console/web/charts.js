@@ -1,7 +1,7 @@
 // Line charts, the heat map and sparklines. The shapes are SVG that stretches; the labels are HTML, which does not.
 
 import { h, render, svg } from "./dom.js";
-import { clock, nanoseconds } from "./format.js";
+import { clock, nanoseconds, rate } from "./format.js";
 
 /** @import {Child} from "./dom.js" */
 /** @typedef {[number, number | null]} Point A null value is a gap. */
@@ -22,11 +22,13 @@ function percent({ min, max }, value) {
 /**
  * @param {number} max
  * @param {(value: number) => string} label
+ * @param {number[]} units Ascending. Ticks are round in the largest one that fits.
  * @returns {Axis}
  */
-function linearAxis(max, label) {
-  const rough = Math.max(max, 3) / 3;
-  const magnitude = 10 ** Math.floor(Math.log10(rough));
+function linearAxis(max, label, units) {
+  const rough = Math.max(max / 3, units[0]);
+  const unit = units.findLast((unit) => unit <= rough) ?? 1;
+  const magnitude = unit * 10 ** Math.floor(Math.log10(rough / unit));
   const step = magnitude * ([1, 2, 5].find((factor) => factor * magnitude >= rough * 0.75) ?? 10);
   const ticks = Array.from({ length: Math.max(Math.ceil(max / step), 1) + 1 }, (_, index) => index * step);
   return { min: 0, max: ticks[ticks.length - 1], ticks, label };
@@ -147,13 +149,14 @@ export function placeholder(text) {
  * @param {Series[]} series
  * @param {number} now
  * @param {(value: number | null | undefined) => string} format
+ * @param {number[]} [units]
  */
-export function timeChart(title, series, now, format) {
+export function timeChart(title, series, now, format, units = [1]) {
   const points = series.flatMap((one) => one.points).filter(([, value]) => value !== null);
   if (!points.length) return [placeholder("Waiting for the first samples…")];
   const stops = [...new Set(points.map(([at]) => at))].sort((a, b) => a - b);
   const x = timeAxis(Math.max(Math.min(stops[0], now - 6e4), now - 36e5), now);
-  const y = linearAxis(points.reduce((max, [, value]) => Math.max(max, value ?? 0), 0), format);
+  const y = linearAxis(points.reduce((max, [, value]) => Math.max(max, value ?? 0), 0), format, units);
   const shapes = series.map((one, index) => line(one.points, x, y, index, series.length === 1));
   const describe = (/** @type {number} */ stop) => [
     h("time", {}, clock(stop)),
@@ -185,17 +188,17 @@ export function percentileChart(distributions) {
 }
 
 /**
- * Requests by time and latency. A darker cell has more of them.
+ * Requests by time and latency. A stronger colour is a higher rate.
  * @param {{from: number, to: number, buckets: [number, number][]}[]} columns Buckets are nanoseconds and a count.
  * @param {(column: number) => Child} describe
  */
 export function heatMap(columns, describe) {
-  const counts = columns.map(({ buckets }) => {
+  const counts = columns.map(({ from, to, buckets }) => {
     /** @type {Map<number, number>} */
     const rows = new Map();
     for (const [ns, count] of buckets) {
       const row = Math.floor(Math.log10(Math.max(ns, 1)) * HEAT_ROWS_PER_DECADE);
-      rows.set(row, (rows.get(row) ?? 0) + count);
+      rows.set(row, (rows.get(row) ?? 0) + (1e3 * count) / Math.max(to - from, 1));
     }
     return [...rows];
   });
@@ -205,19 +208,19 @@ export function heatMap(columns, describe) {
   const now = columns[columns.length - 1].to;
   const x = timeAxis(Math.min(columns[0].from, now - 6e4), now);
   const y = latencyAxis(cells.map(([row]) => row / HEAT_ROWS_PER_DECADE));
-  const most = cells.reduce((max, [, count]) => Math.max(max, count), 2);
+  const most = cells.reduce((max, [, perSecond]) => Math.max(max, perSecond), 1);
   const height = 100 / (y.max - y.min) / HEAT_ROWS_PER_DECADE;
-  const shapes = columns.map(({ from, to }, index) => counts[index].map(([row, count]) => svg("rect", {
+  const shapes = columns.map(({ from, to }, index) => counts[index].map(([row, perSecond]) => svg("rect", {
     class: "cell",
     x: percent(x, from),
     width: percent(x, to) - percent(x, from),
     y: 100 - percent(y, row / HEAT_ROWS_PER_DECADE) - height,
     height,
-    "fill-opacity": (0.14 + (0.86 * Math.log(count)) / Math.log(most)).toFixed(2),
+    "fill-opacity": (0.14 + (0.86 * Math.log1p(perSecond)) / Math.log1p(most)).toFixed(2),
   })));
   return [
     frame("Heat map of latency", x, y, shapes, stops, (stop) => describe(stops.indexOf(stop))),
-    h("p", { class: "legend" }, "1", h("span", { class: "ramp" }), `${most.toLocaleString("en-US")} per cell`),
+    h("p", { class: "legend" }, "rare", h("span", { class: "ramp" }), rate(most)),
   ];
 }
 

@@ -112,7 +112,7 @@ function group(page, group) {
         ? timeChart("Lag in records", [{ name: "Lag", points: [...group.lags, [now, group.lag]] }], now, compact)
         : placeholder("No offsets are committed.")),
       card("Lag in time", null, lagSeconds.some(([, value]) => value !== null)
-        ? timeChart("Lag in time", [{ name: "Lag", points: lagSeconds }], now, seconds)
+        ? timeChart("Lag in time", [{ name: "Lag", points: lagSeconds }], now, seconds, [0.001, 1, 60, 3600, 86400])
         : placeholder("Unknown. It needs committed offsets whose records exist and that you may read."))),
     card("Partitions", null, pagedTable(page, "Partitions", [
       { title: "Topic", sort: "", cell: (row) => link("topics", row.topic) },

@@ -22,7 +22,7 @@ import { button, card, empty, field, header, link, meter, select, table, tiles, 
 const INTERVALS_MAX = 150;
 const PAUSE_MS = 2000;
 /** After a longer pause, one column of the heat map would hide when its requests came. */
-const INTERVAL_MS_MAX = 30_000;
+const INTERVAL_MS_MAX = 20_000;
 const SLOW_PER_MINUTE = 5;
 
 /** @type {Interval[]} */

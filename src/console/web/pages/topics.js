@@ -184,11 +184,16 @@ async function settings(page, topic, signal) {
   return h("section", { class: "card" },
     h("div", { class: "toolbar" }, filter(page, "Filter settings")),
     table("Settings", [
-      { title: "Name", class: "wide", cell: ({ name, documentation }) => [h("code", { class: "name" }, name), h("p", { class: "help optional" }, documentation)] },
+      { title: "Name", class: "wide", cell: ({ name, documentation }) => [h("code", { class: "name" }, breakable(name)), h("p", { class: "help optional" }, documentation)] },
       { title: "Value", cell: (setting) => [h("code", { class: "name" }, setting.value ?? UNKNOWN), h("small", {}, readable(setting))] },
       { title: "Set by", class: "optional", cell: ({ source }) => badge(source === "topic" ? "info" : "plain", source) },
       ...(page.viewer.writable ? [{ title: "Change", class: "number", cell: edit }] : []),
     ], rows, { row: ({ name }) => ({ "data-key": name }) }));
+}
+
+/** @param {string} name */
+function breakable(name) {
+  return name.split(/(?<=\.)/).map((part) => [part, h("wbr")]);
 }
 
 /** @param {Setting} setting */
