@@ -44,7 +44,7 @@ export function cluster(page) {
     if (!isAskingQuorum) loadQuorum();
     latest = /** @type {Cluster} */ (await call("cluster", {}, signal));
     page.show(...view(latest, quorum));
-  });
+  }, 4000);
 }
 
 /**
@@ -58,7 +58,8 @@ function view(cluster, quorum) {
   const isDegraded = down > 0 || health.total > 0 || disks.some((disk) => !disk.online);
   const isDenied = quorum instanceof ApiError && quorum.status === 403;
   const state = health.offline ? badge("bad", "Partitions offline")
-    : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded") : badge("good", "Healthy");
+    : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded")
+      : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
   return [
     header("Cluster", { note: [state, h("code", {}, cluster.id)] }),
     warnings(cluster.warnings),
@@ -102,7 +103,7 @@ function brokerTable(brokers, controller) {
   return table("Brokers", [
     { title: "Broker", cell: (broker) => h("b", {}, broker.id) },
     { title: "State", cell: ({ id, state }) => [badge(state === "up" ? "good" : "bad", state), id === controller && badge("info", "controller")] },
-    { title: "Address", cell: (broker) => h("code", {}, broker.address) },
+    { title: "Address", class: "optional", cell: (broker) => h("code", {}, broker.address) },
     { title: "Rack", class: "optional", cell: (broker) => broker.rack ?? UNKNOWN },
     { title: "Version", class: "optional", cell: (broker) => broker.version ?? UNKNOWN },
     { title: "Leaders", class: "number", cell: (broker) => count(broker.leaders) },
