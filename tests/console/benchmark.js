@@ -3,8 +3,10 @@
 // `pages`: three brokers, 500 topics of 20 partitions, 1,000 groups. The time is from opening a page to its first paint
 // with data. `latency`: producers' p99 on one broker, in turns without and with an open console and a running search.
 
+import fs from "node:fs";
+import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Broker, cleanUp, eventually, kill, newTab, startCluster } from "./harness.js";
+import { Broker, cleanUp, eventually, kill, newTab, startCluster, work } from "./harness.js";
 
 const ROUNDS = 7;
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
@@ -18,9 +20,12 @@ async function pages() {
   await broker.cli("produce topic-0 --partitioner round-robin", `${"x".repeat(200)}\n`.repeat(20_000));
   const offsets = names("group", 0, 1000).flatMap((group, index) =>
     Array.from({ length: 20 }, (_, partition) => `${group},topic-${index % 500},${partition},0\n`));
-  await broker.cli(["groups", "reset", ...names("group", 0, 1000), "--from-file", "/dev/stdin", "--execute"], offsets.join(""));
+  fs.writeFileSync(path.join(work, "offsets.csv"), offsets.join(""));
+  await broker.cli(["groups", "reset", ...names("group", 0, 1000), "--from-file", "offsets.csv", "--execute"]);
   const tab = await newTab(broker);
   await tab.open("security");
+  const [{ partitions }, { total }] = [(await broker.call("cluster")).json, (await broker.call("groups")).json];
+  console.log(`${partitions} partitions and ${total} groups, set up in ${process.uptime().toFixed(0)} s`);
   console.log("page                                 median ms   max ms");
   for (const hash of [
     "cluster", "latency", "topics", "topics?sort=size&descending=1", "topics/topic-0", "topics/topic-0/partitions",
