@@ -6,8 +6,8 @@
 //! an append, [`Leadership::change_wanted`] says what to ask the controller for.
 //!
 //! A follower that stands at the end of the log has caught up for as long as nothing is appended. So partitions that a
-//! fetch session leaves out need not be reported, and thousands of idle ones cost nothing. The exception is a follower
-//! that does not tell its broker epoch: only a new fetch proves what it has.
+//! fetch session leaves out need not be reported, and thousands of idle ones cost nothing. The exception is the first
+//! fetch after [`Leadership::install`]: a follower that has left the ISR or registered again has to prove what it has.
 //! Once records are appended, an idle follower's lag counts from the last request of its session ([`LastFetch`]), so
 //! one that stopped fetching long ago leaves the ISR without holding producers up for `replica.lag.time.max.ms`.
 //!
