@@ -3,6 +3,7 @@
 // `pages`: three brokers, 500 topics of 20 partitions, 1,000 groups. The time is from opening a page to its first paint
 // with data. `latency`: producers' p99 on one broker, in turns without and with an open console and a running search.
 
+import { execFileSync } from "node:child_process";
 import fs from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -68,6 +69,8 @@ async function latency() {
   const p99 = async () => (await broker.json("bench -t load --mode produce -r 10000 --warmup 500ms -d 4s")).latency_us.produce.p99;
   const [closed, open] = [[], []];
   let openMs = 0;
+  // Lets the kernel write out what the setup has left.
+  execFileSync("sync");
   for (let round = 0; round < ROUNDS; round += 1) {
     closed.push(await p99());
     isOpen = true;

@@ -38,6 +38,13 @@ pub fn lower_priority() {
     unsafe { libc::nice(10) };
 }
 
+/// Makes the calling thread, and those that it starts, give way at once to any other. It cannot be undone.
+pub fn yield_to_all() {
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the pointer is valid for the call. After a failure the thread keeps its priority, which is harmless.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &parameters) };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

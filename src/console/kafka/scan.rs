@@ -12,16 +12,19 @@ use millstream_client::{Error, Result};
 use regex::bytes::Regex;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::thread;
 use std::time::Duration;
 
-/// Bytes of one Fetch response, unless its first batch is larger. A shard sends that in about 100 us.
+/// Bytes of one Fetch response, unless its first batch is larger.
 const FETCH_BYTES_MAX: usize = 256 << 10;
+/// The same for a search, whose many fetches must each hold up a shard only briefly.
+const SEARCH_FETCH_BYTES_MAX: usize = 64 << 10;
 const FIRST_FETCH_BYTES: usize = 16 << 10;
 /// Bytes that one scan decodes and keeps.
 const SCAN_BYTES_MAX: usize = 64 << 20;
 /// What a kept record or header costs beyond its bytes.
 const OVERHEAD_BYTES: usize = 128;
-/// A search reads about 16 MB/s, so that producers do not notice it.
+/// A search reads at most about 16 MB/s, to spare producers.
 const SEARCH_NS_PER_BYTE: u64 = 60;
 const SEARCH_NS: u64 = 1000 * MILLISECOND_NS;
 const SCAN_NS: u64 = 5000 * MILLISECOND_NS;
@@ -84,6 +87,31 @@ struct Cursor {
 
 impl Scan<'_> {
     pub fn run(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
+        if self.pattern.is_none() {
+            return self.merge(view, ranges);
+        }
+        // A thread that is merely nice finishes its time slice before a shard that wakes up gets the core.
+        thread::scope(|scope| {
+            let builder = thread::Builder::new().name("console-search".into());
+            let search = builder.spawn_scoped(scope, move || {
+                millstream::sys::cpu::yield_to_all();
+                self.merge(view, ranges)
+            });
+            match search {
+                Ok(search) => search.join().expect("a panic ends the process"),
+                Err(error) => Err(Error::Network(format!("cannot start a thread: {error}"))),
+            }
+        })
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        match self.pattern {
+            Some(_) => SEARCH_FETCH_BYTES_MAX,
+            None => FETCH_BYTES_MAX,
+        }
+    }
+
+    fn merge(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
         let is_search = self.pattern.is_some();
         let started_ns = now_ns();
         let deadline_ns = started_ns + if is_search { SEARCH_NS } else { SCAN_NS };
@@ -101,7 +129,7 @@ impl Scan<'_> {
                     if is_search {
                         let due_ns = started_ns + outcome.scanned_bytes as u64 * SEARCH_NS_PER_BYTE;
                         let pause_ns = due_ns.min(deadline_ns).saturating_sub(now_ns());
-                        std::thread::sleep(Duration::from_nanos(pause_ns));
+                        thread::sleep(Duration::from_nanos(pause_ns));
                     }
                     continue;
                 }
@@ -155,7 +183,7 @@ impl Scan<'_> {
             };
             let bytes = planned_bytes.entry(leader).or_default();
             let share = shares.entry(leader).or_default();
-            if *bytes + cursor.fetch_bytes <= FETCH_BYTES_MAX
+            if *bytes + cursor.fetch_bytes <= self.fetch_bytes_max()
                 && share.iter().all(|(_, other)| other.partition != partition)
             {
                 *bytes += cursor.fetch_bytes;
@@ -268,7 +296,7 @@ impl Scan<'_> {
         *spent_bytes += found.iter().map(Record::cost).sum::<usize>();
         if bytes == 0 {
             if !is_first || *spent_bytes >= SCAN_BYTES_MAX {
-                cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(FETCH_BYTES_MAX);
+                cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(self.fetch_bytes_max());
                 return Ok(());
             }
             if !fetched.bytes.is_empty() || fetched.readable_end < end {
@@ -299,7 +327,7 @@ impl Scan<'_> {
     }
 
     fn resize(&self, cursor: &mut Cursor, bytes_per_offset: f64, largest_batch: usize) {
-        let fitting = (FETCH_BYTES_MAX as f64 * 0.7 / bytes_per_offset) as i64;
+        let fitting = (self.fetch_bytes_max() as f64 * 0.7 / bytes_per_offset) as i64;
         // Offsets may be sparse, so even a plain scan looks further with each turn.
         let needed = match self.pattern {
             Some(_) => i64::MAX,
@@ -308,7 +336,7 @@ impl Scan<'_> {
         let left = cursor.unread.end.saturating_sub(cursor.unread.start);
         cursor.window = fitting.min(needed).min(left).max(1);
         let bytes = (cursor.window as f64 * bytes_per_offset * 1.25) as usize + largest_batch;
-        cursor.fetch_bytes = bytes.clamp(1024, FETCH_BYTES_MAX);
+        cursor.fetch_bytes = bytes.clamp(1024, self.fetch_bytes_max());
     }
 
     fn matches(&self, record: &batch::Record<'_>) -> bool {
