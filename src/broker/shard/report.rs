@@ -53,7 +53,7 @@ impl Shard {
     /// The part of the supplement that concerns its partitions and the cluster.
     pub(crate) fn supplement(&self) -> Supplement {
         let partitions = self.partitions.served();
-        let controller = self.control.controller.as_ref();
+        let controller = self.control.controller_figures();
         Supplement {
             uncleanable: partitions
                 .filter(|partition| partition.store.is_uncleanable())
