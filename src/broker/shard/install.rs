@@ -197,6 +197,7 @@ impl Shard {
         if !config.has_retention_of(&before) {
             self.retention.look_again(slot);
         }
+        self.partitions.configure_coordinator(slot);
     }
 
     pub(super) fn install(

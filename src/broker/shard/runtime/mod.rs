@@ -522,12 +522,12 @@ impl Partitions {
         }
     }
 
-    /// Passes changed settings to the coordinators.
-    pub(super) fn configure_groups(&mut self) {
-        for partition in self.slots.iter_mut().flatten() {
-            if let Some(runtime) = &mut partition.groups {
-                runtime.machine.configure(&self.config, &partition.config);
-            }
+    /// Passes the broker's and the topic's settings to the partition's coordinator, if it has one.
+    pub(super) fn configure_coordinator(&mut self, slot: u32) {
+        if let Some(partition) = &mut self.slots[slot as usize]
+            && let Some(runtime) = &mut partition.groups
+        {
+            runtime.machine.configure(&self.config, &partition.config);
         }
     }
 
