@@ -401,11 +401,18 @@ impl ControlPlane {
             Some(Event::Appended { to }) => {
                 controller.store.set_high_watermark(to);
                 let file = controller.store.active_file();
-                partitions.submit_task(
-                    Waiting::Control(ControlTask::MetadataSync),
-                    Task::Sync { file },
-                    out,
-                );
+                let base = controller.store.log().active_segment().base;
+                // The first batch of a segment is durable only with the segment's name.
+                let task = if base == controller.active.state.position.end {
+                    Task::Flush {
+                        file,
+                        doubted: 0..0,
+                        names: Some(controller.store.directory().to_path_buf()),
+                    }
+                } else {
+                    Task::Sync { file }
+                };
+                partitions.submit_task(Waiting::Control(ControlTask::MetadataSync), task, out);
             }
             Some(Event::Durable { .. }) => self.cut_metadata_log(out),
             Some(Event::SegmentsDeleted { segments }) => {
