@@ -210,6 +210,11 @@ impl Supervisor {
     /// Shuts the nodes down cleanly, unless another signal comes first.
     fn stop(mut self) -> Result<(), Failure> {
         report("stopping; another Ctrl-C kills the nodes");
+        // A node that is still starting may be waiting for its peers, deaf to SIGTERM. Dropping it kills it.
+        self.nodes.retain_mut(|(_, state)| match state {
+            State::Running(process) => process.is_ready(),
+            State::RestartsAt(_) => false,
+        });
         self.running().for_each(|(_, process)| process.terminate());
         let echo = Deadline::after(SIGNAL_ECHO);
         while self
