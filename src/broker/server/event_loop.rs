@@ -207,7 +207,8 @@ impl Round {
             if self.done.is_empty() {
                 return;
             }
-            self.now.monotonic_us = sys::monotonic_us();
+            // The wall clock too: a request that was received just now must not get an earlier LogAppendTime.
+            self.now = sys::clock();
             for completion in self.done.drain(..) {
                 if let Outcome::Received {
                     result: Ok(count), ..
