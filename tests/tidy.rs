@@ -33,7 +33,6 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("replica", &["metadata"]),
     ("security", &["wire", "metadata"]),
     ("quota", &[]),
-    ("quorum", &["wire", "batch", "metadata", "config"]),
     // the machine
     ("store", &["io", "log", "batch"]),
     ("net", &["io", "wire", "metrics"]),
@@ -64,7 +63,6 @@ const PURE_ROOMS: &[&str] = &[
     "replica",
     "security",
     "quota",
-    "quorum",
 ];
 /// Stands for every room.
 const ALL: &str = "all";

@@ -47,7 +47,6 @@ pub mod controller;
 pub mod group;
 pub mod log;
 pub mod metadata;
-mod quorum;
 pub mod quota;
 pub mod replica;
 pub mod security;

@@ -17,7 +17,6 @@ pub mod clock;
 mod connection;
 pub mod consumer;
 mod coordinator;
-pub mod diagnostics;
 mod error;
 pub mod handshake;
 mod metadata;

@@ -48,7 +48,6 @@ mod committer;
 mod compaction;
 mod consumer;
 mod conversation;
-mod coordinators;
 mod cutting;
 mod disk;
 mod disk_faults;
@@ -70,7 +69,6 @@ mod scenario;
 mod several;
 mod toy;
 mod trace;
-mod voters;
 mod weather;
 mod world;
 

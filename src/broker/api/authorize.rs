@@ -306,8 +306,6 @@ impl<'a> Context<'a> {
         if count <= DENIALS_LOGGED_MAX {
             let api = if caller.api == RecoveryStateRequest::KEY {
                 "RecoveryState"
-            } else if caller.api == crate::wire::DescribeDiagnosticsRequest::KEY {
-                "DescribeDiagnostics"
             } else {
                 caller.api.name()
             };
@@ -323,8 +321,7 @@ impl<'a> Context<'a> {
         Some(Authorizer {
             acls: self.image.acl_index(),
             super_users: &config.super_users,
-            // As in Kafka, only super users are served until the ACLs are loaded.
-            allow_if_no_acl: config.allow_if_no_acl && self.image.metadata_version() > 0,
+            allow_if_no_acl: config.allow_if_no_acl,
             principal: self.session.principal(),
             address: self.session.peer,
         })

@@ -24,9 +24,9 @@ pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> P
     Progress::Wait(Pending::Forwarded(Forwarded { head: *head }))
 }
 
-/// Whether this request has to go to the controllers over a connection.
+/// Whether other nodes are this broker's controllers.
 pub(super) fn has_others(context: &Context<'_>) -> bool {
-    context.config.controllers != Controllers::Own && !context.is_for_controllers()
+    context.config.controllers != Controllers::Own
 }
 
 /// Has the controller answer a request, which is without its size.

@@ -286,10 +286,9 @@ impl BrokerConfig {
         &self.listener_specs
     }
 
-    /// The listener with this role by which this node connects to others, else the first.
+    /// The first listener with this role.
     pub(crate) fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
-        let specs = self.listener_specs.iter().filter(|spec| spec.role == role);
-        specs.min_by_key(|spec| spec.usage == TlsUse::Server)
+        self.listener_specs.iter().find(|spec| spec.role == role)
     }
 
     /// The value of `listener.name.LISTENER.NAME`.

@@ -5,7 +5,6 @@ use super::classic::{Classic, NewMember, Waiting, distinct};
 use super::config::GroupConfig;
 use super::consumer::{ConsumerEntry, TopicHashes};
 use super::context::{Draft, GroupContext};
-use super::history::History;
 use super::kind::{Group, Kind};
 use super::maintenance::Maintenance;
 use super::offsets::Offsets;
@@ -83,7 +82,6 @@ pub struct Coordinator {
     pub(in crate::group) timers: Timers,
     pub(in crate::group) numbers: Numbers,
     pub(in crate::group) maintenance: Maintenance,
-    pub(in crate::group) history: History,
     pub(in crate::group) hashes: TopicHashes,
     pub(in crate::group) pending: PendingOffsets,
     pub(crate) unreplicated: Unreplicated,
@@ -101,7 +99,6 @@ impl Coordinator {
             timers: Timers::default(),
             numbers: Numbers::default(),
             maintenance: Maintenance::default(),
-            history: History::default(),
             hashes: TopicHashes::default(),
             pending: PendingOffsets::default(),
             unreplicated: Unreplicated::default(),
@@ -128,7 +125,7 @@ impl Coordinator {
         if let Entry::Consumer { group, entry } = &entry {
             self.check_entry(group, entry)?;
         }
-        self.pending.apply_tombstone(&entry);
+        self.pending.supersede(&entry);
         self.take_in(entry);
         Ok(())
     }
@@ -604,7 +601,6 @@ impl Coordinator {
             group: number,
             timers: &mut self.timers,
             numbers: &mut self.numbers,
-            history: &mut self.history,
             draft,
         };
         match &mut group.kind {
@@ -629,7 +625,7 @@ impl Coordinator {
             {
                 self.record_undo(group, topic, *partition);
             }
-            self.pending.apply_tombstone(&entry);
+            self.pending.supersede(&entry);
             self.take_in(entry);
         }
     }

@@ -55,9 +55,7 @@ pub struct Reply {
 
 impl From<Bytes> for Reply {
     fn from(bytes: Bytes) -> Reply {
-        let mut parts = Parts::new();
-        parts.push(Part::Bytes(bytes));
-        Reply::from(parts)
+        Reply::from(Parts::from_iter([Part::Bytes(bytes)]))
     }
 }
 

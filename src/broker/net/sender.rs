@@ -206,26 +206,17 @@ impl Sender {
                 range.length = range.length.min(COLD_READ_BYTES_MAX as u64);
                 return Some(Operation::Fill { range });
             }
-            let finished = if is_small {
-                self.finished_replies_end()
-            } else {
-                0
-            };
+            let finished = self.finished_replies_end();
             if count == 0 || (is_small && finished == 0 && self.may_gather()) {
                 return Some(self.read(count, pool));
             }
-            if finished > 0 {
+            if is_small && finished > 0 {
                 count = finished;
                 more = false;
             }
         }
-        let mut parts: SmallVec<[Bytes; 2]> = SmallVec::with_capacity(count);
-        let mut bytes = 0;
-        for at in 0..count {
-            let part = self.queue[at].bytes();
-            bytes += part.len();
-            parts.push(part);
-        }
+        let parts: SmallVec<[Bytes; 2]> = self.queue.iter().take(count).map(Item::bytes).collect();
+        let bytes = parts.iter().map(Bytes::len).sum();
         self.flight = Flight::Sending { bytes };
         Some(Operation::Send {
             socket,
@@ -308,7 +299,7 @@ impl Sender {
                     ColdMode::Read => Way::Cold,
                     ColdMode::Splice => Way::Splice,
                 };
-                metrics.page_cache_miss();
+                metrics.counters.cold_ranges += 1;
                 return Ok(0);
             }
             Ok(Some(0)) => return Err(Disconnect::File(cut_short())),
@@ -466,7 +457,6 @@ impl Sender {
     }
 
     /// Counts the items in memory at the front, as far as one send may take them.
-    #[inline]
     fn gather(&mut self) {
         while self.may_gather()
             && let Some(Item {

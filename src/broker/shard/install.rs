@@ -197,7 +197,6 @@ impl Shard {
         if !config.has_retention_of(&before) {
             self.retention.look_again(slot);
         }
-        self.partitions.configure_coordinator(slot);
     }
 
     pub(super) fn install(
@@ -435,7 +434,7 @@ impl Shard {
         image: &Image,
         out: &mut Outbox,
     ) {
-        if opened.log.has_quarantined {
+        if opened.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
         let config = topic_config(&self.partitions.config, image, &partition.topic);

@@ -82,7 +82,7 @@ pub(super) struct LeaderChannel {
     /// Requests in flight to shards of this broker.
     local: Places<Vec<LeaderRequest>>,
     transactions: SortedMap<u64, PendingMarkers>,
-    /// Transactions whose coordinator has yet to learn that no marker is missing, or that it is fenced.
+    /// Transactions whose coordinator has yet to learn that no marker is missing.
     finished: Vec<u64>,
 }
 
@@ -174,11 +174,7 @@ impl LeaderChannel {
         match error {
             ErrorCode::NONE => {}
             ErrorCode::INVALID_PRODUCER_EPOCH => pending.result = pending.result.and(Err(error)),
-            // The newer coordinator writes the missing markers.
-            ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
-                pending.result = Err(error);
-                return self.finished.push(request.ticket);
-            }
+            ErrorCode::TRANSACTION_COORDINATOR_FENCED => pending.result = Err(error),
             // Giving up after an unexpected error would leave the transaction hanging.
             _ => {
                 let backoff_us =

@@ -2,8 +2,7 @@
 //!
 //! [`crate::controller`] decides; the records take the way of every other change.
 
-use super::active::ActiveController;
-use super::controller::{Record, Then};
+use super::controller::{Controller, Record, Then};
 use super::directories::by_directory;
 use super::{AdminAnswer, ReturnTo};
 use crate::config::BrokerConfig;
@@ -109,7 +108,7 @@ impl BrokerAnswer {
     }
 }
 
-impl ActiveController {
+impl Controller {
     /// Decides what a broker asks for.
     #[expect(deprecated, reason = "released requests stay served")]
     pub(super) fn decide_for_broker(
@@ -119,7 +118,7 @@ impl ActiveController {
         from: ReturnTo,
         ask: &BrokerAsk,
     ) -> (Vec<Record>, Then) {
-        let end = self.state.position.end;
+        let end = self.store.log().log_end();
         let cluster = Cluster {
             image: &self.state.image,
             rules: &self.rules,
@@ -170,7 +169,7 @@ impl ActiveController {
             }
             BrokerAsk::OwnReplica(id, directory) => {
                 let lies = AssignReplicasToDirsRequest {
-                    broker_id: self.rules.node.0,
+                    broker_id: self.node.0,
                     broker_epoch: self.broker_epoch(),
                     directories: by_directory([(*id, *directory)]),
                 };
@@ -178,7 +177,7 @@ impl ActiveController {
             }
             BrokerAsk::OwnInSyncSet(id, change) => {
                 let request = AlterPartitionRequest {
-                    broker_id: self.rules.node.0,
+                    broker_id: self.node.0,
                     broker_epoch: self.broker_epoch(),
                     topics: vec![AlterPartitionTopic {
                         topic_id: id.topic,
@@ -230,15 +229,18 @@ impl ActiveController {
         self.sessions.process_ended(id, epoch);
     }
 
-    /// When [`ActiveController::decide_by_time`] has something to do, microseconds.
+    /// When [`Controller::decide_by_time`] has something to do, microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
+        if self.failed {
+            return None;
+        }
         let sessions = self.sessions.poll_timeout();
         let look = self.sessions.look_timeout();
         sessions
             .into_iter()
             .chain(look)
             .chain([self.balance_due_us])
-            .chain(self.token_sweep_due_us())
+            .chain(self.reserve.poll_timeout())
             .chain(self.may_elect_uncleanly.then_some(0))
             .min()
     }

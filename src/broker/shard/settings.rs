@@ -145,6 +145,7 @@ impl Shard {
                 .or_insert_with_key(|topic| self.topic_config(image, topic));
             self.configure(slot, config);
         }
+        self.partitions.configure_groups();
         true
     }
 }

@@ -30,7 +30,6 @@ mod error;
 mod files;
 mod inflight;
 mod kernel;
-pub(crate) mod memory;
 mod pipes;
 mod prefetch;
 mod pressure;

@@ -2,7 +2,7 @@
 
 mod interrupted;
 mod load;
-pub mod nodes;
+mod nodes;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, PRODUCE, produce_request};

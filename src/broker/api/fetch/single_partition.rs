@@ -53,7 +53,6 @@ pub(in crate::api) fn begin(context: &mut Context<'_>, frame: &Pieces) -> Option
         }),
         replica: (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
         result: None,
-        appended: None,
         is_held_back: false,
         session: SessionPart::default(),
     };
@@ -118,9 +117,7 @@ impl Fetch {
             return Some(Reply::from(bytes.freeze()));
         };
         let behind = bytes.split_off(records_at);
-        let mut parts = Parts::new();
-        parts.push(Part::Bytes(bytes.freeze()));
-        parts.push(Part::File(range));
+        let mut parts = Parts::from_iter([Part::Bytes(bytes.freeze()), Part::File(range)]);
         if !behind.is_empty() {
             parts.push(Part::Bytes(behind.freeze()));
         }
