@@ -1,6 +1,6 @@
 //! Millstream as a library: the modules of the broker, and the command line.
 //!
-//! The code is in the packages `src/formats`, `src/broker` and `src/cli`. `src/broker/lib.rs` describes the
+//! The code is in the packages `src/formats`, `src/broker`, `src/console` and `src/cli`. `src/broker/lib.rs` describes the
 //! architecture.
 
 #[doc(inline)]
@@ -15,6 +15,20 @@ pub mod cli {
     pub fn main() -> std::process::ExitCode {
         millstream_cli::main(env!("MILLSTREAM_VERSION"))
     }
+}
+
+/// Metrics over HTTP.
+pub mod console {
+    #[doc(inline)]
+    pub use broker::console::*;
+    pub use millstream_console::start;
+}
+
+/// The broker as a whole.
+pub mod server {
+    #[doc(inline)]
+    pub use broker::server::*;
+    pub use millstream_console::serve;
 }
 
 /// The bounds of queues, buffers and loops.

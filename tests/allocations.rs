@@ -81,4 +81,18 @@ fn a_steady_produce_and_fetch() {
         produced < 6.0,
         "a produce to 64 partitions allocates {produced} times"
     );
+
+    let mut produce_idempotently = |sequence| {
+        let batch = requests::idempotent_batch(sequence, 10);
+        let request = requests::produce_to("wide", &partitions, &batch);
+        let before = ALLOCATIONS.load(Relaxed);
+        requests::assert_produced(&machine.ask(socket, &request));
+        ALLOCATIONS.load(Relaxed) - before
+    };
+    // The first batches create the producer's state, and indexes grow now and then.
+    let fewest = (0..10).map(&mut produce_idempotently).min().unwrap();
+    assert!(
+        fewest < 6,
+        "an idempotent produce to 64 partitions allocates {fewest} times"
+    );
 }

@@ -33,6 +33,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("replica", &["metadata"]),
     ("security", &["wire", "metadata"]),
     ("quota", &[]),
+    ("quorum", &["wire", "batch", "metadata", "config"]),
     // the machine
     ("store", &["io", "log", "batch"]),
     ("net", &["io", "wire", "metrics"]),
@@ -63,6 +64,7 @@ const PURE_ROOMS: &[&str] = &[
     "replica",
     "security",
     "quota",
+    "quorum",
 ];
 /// Stands for every room.
 const ALL: &str = "all";

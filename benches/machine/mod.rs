@@ -22,6 +22,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 type Op = Operation<Task>;
 
@@ -41,6 +42,8 @@ pub struct Machine {
     /// Shards that have something to do, a bit each: looking at all of them would cost a request more the
     /// more shards there are, and the broker is what is to be counted.
     awake: u64,
+    /// Reads of files that shards have asked for.
+    pub reads: u64,
 }
 
 /// What shards have sent each other.
@@ -74,7 +77,9 @@ impl Closer for Nobody {
 impl Machine {
     /// Starts a broker of so many shards with these settings in a new directory below `parent`.
     pub fn start(parent: &Path, shards: u16, settings: &[(&str, &str)]) -> Machine {
-        let directory = parent.join(format!("machine-{}-{shards}", std::process::id()));
+        static STARTED: AtomicU64 = AtomicU64::new(0);
+        let number = STARTED.fetch_add(1, Relaxed);
+        let directory = parent.join(format!("machine-{}-{number}", std::process::id()));
         // What an earlier run left behind would be recovered.
         let _ = std::fs::remove_dir_all(&directory);
         std::fs::create_dir_all(&directory).expect("a temporary directory");
@@ -108,6 +113,7 @@ impl Machine {
             now_us: now.monotonic_us,
             // What the start puts out is to be done.
             awake: u64::MAX >> (64 - shards),
+            reads: 0,
         };
         for shard in 0..shards {
             machine.workers[shard].batch_mail();
@@ -322,6 +328,7 @@ impl Machine {
                 mut buffer,
                 ..
             } => {
+                self.reads += 1;
                 let result = read(&file, position, length, &mut buffer);
                 Outcome::Read { buffer, result }
             }

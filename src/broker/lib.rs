@@ -47,6 +47,7 @@ pub mod controller;
 pub mod group;
 pub mod log;
 pub mod metadata;
+mod quorum;
 pub mod quota;
 pub mod replica;
 pub mod security;

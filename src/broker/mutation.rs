@@ -76,6 +76,18 @@ pub enum Mutation {
     EpochNotBumped,
     /// Offsets that are committed in a transaction take effect before its marker.
     OffsetsVisibleEarly,
+    /// A metadata voter grants its vote without syncing it.
+    VoteNotSynced,
+    /// A metadata voter acknowledges entries before they are synced.
+    AppendAcknowledgedBeforeSync,
+    /// A metadata voter that has lost its disk votes as the member that it was.
+    EmptyVoterVotes,
+    /// Voters without a disk found a quorum although another voter cannot be asked.
+    QuorumFoundedByMajority,
+    /// The active controller responds before a change is committed.
+    ResponseBeforeCommit,
+    /// A deposed controller responds as if its successor's commits were its own.
+    DeposedControllerResponds,
 }
 
 #[cfg(feature = "mutations")]

@@ -23,6 +23,8 @@ enum Kind {
     Connection,
     /// What was asked for is not there. Exit code 1.
     Missing,
+    /// A check ran, and its answer is no. Exit code 3.
+    Unsafe,
     /// The reader of our output has closed it, as `head` does: nothing to say, exit code 0.
     Unread,
 }
@@ -49,6 +51,14 @@ impl Failure {
     pub(super) fn missing(what: impl Into<String>) -> Failure {
         Failure {
             kind: Kind::Missing,
+            ..Failure::new(what)
+        }
+    }
+
+    /// A check found that an operation is not safe.
+    pub(super) fn not_safe(what: impl Into<String>) -> Failure {
+        Failure {
+            kind: Kind::Unsafe,
             ..Failure::new(what)
         }
     }
@@ -96,6 +106,10 @@ impl Failure {
             Kind::Failed | Kind::Connection | Kind::Missing => {
                 eprintln!("millstream: {}", for_terminal(&self.to_string()));
                 ExitCode::FAILURE
+            }
+            Kind::Unsafe => {
+                warn(self);
+                ExitCode::from(3)
             }
         }
     }

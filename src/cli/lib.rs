@@ -9,6 +9,7 @@
 //! acls                                   who may do what
 //! produce | consume                      records to and from lines
 //! stats                                  what a broker does at the moment
+//! doctor                                 common mistakes in a cluster and its clients
 //! bench                                  a load generator
 //! log                                    the files themselves, offline
 //! tune                                   this machine against tuning.md
@@ -26,6 +27,7 @@ mod completion;
 mod configs;
 mod consume;
 mod daemon;
+mod doctor;
 mod failure;
 #[doc(hidden)]
 pub mod foreign;
@@ -81,6 +83,7 @@ enum Command {
     Users(users::Users),
     Acls(acls::Acls),
     Stats(stats::Stats),
+    Doctor(doctor::Doctor),
     Bench(Box<bench::Bench>),
     Log(log::LogFiles),
     Tune(tune::Tune),
@@ -102,6 +105,7 @@ impl Command {
             Command::Users(users) => users.run(),
             Command::Acls(acls) => acls.run(),
             Command::Stats(stats) => stats.run(),
+            Command::Doctor(doctor) => doctor.run(),
             Command::Bench(bench) => bench.run(),
             Command::Log(files) => files.run(),
             Command::Tune(tune) => tune.run(),

@@ -58,7 +58,7 @@ impl Serve {
         if self.daemon {
             return daemon::start();
         }
-        millstream::server::serve(config).map_err(|error| Failure::new(error.to_string()))
+        millstream_console::serve(config).map_err(|error| Failure::new(error.to_string()))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Bytes on the command line and in JSON: escapes in separators, base64 for what is not text.
 
+use base64::engine::GeneralPurpose;
+use base64::engine::general_purpose::{NO_PAD, STANDARD};
+use base64::{Engine, alphabet};
 use std::borrow::Cow;
-
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// The bytes that a text with escapes stands for: `\t \n \r \0 \\ \xNN`.
 pub(super) fn unescape(text: &str) -> Result<Vec<u8>, String> {
@@ -64,40 +65,16 @@ pub(super) fn for_terminal(text: &str) -> Cow<'_, str> {
 
 /// Base64 (RFC 4648, with padding).
 pub(super) fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for three in bytes.chunks(3) {
-        let mut group = [0; 4];
-        group[1..=three.len()].copy_from_slice(three);
-        let group = u32::from_be_bytes(group);
-        for at in 0..4 {
-            text.push(match at <= three.len() {
-                true => BASE64[(group >> (18 - at * 6)) as usize & 63] as char,
-                false => '=',
-            });
-        }
-    }
-    text
+    STANDARD.encode(bytes)
 }
 
 /// The bytes of base64, with or without padding; `None` if it is something else.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let symbols = text.trim_end_matches('=').as_bytes();
-    if symbols.len() % 4 == 1 {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(symbols.len() * 3 / 4);
-    for four in symbols.chunks(4) {
-        let mut group = 0u32;
-        for at in 0..4 {
-            let value = match four.get(at) {
-                Some(symbol) => BASE64.iter().position(|it| it == symbol)? as u32,
-                None => 0,
-            };
-            group = group << 6 | value;
-        }
-        bytes.extend_from_slice(&group.to_be_bytes()[1..four.len()]);
-    }
-    Some(bytes)
+    const LENIENT: GeneralPurpose = GeneralPurpose::new(
+        &alphabet::STANDARD,
+        NO_PAD.with_decode_allow_trailing_bits(true),
+    );
+    LENIENT.decode(text.trim_end_matches('=')).ok()
 }
 
 #[cfg(test)]
@@ -143,6 +120,9 @@ mod tests {
             assert_eq!(from_base64(text).as_deref(), Some(bytes.as_bytes()));
         }
         assert_eq!(base64(&[0xfb, 0xff]), "+/8=");
+        for sloppy in ["Zg", "Zg=", "Zg===", "Zh=="] {
+            assert_eq!(from_base64(sloppy), Some(b"f".to_vec()), "{sloppy}");
+        }
         assert_eq!(from_base64("Z"), None);
         assert_eq!(from_base64("Zm9v!A=="), None);
     }

@@ -1,21 +1,26 @@
 //! Points in time and durations as people write them: `2026-11-22T10:00:00Z`, milliseconds since the
 //! epoch, `2h` ago. All in UTC.
 
+use jiff::civil::{self, Date, DateTime};
+use jiff::fmt::temporal::{Pieces, SpanParser};
+use jiff::{SignedDuration, SpanRelativeTo};
 use millstream::types::Timestamp;
 
 const SECOND_MS: i64 = 1_000;
 const DAY_MS: i64 = 86_400 * SECOND_MS;
+/// The Gregorian calendar repeats every 400 years.
+const CYCLE_MS: i64 = 146_097 * DAY_MS;
+const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// RFC 3339 in UTC with milliseconds; `none` for no time.
 pub(super) fn format(time: Timestamp) -> String {
     if time.0 < 0 {
         return "none".to_owned();
     }
-    let (year, month, day) = date_of(time.0.div_euclid(DAY_MS));
-    let ms = time.0.rem_euclid(DAY_MS);
-    let (hour, minute) = (ms / 3_600_000, ms / 60_000 % 60);
-    let (second, ms) = (ms / SECOND_MS % 60, ms % SECOND_MS);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    // A record's timestamp may lie beyond the year 9999, where jiff ends.
+    let civil = EPOCH + SignedDuration::from_millis(time.0 % CYCLE_MS);
+    let year = i64::from(civil.year()) + time.0 / CYCLE_MS * 400;
+    format!("{year}-{}", civil.strftime("%m-%dT%H:%M:%S%.3fZ"))
 }
 
 /// A time in RFC 3339 (`2026-11-22`, `2026-11-22T10:00`, with seconds, a fraction, `Z` or an offset;
@@ -29,21 +34,50 @@ pub(super) fn parse(text: &str, now: Timestamp) -> Option<Timestamp> {
         return Some(Timestamp(now.0.saturating_sub(duration_ms(ago)?)));
     }
     let (date, rest) = text.split_at_checked(10)?;
-    let mut parts = date.split('-');
-    let year = digits(parts.next()?, 4)?;
-    let month = digits(parts.next()?, 2).filter(|month| (1..=12).contains(month))?;
-    let day = digits(parts.next()?, 2).filter(|day| (1..=31).contains(day))?;
-    if parts.next().is_some() || date_of(days_of(year, month, day)) != (year, month, day) {
+    let date: Date = date.parse().ok()?;
+    if rest.is_empty() {
+        return epoch_ms(date.into()).map(Timestamp);
+    }
+    let ms = moment_ms(date, rest.strip_prefix(['T', 't', ' '])?)?;
+    (ms >= 0).then_some(Timestamp(ms))
+}
+
+/// A time of day with an optional offset. Beyond ISO 8601, the offset may follow a space and the fraction may have any
+/// length.
+fn moment_ms(date: Date, text: &str) -> Option<i64> {
+    let (clock, zone) = text.split_at(text.find(['Z', 'z', '+', '-']).unwrap_or(text.len()));
+    let clock = clock.trim_end();
+    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, ""));
+    let (seconds, leap_ms) = match clock.split(':').collect::<Vec<_>>()[..] {
+        [_, _] => (":00", 0),
+        // jiff reads a leap second as second 59.
+        [_, _, "60"] => ("", SECOND_MS),
+        [_, _, _] => ("", 0),
+        _ => return None,
+    };
+    if !fraction.bytes().all(|symbol| symbol.is_ascii_digit()) {
         return None;
     }
-    let midnight = days_of(year, month, day) * DAY_MS;
-    if rest.is_empty() {
-        return Some(Timestamp(midnight));
+    let text = format!("{date}T{clock}{seconds}.{fraction:0<3.3}{zone}");
+    let pieces = Pieces::parse(&text).ok()?;
+    let offset = pieces
+        .to_numeric_offset()
+        .map_or(0, |offset| offset.seconds());
+    Some(epoch_ms(date.to_datetime(pieces.time()?))? + leap_ms - i64::from(offset) * SECOND_MS)
+}
+
+fn epoch_ms(time: DateTime) -> Option<i64> {
+    time.duration_since(EPOCH).as_millis().try_into().ok()
+}
+
+/// An ISO 8601 duration such as `P1DT2H30M1.5S`. As in Java, only seconds have a fraction.
+pub(super) fn iso_duration_ms(text: &str) -> Option<i64> {
+    if text.contains(['.', ',']) && !text.ends_with(['S', 's']) {
+        return None;
     }
-    let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let (clock, offset_ms) = split_offset(rest)?;
-    let ms = midnight + clock_ms(clock)? - offset_ms;
-    (ms >= 0).then_some(Timestamp(ms))
+    let span = SpanParser::new().parse_span(text).ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_millis().try_into().ok()
 }
 
 /// A duration such as `90s`, `15m`, `2h`, `7d`, `500ms`, or several: `1h30m`.
@@ -69,73 +103,6 @@ pub(super) fn duration_ms(text: &str) -> Option<i64> {
         rest = &rest[end..];
     }
     (!text.is_empty()).then_some(sum)
-}
-
-/// The clock's part and the offset from UTC in ms.
-fn split_offset(text: &str) -> Option<(&str, i64)> {
-    if let Some(clock) = text.strip_suffix(['Z', 'z']) {
-        return Some((clock, 0));
-    }
-    let Some(at) = text.rfind(['+', '-']) else {
-        return Some((text, 0));
-    };
-    // ISO 8601 allows +01:00, +0100 and +01.
-    let (hours, minutes) = match text[at + 1..].split_at_checked(2)? {
-        (hours, "") => (hours, "00"),
-        (hours, rest) => (hours, rest.strip_prefix(':').unwrap_or(rest)),
-    };
-    let offset = digits(hours, 2)? * 60 + digits(minutes, 2)?;
-    let sign = if text[at..].starts_with('-') { -1 } else { 1 };
-    Some((text[..at].trim_end(), sign * offset * 60 * SECOND_MS))
-}
-
-/// `10:00`, `10:00:30`, `10:00:30.125` in ms.
-fn clock_ms(text: &str) -> Option<i64> {
-    let (text, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let mut parts = text.split(':');
-    let hour = digits(parts.next()?, 2).filter(|hour| *hour < 24)?;
-    let minute = digits(parts.next()?, 2).filter(|minute| *minute < 60)?;
-    let second = match parts.next() {
-        Some(second) => digits(second, 2).filter(|second| *second <= 60)?,
-        None => 0,
-    };
-    if parts.next().is_some() || !fraction.bytes().all(|symbol| symbol.is_ascii_digit()) {
-        return None;
-    }
-    let thousandths: String = fraction.chars().chain("00".chars()).take(3).collect();
-    let ms: i64 = thousandths.parse().ok()?;
-    Some(((hour * 60 + minute) * 60 + second) * SECOND_MS + ms)
-}
-
-fn digits(text: &str, count: usize) -> Option<i64> {
-    let plain = text.len() == count && text.bytes().all(|symbol| symbol.is_ascii_digit());
-    plain.then(|| text.parse().ok()).flatten()
-}
-
-/// Days since 1970-01-01 of a date in the Gregorian calendar, counted in years that begin in March so
-/// that the leap day is the last.
-fn days_of(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
-/// The date of a day since 1970-01-01.
-fn date_of(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let day_of_era = days.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = (march_month + 2) % 12 + 1;
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -165,6 +132,7 @@ mod tests {
             format(Timestamp(1_800_000_000_000)),
             "2027-01-15T08:00:00.000Z"
         );
+        assert_eq!(format(Timestamp(i64::MAX)), "292278994-08-17T07:12:55.807Z");
         assert_eq!(format(Timestamp::NONE), "none");
     }
 
@@ -179,6 +147,10 @@ mod tests {
             "2027-01-15T09:00:00+0100",
             "2027-01-15 09:00:00+01",
             "2027-01-15 04:30:00 -0330",
+            "2027-01-15t08:00z",
+            "2027-01-15T08:00:00.",
+            "2027-01-15T08:00:00.000999999999Z",
+            "2027-01-15T07:59:60Z",
         ] {
             assert_eq!(at(text), Some(1_800_000_000_000), "{text}");
         }

@@ -90,6 +90,15 @@ impl Admin {
         request: &Q,
         cap: i16,
     ) -> Result<Reply> {
+        self.with_connection(node, |connection| connection.call(request, cap))
+    }
+
+    /// Lends the connection to a broker, and drops it after an error.
+    pub(crate) fn with_connection<T>(
+        &mut self,
+        node: Option<i32>,
+        act: impl FnOnce(&mut Connection) -> Result<T>,
+    ) -> Result<T> {
         let address = match node {
             _ if self.is_pinned => self.bootstrap[0].clone(),
             Some(node) => self
@@ -99,7 +108,7 @@ impl Admin {
                 .ok_or_else(|| Error::Network(format!("broker {node} is not available")))?,
             None => self.any_broker()?,
         };
-        let reply = self.connect(&address)?.call(request, cap);
+        let reply = act(self.connect(&address)?);
         if reply.is_err() {
             self.connections.remove(&address);
             self.failures += 1;

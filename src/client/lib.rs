@@ -17,6 +17,7 @@ pub mod clock;
 mod connection;
 pub mod consumer;
 mod coordinator;
+pub mod diagnostics;
 mod error;
 pub mod handshake;
 mod metadata;

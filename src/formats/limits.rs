@@ -13,6 +13,13 @@ pub const PIECES_PER_RECEIVE: usize = 16;
 /// sent with the header, because the second system call would cost more than the copy.
 pub const SENDFILE_BYTES_MIN: usize = 16 * 1024;
 
+/// Appends up to this size are copied for the fetch sessions at the end of their log. For larger ones a read of the
+/// file costs little beside their bytes.
+pub const COPIED_APPEND_BYTES_MAX: usize = 8 * 1024;
+
+/// Bytes of such copies that wait for one fetch session. Its response then still fits a piece.
+pub const SESSION_COPIED_BYTES_MAX: usize = 48 * 1024;
+
 /// Bytes of one read of cold data: larger ones hold up their neighbours on the same disk.
 pub const COLD_READ_BYTES_MAX: usize = 256 * 1024;
 
@@ -349,6 +356,7 @@ pub const GROUP_TIMES_PER_TURN: usize = 100;
 
 const _: () = assert!(COMPACTION_STEP_BYTES_MIN <= COMPACTION_STEP_BYTES_MAX);
 const _: () = assert!(SENDFILE_BYTES_MIN <= PIECE_BYTES);
+const _: () = assert!(SESSION_COPIED_BYTES_MAX < PIECE_BYTES);
 const _: () = assert!(RECEIVE_SPACE_BYTES_MIN < PIECE_BYTES);
 const _: () = assert!(RECEIVE_COPY_BYTES_MAX <= PIECE_BYTES);
 const _: () = assert!(UNADMITTED_BYTES_MAX <= PIECE_BYTES);

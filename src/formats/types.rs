@@ -1,6 +1,8 @@
 //! The vocabulary: every id and quantity of Kafka's model as a type of its own, so that an offset is
 //! never taken for an epoch. Plain data, no behaviour beyond naming.
 
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine, alphabet};
 use std::fmt;
 use std::ops::AddAssign;
 
@@ -99,7 +101,11 @@ pub struct Uuid(pub [u8; 16]);
 /// The id of a topic (KIP-516), which a topic recreated under the same name does not inherit.
 pub type TopicId = Uuid;
 
-const BASE64URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, it ignores the four spare bits of the last character.
+const BASE64URL: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::URL_SAFE,
+    NO_PAD.with_decode_allow_trailing_bits(true),
+);
 
 impl Uuid {
     /// All bits zero: "no id" in the protocol.
@@ -125,37 +131,15 @@ impl Uuid {
 
     /// Reads the 22-character text form; `None` if it is not one.
     pub fn parse(text: &str) -> Option<Uuid> {
-        let text = text.trim_end_matches('=').as_bytes();
-        if text.len() != 22 {
-            return None;
-        }
-        let mut bits: u32 = 0;
-        let mut count = 0;
-        let mut out = [0u8; 16];
-        let mut at = 0;
-        for symbol in text {
-            let value = BASE64URL.iter().position(|s| s == symbol)? as u32;
-            bits = bits << 6 | value;
-            count += 6;
-            if count >= 8 && at < 16 {
-                count -= 8;
-                out[at] = (bits >> count) as u8;
-                at += 1;
-            }
-        }
-        Some(Uuid(out))
+        let mut bytes = [0; 16];
+        let length = BASE64URL.decode_slice(text.trim_end_matches('='), &mut bytes);
+        (length == Ok(bytes.len())).then_some(Uuid(bytes))
     }
 }
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = String::with_capacity(22);
-        let value = u128::from_be_bytes(self.0);
-        for at in 0..21 {
-            text.push(BASE64URL[(value >> (122 - at * 6)) as usize & 63] as char);
-        }
-        text.push(BASE64URL[(value << 4) as usize & 63] as char);
-        f.write_str(&text)
+        f.write_str(&BASE64URL.encode(self.0))
     }
 }
 

@@ -199,6 +199,8 @@ def forwarded_probes(fixture: Fixture) -> Iterator[Probe]:
     yield Probe("ListPartitionReassignments", {"Topics": [{"Name": TOPIC, "PartitionIndexes": [0]}]})
     yield Probe("UpdateFeatures", {"FeatureUpdates": [{"Feature": "unknown", "MaxVersionLevel": 1}]})
     yield Probe("UnregisterBroker", {"BrokerId": 7})
+    for api in "AddRaftVoter", "RemoveRaftVoter":
+        yield Probe(api, {"ClusterId": "another", "VoterId": 7})
     yield Probe("DescribeQuorum", {"Topics": [{"TopicName": MISSING, "Partitions": [{}]}]})
 
 

@@ -130,30 +130,38 @@ impl Broker {
     }
 
     /// The same with a command from [`command`].
-    pub fn run(directory: &Directory, mut command: Command) -> Broker {
+    pub fn run(directory: &Directory, command: Command) -> Broker {
+        let mut broker = Broker::spawn(directory, command);
+        broker.wait_until_ready();
+        broker
+    }
+
+    /// Starts a node without waiting for it.
+    pub fn spawn(directory: &Directory, mut command: Command) -> Broker {
         let said = directory.0.join("stderr");
         let log = File::create(&said).expect("the directory is writable");
-        let child = command.stderr(log).spawn().expect("the binary runs");
-        let mut broker = Broker {
-            child,
+        Broker {
+            child: command.stderr(log).spawn().expect("the binary runs"),
             port: 0,
             directory: directory.0.clone(),
-        };
+        }
+    }
+
+    pub fn wait_until_ready(&mut self) {
         let deadline = Instant::now() + PATIENCE;
-        while !broker.said().contains("the broker is ready") {
-            let status = broker.child.try_wait().expect("it is our child");
+        while !self.said().contains("the broker is ready") {
+            let status = self.child.try_wait().expect("it is our child");
             assert!(
                 status.is_none() && Instant::now() < deadline,
                 "the broker does not start ({status:?}):\n{}",
-                broker.said()
+                self.said()
             );
             sleep(Duration::from_millis(5));
         }
-        let said = broker.said();
+        let said = self.said();
         let port = said.split("listening on 127.0.0.1:").nth(1);
         let port = port.and_then(|rest| rest.split_whitespace().next());
-        broker.port = port.expect("it says where").parse().expect("a port");
-        broker
+        self.port = port.expect("it says where").parse().expect("a port");
     }
 
     pub fn port(&self) -> u16 {

@@ -121,3 +121,11 @@ fn only_unclean_elections_are_counted() {
     three.wait_for_leader(&topic, 3);
     until(|| samples(&three, 1, COUNTER), |count| *count == [1.0]);
 }
+
+#[test]
+fn a_cleanly_stopped_broker_gets_replicas_of_new_topics() {
+    let mut three = Three::start(&[]);
+    three.take(3).stop();
+    let said = three.run("topics create t -r 3", "").ok();
+    assert!(said.contains("replicas 3"), "{said}");
+}

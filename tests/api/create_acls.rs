@@ -215,3 +215,24 @@ fn each_entry_is_refused_while_security_is_off() {
         }
     }
 }
+
+#[test]
+fn startup_warns_while_a_plaintext_listener_denies_everything() {
+    let directory = Directory::new();
+    let warns = |settings: &[&str]| {
+        let broker = Broker::start(&directory, settings);
+        let said = broker.said();
+        broker.stop();
+        said.contains("denied until an ACL allows User:ANONYMOUS")
+    };
+    assert!(warns(&AUTHORIZER[..1]));
+    assert!(!warns(&AUTHORIZER));
+    assert!(!warns(&[AUTHORIZER[0], "super.users=User:ANONYMOUS"]));
+    for permission in [Acl::DENY, Acl::ALLOW] {
+        let broker = Broker::start(&directory, &AUTHORIZER);
+        let acl = topic_acl("orders", Operation::Read, permission);
+        assert_eq!(create(&mut broker.client(), 3, &[acl]), [ErrorCode::NONE]);
+        broker.stop();
+        assert_eq!(warns(&AUTHORIZER[..1]), permission == Acl::DENY);
+    }
+}

@@ -3,6 +3,7 @@
 use crate::broker::{self, Topic};
 use crate::client::{Client, versions};
 use crate::records::batch;
+use crate::transactor::Transactor;
 use millstream::wire::{
     ApiKey, CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsResult, CreatePartitionsTopic, ErrorCode, MetadataRequest, MetadataResponse,
@@ -212,4 +213,16 @@ fn one_topic_that_is_refused_does_not_keep_the_others_from_growing() {
     assert_eq!(codes, expected);
     assert_eq!(partitions_of(&mut client, &good), 2);
     assert_eq!(partitions_of(&mut client, &twice), 1);
+}
+
+#[test]
+fn the_transaction_log_keeps_its_partition_count() {
+    let broker = broker::of_groups();
+    let topic = broker.topic("grow-transactions", 1);
+    let mut producer = Transactor::new(broker, &topic.name);
+    assert_eq!(producer.produce(12, &topic, 0), ErrorCode::NONE);
+    let wanted = vec![more("__transaction_state", 51)];
+    let results = grow(&mut producer.client, NEWEST, wanted, false);
+    assert_eq!(results[0].error_code, ErrorCode::INVALID_PARTITIONS);
+    assert_eq!(producer.end(5, true), ErrorCode::NONE);
 }

@@ -3,9 +3,11 @@
 use crate::broker::{self, Broker, Directory};
 use crate::members::until;
 use crate::records::{builder, now_ms};
+use crate::three::{Three, partition};
 use crate::transactor::{Transactor, fenced};
 use millstream::types::Timestamp;
 use millstream::wire::*;
+use std::os::unix::fs::FileExt;
 
 const OK: ErrorCode = ErrorCode::NONE;
 pub const SMALL: [&str; 3] = [
@@ -130,4 +132,35 @@ fn abandoned_transaction_is_aborted_and_its_id_expires() {
     );
     let successor = Transactor::new(&broker, "a");
     assert!(successor.id != producer.id && successor.epoch == 0);
+}
+
+#[test]
+fn coordinator_with_a_corrupt_log_hands_over_to_a_replica_that_returns() {
+    let mut three = Three::start(&["offsets.topic.num.partitions=1"]);
+    let log = three.topic_on("__transaction_state", &[2, 3]);
+    let topic = three.topic_on("t", &[2]);
+    let mut producer = Transactor::new(three.broker(2), "a");
+    assert_eq!(producer.produce(12, &topic, 0), OK);
+    // A byte of the first record's key.
+    let segment = three
+        .broker(3)
+        .partition(&log, 0)
+        .join(format!("{:020}.log", 0));
+    let segment = std::fs::File::options().write(true).open(segment).unwrap();
+    segment.write_all_at(b"?", 70).unwrap();
+    three.take(2).stop();
+    until(
+        || three.broker(3).said(),
+        |said| said.contains("failed to load the coordinator"),
+    );
+    three.start_broker(2);
+    let mut client = three.client(2);
+    until(
+        || partition(&mut client, &log).map(|partition| partition.leader_id),
+        |leader| *leader == Some(2),
+    );
+    producer.client = client;
+    until(|| producer.describe().error_code, |error| *error == OK);
+    assert_eq!(producer.end(5, true), OK);
+    assert_eq!(producer.stable(&topic), (2, vec![]));
 }

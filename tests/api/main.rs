@@ -7,6 +7,7 @@
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -19,6 +20,7 @@ mod broker;
 mod callers;
 mod changed_disks;
 mod client;
+mod cluster_check;
 mod cluster_clients;
 mod cluster_commands;
 mod cluster_views;
@@ -44,6 +46,7 @@ mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_delegation_token;
+mod describe_diagnostics;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -99,6 +102,7 @@ mod recover;
 mod registration;
 mod released;
 mod released_cluster;
+mod remove_raft_voter;
 mod renew_delegation_token;
 mod replication;
 mod retention;
@@ -117,6 +121,7 @@ mod txn_commands;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod voters;
 mod write_txn_markers;
 
 #[test]

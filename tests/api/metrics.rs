@@ -255,9 +255,10 @@ fn whatever_is_sent_there_the_next_one_is_answered() {
     assert_eq!(post, "HTTP/1.1 405 Method Not Allowed");
     let garbage = status(b"\x16\x03\x01\x02\x00\r\n\r\n");
     assert_eq!(garbage, "HTTP/1.1 400 Bad Request");
-    let mut long = format!("GET /{}", "a".repeat(8 * 1024)).into_bytes();
-    long.truncate(8 * 1024 + 1);
-    assert_eq!(status(&long), "HTTP/1.1 400 Bad Request");
+    let mut long = format!("GET /{}", "a".repeat(32 * 1024)).into_bytes();
+    long.truncate(32 * 1024);
+    let too_large = "HTTP/1.1 431 Request Header Fields Too Large";
+    assert_eq!(status(&long), too_large);
     let head = ask(port, b"HEAD /metrics HTTP/1.1\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
     assert!(head.ends_with("\r\n\r\n"), "{head}");
@@ -300,9 +301,9 @@ fn beyond_a_few_connections_at_once_none_is_kept_and_none_is_kept_for_ever() {
     let broker = broker(&directory);
     let port = broker.metrics_port();
     let connect = || TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    let mut silent: Vec<TcpStream> = (0..64).map(|_| connect()).collect();
+    let mut silent: Vec<TcpStream> = (0..96).map(|_| connect()).collect();
     let is_open = |stream: &mut TcpStream| {
-        let wait = Duration::from_millis(20);
+        let wait = Duration::from_millis(1);
         stream.set_read_timeout(Some(wait)).expect("an option");
         let error = match stream.read(&mut [0]) {
             Ok(count) => {
@@ -313,17 +314,17 @@ fn beyond_a_few_connections_at_once_none_is_kept_and_none_is_kept_for_ever() {
         };
         error.kind() == ErrorKind::WouldBlock
     };
-    // The first eight wait for a request, the others were closed as they came.
+    // The first 64 wait for a request, the others were closed as they came.
     let deadline = Instant::now() + PATIENCE;
     while silent
         .iter_mut()
         .filter_map(|it| is_open(it).then_some(()))
         .count()
-        > 8
+        > 64
     {
-        assert!(Instant::now() < deadline, "more than eight are open");
+        assert!(Instant::now() < deadline, "more than 64 are open");
     }
-    assert!(silent.iter_mut().take(8).all(is_open));
+    assert!(silent.iter_mut().take(64).all(is_open));
     // Clients of the broker do not notice.
     broker.topic("served", 1);
     // Their time is over after ten seconds, whatever they do.

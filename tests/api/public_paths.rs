@@ -434,6 +434,81 @@ const _: () = {
     );
 };
 
+/// Compiles only while each struct has exactly these fields, as the struct literals of programs require.
+macro_rules! exact_fields {
+    ($($module:ident::$name:ident { $($field:ident),* })*) => {
+        $(const _: fn(&millstream::$module::$name) = |value| {
+            let millstream::$module::$name { $($field: _),* } = value;
+        };)*
+    };
+}
+
+// As in e0c0ccb. New figures belong in `metrics::Supplement`.
+exact_fields! {
+    metrics::Report {
+        shard, at_us, counters, connections, produces_waiting, fetches_waiting, fetch_sessions, rows, apis,
+        topics, gone, logs, segments_deleted, replicated, in_sync_changes, member, cluster
+    }
+    metrics::LogReport {
+        topic, topic_id, partition, bytes, log_start, high_watermark, log_end, unsynced, segments, is_offline,
+        replicas, insync_replicas, insync_replicas_min, is_led, is_reassigning, lag, followers, log_dir,
+        retention_percent, outlook
+    }
+    metrics::MemberReport {
+        state, log_dirs_offline
+    }
+    metrics::ClusterReport {
+        brokers_active, brokers_fenced, topics, partitions, epoch, log_end, partitions_offline,
+        partitions_elsewhere
+    }
+    metrics::Counters {
+        connections_opened, connections_closed, bytes_received, receives, frames, replies, bytes_sent,
+        bytes_sent_by_sendfile, bytes_spliced, bytes_read, sends_blocked, cold_ranges, frames_parked,
+        bytes_replicated, bytes_replicated_throttled, worked_us
+    }
+    console::Watched {
+        node, cluster_id, listeners, clock, wall, log_dirs, api_name, error_name, ask, standings, times
+    }
+    store::OpenedLog {
+        log, active, recovery_point, scanned
+    }
+}
+
+const _: fn(&millstream::shard::ClosedLog, &millstream::shard::FoundPartition) = |closed, found| {
+    let _ = (
+        closed.log_start,
+        closed.high_watermark,
+        closed.cleaned,
+        closed.recovery_point,
+        closed.clean,
+    );
+    let _ = (&found.log, &found.active, found.recovery_point);
+};
+
+#[test]
+fn released_tasks_create_a_partition_and_remove_its_segment() {
+    use millstream::io::Task as _;
+    use millstream::store::{Task, TaskOutcome};
+    use millstream::sys::Files;
+    use millstream::types::{Offset, Uuid};
+
+    let log_dir = crate::broker::Directory::new();
+    let directory = log_dir.path().join("t-0");
+    let segment = directory.join("00000000000000000000.log");
+    let create = Task::CreatePartition {
+        directory: directory.clone(),
+        topic: Uuid([7; 16]),
+    };
+    assert!(matches!(create.run(&Files), TaskOutcome::Opened(Ok(_))));
+    assert!(segment.exists());
+    let remove = Task::RemoveSegments {
+        directory,
+        segments: vec![Offset(0)],
+    };
+    assert!(matches!(remove.run(&Files), TaskOutcome::Finished(Ok(()))));
+    assert!(!segment.exists());
+}
+
 #[test]
 fn connect_reaches_a_listener() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

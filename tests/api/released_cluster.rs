@@ -6,11 +6,13 @@
 //! producers and metadata snapshots. Node 3 was killed: it lacks the newest records and commits, and still
 //! holds a deleted topic whose name has been reused.
 
-use crate::broker::{Directory, Topic};
+use crate::broker::{Broker, Directory, Topic};
+use crate::command_line::run_at;
 use crate::members::until;
 use crate::records::sequenced;
 use crate::released::{AGELESS, still_says, unpack};
 use crate::three::{Three, partition};
+use crate::voters::Voters;
 use millstream::wire::*;
 use serde_json::Value;
 use std::fs;
@@ -23,7 +25,7 @@ const FIRST_UNUSED_PRODUCER_ID: i64 = 3000;
 #[test]
 fn released_cluster_keeps_its_records_settings_and_offsets() {
     let (mut three, expected) = start_released_cluster();
-    assert_serves(&three, &expected);
+    assert_serves(three.broker(1), &expected);
     let orders = topic(&three, "orders");
     assert!(!three.log(1, &orders).is_empty());
     assert_eq!(three.log(3, &orders), three.log(1, &orders));
@@ -35,7 +37,7 @@ fn released_cluster_keeps_its_records_settings_and_offsets() {
         three.start_broker(id);
     }
     wait_for_full_isr(&three);
-    assert_serves(&three, &expected);
+    assert_serves(three.broker(1), &expected);
 }
 
 #[test]
@@ -57,8 +59,36 @@ fn released_cluster_keeps_its_producer_state() {
     assert!(response.producer_id >= FIRST_UNUSED_PRODUCER_ID);
 }
 
+#[test]
+fn released_cluster_becomes_a_quorum_of_three() {
+    let (directories, expected) = released_directories();
+    let mut voters = Voters::on(directories.into());
+    voters.settings = AGELESS.map(String::from).into();
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    let request = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let is_replicated = |response: &MetadataResponse<'_>| {
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.all(|partition| partition.isr_nodes.len() == partition.replica_nodes.len())
+    };
+    for id in 1..=3 {
+        until(|| voters.client(id).call(12, &request), is_replicated);
+    }
+    assert_serves(voters.node(1), &expected);
+}
+
 /// The cluster once node 3 has caught up, and the expected output by command.
 fn start_released_cluster() -> (Three, Value) {
+    let (directories, expected) = released_directories();
+    let three = Three::start_on(directories, &AGELESS);
+    wait_for_full_isr(&three);
+    (three, expected)
+}
+
+fn released_directories() -> ([Directory; 3], Value) {
     let unpacked = Directory::new();
     let archive = zstd::decode_all(&include_bytes!("released_cluster.tar.zst")[..]);
     unpack(&archive.expect("valid zstd"), unpacked.path());
@@ -67,10 +97,11 @@ fn start_released_cluster() -> (Three, Value) {
         fs::rename(unpacked.path().join(node), directory.data()).expect("the node is archived");
         directory
     });
-    let three = Three::start_on(directories, &AGELESS);
-    wait_for_full_isr(&three);
     let expected = fs::read(unpacked.path().join("expected.json")).expect("it is archived");
-    (three, serde_json::from_slice(&expected).expect("JSON"))
+    (
+        directories,
+        serde_json::from_slice(&expected).expect("JSON"),
+    )
 }
 
 fn metadata(three: &Three, id: usize) -> MetadataResponse<'static> {
@@ -102,9 +133,10 @@ fn wait_for_full_isr(three: &Three) {
     }
 }
 
-fn assert_serves(three: &Three, expected: &Value) {
+fn assert_serves(broker: &Broker, expected: &Value) {
     for (command, expected) in expected.as_object().expect("output by command") {
-        let output = three.run(&format!("{command} --json"), "").ok();
+        let arguments: Vec<&str> = command.split(' ').chain(["--json"]).collect();
+        let output = run_at(broker, &arguments, b"").ok();
         let values = serde_json::Deserializer::from_str(&output).into_iter();
         let values = values.map(|value| value.expect("JSON")).collect();
         still_says(expected, &Value::Array(values), command);

@@ -124,3 +124,15 @@ fn where_nobody_answers_it_is_said() {
     let said = run_at(&broker, &["stats", "--at", &at], b"").failed(1);
     assert!(said.contains("Connection refused"), "{said}");
 }
+
+#[test]
+fn an_unreachable_loopback_listener_is_explained() {
+    // It keeps the port from the broker and never responds.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    let directory = Directory::new();
+    let listener = format!("millstream.metrics.listener={address}");
+    let broker = Broker::start(&directory, &[&listener]);
+    let said = run_at(&broker, &["stats", "--timeout", "3"], b"").failed(1);
+    assert!(said.contains("only on its own machine"), "{said}");
+}

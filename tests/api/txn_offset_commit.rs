@@ -2,7 +2,7 @@
 
 use crate::broker;
 use crate::client::versions;
-use crate::members::{Member, nowhere, until};
+use crate::members::{Member, commit, nowhere, until};
 use crate::transactor::Transactor;
 use millstream::wire::*;
 
@@ -45,6 +45,24 @@ fn every_version_shows_offsets_only_after_the_commit() {
             producer.commit_offset(version, &topic, 1),
             ErrorCode::INVALID_PRODUCER_EPOCH
         );
+    }
+}
+
+#[test]
+fn later_commit_wins_but_is_unstable_until_the_transaction_ends() {
+    let broker = broker::of_groups();
+    let topic = broker.topic("txn-overwritten", 1);
+    let mut producer = Transactor::new(broker, &topic.name);
+    for (offset, committed) in [(5, true), (9, false)] {
+        assert_eq!(producer.commit_offset(5, &topic, offset + 1), OK);
+        commit(&mut producer.client, &topic.name, &topic, &[(0, offset)]);
+        assert_eq!(producer.offset(&topic, false), Ok(offset));
+        assert_eq!(
+            producer.offset(&topic, true),
+            Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
+        );
+        assert_eq!(producer.end(5, committed), OK);
+        assert_eq!(producer.offset(&topic, true), Ok(offset));
     }
 }
 

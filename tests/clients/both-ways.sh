@@ -188,6 +188,13 @@ found() {
     [ "$(old_sequence 0)" = "$old_answer" ] || fail "step $step, $KIND: an old producer's repeated batch was answered otherwise than '$old_answer'"
 }
 
+# orphan: a log without a topic. Millstream quarantines it, and Kafka then has to start beside the entry and leave it alone.
+orphan() {
+    cp -r "$dir/data/plain-1-0" "$dir/data/orphan-0"
+    printf 'version: 0\ntopic_id: b3JwaGFuLW9mLWEtdGVzdA' >"$dir/data/orphan-0/partition.metadata"
+    cp "$dir/data/orphan-0/00000000000000000000.log" "$WORK/orphan.log"
+}
+
 # upgraded: as Kafka's guide says, once the new version runs.
 upgraded() {
     java_run $TOOLS.FeatureCommand --bootstrap-server "$BROKER" upgrade --release-version $KAFKA_RELEASE >"$WORK/out" 2>&1 ||
@@ -211,6 +218,7 @@ done
 
 for KIND in kafka "$tested" kafka "$tested"; do
     step=$((step + 1))
+    [ "$step/$KIND" != 2/millstream ] || orphan
     broker_start "$dir"
     found "$WORK/left-$((step - 1))"
     [ $step -gt 1 ] || upgraded
@@ -220,6 +228,8 @@ for KIND in kafka "$tested" kafka "$tested"; do
     connected $step
     state "$WORK/left-$step"
     broker_stop
+    [ ! -e "$WORK/orphan.log" ] || cmp "$WORK/orphan.log" "$dir"/data/orphan-0.*-stray/00000000000000000000.log ||
+        fail "step $step, $KIND: the quarantined log is missing or changed"
     java_run $TOOLS.DumpLogSegments --deep-iteration --files "$(find "$dir/data/compacted-0" -name "*.log" | sort | paste -sd,)" >"$WORK/dump" 2>&1 ||
         { tail "$WORK/dump" >&2; fail "kafka-dump-log of step $step"; }
     if grep -iE "exception|mismatch|corrupt|isvalid: false" "$WORK/dump" >&2; then fail "step $step: kafka-dump-log found faults"; fi

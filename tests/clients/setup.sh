@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|node|java|java-versions|connect|spring|flink|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|node|javascript|chromium|java|java-versions|connect|spring|flink|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -64,6 +64,11 @@ virtual_environment() {
 setup_python() {
     need python3 python3
     virtual_environment venv python3 requirements.txt
+}
+
+setup_yaml() {
+    need python3 python3
+    virtual_environment venv-yaml python3 yaml.txt
 }
 
 setup_python_older() {
@@ -148,6 +153,24 @@ setup_node() {
     mkdir -p "$CACHE/node"
     cp "$HERE/node/package.json" "$HERE/node/package-lock.json" "$CACHE/node/"
     (cd "$CACHE/node" && npm ci --ignore-scripts --no-audit --no-fund >&2) || { rm -rf "$CACHE/node"; exit 1; }
+}
+
+# The console's linter, type checker and browser driver.
+setup_javascript() {
+    need node nodejs
+    need npm npm
+    local at=$CACHE/javascript wanted=$ROOT/tests/console
+    cmp -s "$wanted/package-lock.json" "$at/package-lock.json" && [ -d "$at/node_modules" ] && return
+    rm -rf "$at"
+    mkdir -p "$at"
+    cp "$wanted/package.json" "$wanted/package-lock.json" "$at/"
+    (cd "$at" && npm ci --ignore-scripts --no-audit --no-fund >&2) || { rm -rf "$at"; exit 1; }
+}
+
+setup_chromium() {
+    setup_javascript
+    need chromium chromium
+    need openssl openssl
 }
 
 # Other versions of the linters have other rules. The version of shellcheck is that of Debian 12 and Ubuntu 24.04.

@@ -21,7 +21,7 @@ from base64 import urlsafe_b64encode
 from pathlib import Path
 from collections.abc import Callable, Iterable
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 MILLSTREAM = Path(os.environ.get("MILLSTREAM", ROOT / "target/dist/millstream")).resolve()
@@ -87,6 +87,22 @@ def wait(what: str, is_so: Callable[[], bool], seconds: float = 60, pause: float
     return time.monotonic() - began
 
 
+def stop_together(nodes: list["Node"], seconds: float = 60) -> None:
+    """Sends SIGTERM to all before it waits for any."""
+    for node in nodes:
+        node.signal(signal.SIGTERM)
+    for node in nodes:
+        node.wait_for_exit(seconds)
+
+
+def start_together(nodes: list["Node"]) -> None:
+    """Starts all before it waits for any: a voter may not listen until it has a quorum."""
+    for node in nodes:
+        node.start(wait_for_port=False)
+    for node in nodes:
+        wait(f"{node} listens", node.is_listening, START_SECONDS)
+
+
 class Node:
     """A process with a directory, a configuration and a port; `before` runs it elsewhere (`ip netns exec ...`)."""
 
@@ -143,6 +159,9 @@ class Node:
     def stop(self, seconds: float = 60) -> None:
         """Ends it in order."""
         self.signal(signal.SIGTERM)
+        self.wait_for_exit(seconds)
+
+    def wait_for_exit(self, seconds: float) -> None:
         assert self.process is not None
         status = self.process.wait(seconds)
         # A JVM that ends on SIGTERM says 143.
@@ -164,9 +183,9 @@ def processor_seconds(nodes: Iterable[Node]) -> float:
 
 
 class Cluster:
-    """A quorum of Apache Kafka's controllers, and brokers of either kind. Without controllers the first broker, which
-    is of Millstream, is the others' controller, too. `hosts` has an address for each node, controllers first; without
-    it all are on loopback."""
+    """A quorum of controllers of `controller_kind`, and brokers of either kind. Without controllers the first `voters`
+    brokers are controllers, too. `hosts` has an address for each node, controllers first; without it all are on
+    loopback."""
 
     def __init__(
         self,
@@ -174,29 +193,32 @@ class Cluster:
         controllers: int,
         brokers: list[str],
         hosts: list[str] | None = None,
+        voters: int = 1,
+        controller_kind: str = "kafka",
         **properties: str,
     ):
         self.id = urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=").replace("-", "A")
         self.format_arguments: list[str] = []
         count = controllers + len(brokers)
         hosts = hosts or ["127.0.0.1"] * count
-        *ports, quorum_port = free_ports(count + 1)
+        ports = free_ports(count + voters)
         addresses = list(zip(hosts, ports))
+        combined = [] if controllers else [f"{host}:{port}" for host, port in zip(hosts, ports[count:])]
         common = {
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": KAFKA_PROTOCOLS,
             **{name.replace("_", "."): value for name, value in properties.items()},
         }
         if controllers:
-            voters = (f"{100 + at}@{host}:{port}" for at, (host, port) in enumerate(addresses[:controllers]))
-            common["controller.quorum.voters"] = ",".join(voters)
-        else:
-            quorum = f"{hosts[0]}:{quorum_port}"
+            quorum = (f"{100 + at}@{host}:{port}" for at, (host, port) in enumerate(addresses[:controllers]))
+            common["controller.quorum.voters"] = ",".join(quorum)
+        elif voters > 1 or "kafka" in brokers:
             # Kafka's brokers find a controller without a voters record by this name only.
-            kind = "voters" if "kafka" in brokers else "bootstrap.servers"
-            common[f"controller.quorum.{kind}"] = f"1@{quorum}" if "kafka" in brokers else quorum
+            common["controller.quorum.voters"] = ",".join(f"{1 + at}@{it}" for at, it in enumerate(combined))
+        else:
+            common["controller.quorum.bootstrap.servers"] = combined[0]
         self.controllers = [
-            Node("kafka", 100 + at, directory / f"controller-{at}", address, {
+            Node(controller_kind, 100 + at, directory / f"controller-{at}", address, {
                 **common,
                 "process.roles": "controller",
                 "listeners": f"CONTROLLER://{address[0]}:{address[1]}",
@@ -207,10 +229,10 @@ class Cluster:
             self.broker(kind, 1 + at, directory / f"broker-{1 + at}", address, common)
             for at, (kind, address) in enumerate(zip(brokers, addresses[controllers:]))
         ]
-        if not controllers:
-            own = self.brokers[0].properties
-            own["process.roles"] = "broker,controller"
-            own["listeners"] += f",CONTROLLER://{quorum}"
+        for node, address in zip(self.brokers, combined):
+            node.properties["process.roles"] = "broker,controller"
+            node.properties["listeners"] += f",CONTROLLER://{address}"
+        self.voters = self.controllers or self.brokers[:voters]
 
     @staticmethod
     def broker(kind: str, number: int, directory: Path, address: tuple[str, int], common: dict[str, str]) -> Node:
@@ -225,6 +247,10 @@ class Cluster:
     def bootstrap(self) -> str:
         return ",".join(it.address for it in self.brokers)
 
+    @property
+    def nodes(self) -> list[Node]:
+        return self.controllers + self.brokers
+
     def format(self, node: Node, release: str | None = None) -> None:
         node.command()
         path = str(node.directory / "server.properties")
@@ -232,23 +258,45 @@ class Cluster:
         tool("kafka.tools.StorageTool", *arguments, *self.format_arguments)
 
     def start(self) -> None:
-        kafkas = [it for it in self.brokers if it.kind == "kafka"]
-        # Kafka's brokers know the cluster by its id, which a Millstream controller would draw itself.
-        own = self.brokers[:1] if kafkas and not self.controllers else []
-        for node in self.controllers + own + kafkas:
-            self.format(node)
-        for node in self.controllers + self.brokers:
-            node.start(wait_for_port=False)
-        for node in self.controllers + self.brokers:
-            wait(f"{node} listens", node.is_listening, START_SECONDS)
+        # Kafka's nodes know the cluster by its id, which Millstream controllers would draw themselves.
+        if any(it.kind == "kafka" for it in self.nodes):
+            for node in self.nodes:
+                if node.kind == "kafka" or "controller" in node.properties["process.roles"]:
+                    self.format(node)
+        start_together(self.nodes)
 
     def millstream(self, *arguments: str, given: str = "") -> str:
-        """What the command line prints that asks the first broker."""
-        environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVER": self.brokers[0].address}
-        done = subprocess.run([str(MILLSTREAM), *arguments], input=given, env=environment, capture_output=True, text=True, timeout=300)
+        """What the command line prints that asks the first running broker."""
+        done = self.run(*arguments, given=given)
         if done.returncode != 0:
             raise Failed(f"{' '.join(arguments)}: {done.stdout}{done.stderr}")
         return done.stdout
+
+    def run(self, *arguments: str, given: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs the command line, which may fail."""
+        first = next((it for it in self.brokers if it.process), self.brokers[0])
+        environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVER": first.address}
+        return subprocess.run([str(MILLSTREAM), *arguments], input=given, env=environment, capture_output=True, text=True, timeout=300)
+
+    def eventually(self, *arguments: str, seconds: float = 90) -> str:
+        """Repeats a command until it succeeds."""
+        until = time.monotonic() + seconds
+        while True:
+            try:
+                return self.millstream(*arguments)
+            except Failed as error:
+                if time.monotonic() > until:
+                    raise Failed(f"not within {seconds} s: {error}") from None
+            time.sleep(0.1)
+
+    def quorum(self) -> dict[str, Any]:
+        """The quorum, once it has a leader."""
+        return json.loads(self.eventually("cluster", "quorum", "--json", "--timeout", "5"))
+
+    def wait_until_stoppable(self, *nodes: Node) -> None:
+        """Until the cluster can spare each one of these nodes."""
+        for node in nodes:
+            self.eventually("cluster", "check", "--stop", str(node.number), "--timeout", "5")
 
     def wait_until_whole(self) -> None:
         """Until every broker serves and every replica is in sync."""
@@ -265,8 +313,11 @@ class Cluster:
 
     def active_controller(self) -> Node:
         """The one that decides."""
-        if len(self.controllers) < 2:
-            return [*self.controllers, *self.brokers][0]
+        if len(self.voters) < 2:
+            return self.voters[0]
+        if not self.controllers or self.controllers[0].kind == "millstream":
+            leader = self.quorum()["leader"]
+            return next(it for it in self.voters if it.number == leader)
         asked = ("--bootstrap-controller", self.controllers[0].address)
         status = tool("org.apache.kafka.tools.MetadataQuorumCommand", *asked, "describe", "--status")
         leader = next(line.split()[1] for line in status.splitlines() if line.startswith("LeaderId"))

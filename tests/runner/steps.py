@@ -19,7 +19,8 @@ BROKER = "broker"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
-    python-older python-oldest valgrind spring flink""".split()
+    python-older python-oldest valgrind spring flink yaml""".split()
+TOOLCHAINS += ["javascript", "chromium"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -30,12 +31,12 @@ def suite(name: str, level: Level, share: int, toolchains: str, command: str, *n
     return Step(name, command, level, (BROKER, *setups, *needs), share, **options)
 
 
-def prerequisites() -> Iterator[Step]:
+def prerequisites(level: Level) -> Iterator[Step]:
     # Building a small test builds the binary with the same features as all other tests.
     yield Step("build/debug", f"{CARGO_TEST} --no-run --test tune", ON_DEMAND, nice=URGENT, writes="debug")
     dist = "cargo build --profile dist --locked"
     yield Step("build/dist", f"{dist} -p millstream -p instructions", ON_DEMAND, nice=URGENT, writes="dist")
-    tests = f"{CARGO_TEST} --no-run --lib --test '*' --bench '*'"
+    tests = f"{CARGO_TEST} --no-run --lib --test '*'" + ("" if level == DEFAULT else " --bench '*'")
     yield Step("build/tests", tests, ON_DEMAND, nice=URGENT + 4, writes="debug")
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     for name in TOOLCHAINS:
@@ -51,16 +52,18 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("fmt", "cargo fmt --all --check", nice=URGENT)
     yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/shell", "tests/lint/run shell", needs=("setup/lint",), nice=URGENT)
+    yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
     yield rust("unit", "--lib", share=WHOLE)
     yield rust("api", "--test api", share=WHOLE)
-    yield rust("benches", "--bench '*'", nice=IDLE)
+    yield rust("benches", "--bench '*'", level=CI, nice=IDLE)
     tests = Path(__file__).resolve().parent.parent
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
     for name in sorted(targets - {"api", "sim"}):
         yield rust(name, f"--test {name}", share=HEAVY)
-    seeds, fresh, clusters = [(200, 50, 60), (1000, 100, 300), (1000, 1000, 3000)][level]
+    seeds, fresh, clusters = [(100, 25, 30), (1000, 100, 300), (1000, 1000, 3000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 100, 5000)[level]}"
+    counts += f" SIM_VOTERS={(30, 120, 10000)[level]}"
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
@@ -113,7 +116,8 @@ def groups() -> Iterator[Step]:
         (DEFAULT, "java python", "java"),
         (DEFAULT, "go java python", "mixed"),
         (DEFAULT, "python", "confluent-kafka kafka-python aiokafka"),
-        (DEFAULT, "go python", "kafka-go kafka-go-generations franz-go sarama"),
+        (DEFAULT, "go python", "kafka-go franz-go sarama"),
+        (CI, "go python", "kafka-go-generations"),
         (DEFAULT, "node", "kafkajs"),
         (FULL, "java-versions python", "java-4.2 older-java oldest-java"),
         (FULL, "python-older", "older-confluent-kafka older-kafka-python older-aiokafka"),
@@ -164,7 +168,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     def size(short: object, full: object) -> object:
         return full if level == FULL else short
 
-    yield suite("both-ways", DEFAULT, HEAVY, "go kcat python kafka-versions",
+    yield suite("both-ways", CI, HEAVY, "go kcat python kafka-versions",
                 f"tests/clients/both-ways.sh 3.9.1 {size('', '4.2.0')}")
     yield suite("applications", CI, HEAVY, "connect kcat python",
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
@@ -187,6 +191,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
 
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
+    yield suite("console/pages", DEFAULT, WHOLE, "chromium", "node tests/console/pages.js")
+    yield suite("console/access", DEFAULT, HEAVY, "chromium", "node tests/console/access.js")
+    yield suite("doctor/findings", DEFAULT, WHOLE, "python", "tests/doctor/run findings")
+    yield suite("doctor/kafka", FULL, WHOLE, "java python", "tests/doctor/run kafka")
     yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
     yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"
@@ -200,6 +208,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
+    yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
+    yield suite("cluster/voter-faults", FULL, WHOLE, "java python debian",
+                "tests/cluster/faults --voters 3 --rounds 200")
+    yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml", "tests/cluster/deployments")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
     yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")
     yield suite("kafka-go-suite", FULL, WHOLE, "go java", "tests/clients/kafka-go-suite.sh")
@@ -223,7 +235,7 @@ def measurements(level: Level) -> Iterator[Step]:
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
     suites = [*groups(), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
-    return [*prerequisites(), *source_checks(level), *suites, *measurements(level)]
+    return [*prerequisites(level), *source_checks(level), *suites, *measurements(level)]
 
 
 def select(steps: list[Step], level: Level, names: list[str]) -> set[Step]:

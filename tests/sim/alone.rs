@@ -12,7 +12,7 @@ use millstream::shard::{
     Answer, Ask, Change, Checkpoint, Checkpoints, Known, Mail, OffsetPart, Outbox, Placement,
     ProduceAsk, ProducePart, RECOVERY_POINTS, Shard, StopStep,
 };
-use millstream::store::Task;
+use millstream::store::{Task, TaskOutcome};
 use millstream::types::{
     Desk, Few, LeaderEpoch, Now, Offset, PartitionId, PartitionIndex, ReturnTo, ShardId, Timestamp,
     Uuid,
@@ -69,6 +69,8 @@ pub struct Alone {
     answers: Vec<(u64, Answer)>,
     /// What `recovery-point-offset-checkpoint` has said when a log was cut.
     pub said_at_cut: Vec<String>,
+    /// The error that the reads of a coordinator's load get.
+    pub load_errno: Option<i32>,
 }
 
 impl Alone {
@@ -107,6 +109,7 @@ impl Alone {
             tickets: 0,
             answers: Vec::new(),
             said_at_cut: Vec::new(),
+            load_errno: None,
         }
     }
 
@@ -235,7 +238,11 @@ impl Alone {
     pub fn deliver(&mut self) {
         while let Some((_, mail)) = self.out.mail.pop_front() {
             match mail {
-                Mail::Answer { ticket, answer, .. } => self.answers.push((ticket, answer)),
+                Mail::Answer {
+                    desk,
+                    ticket,
+                    answer,
+                } if desk != Desk::Leaders => self.answers.push((ticket, answer)),
                 mail => self.shard.handle_mail(self.now, mail, &mut self.out),
             }
         }
@@ -280,6 +287,11 @@ impl Alone {
             let said = self.disk.content(&Path::new("/data").join(RECOVERY_POINTS));
             let said = said.map(|text| String::from_utf8_lossy(&text).into_owned());
             self.said_at_cut.push(said.unwrap_or_default());
+        }
+        if let (Operation::Task(Task::ReadBatches(_)), Some(errno)) = (&operation, self.load_errno)
+        {
+            let error = std::io::Error::from_raw_os_error(errno);
+            return Outcome::Done(TaskOutcome::Batches(Err(error)));
         }
         self.disk.perform(operation)
     }

@@ -48,6 +48,7 @@ mod committer;
 mod compaction;
 mod consumer;
 mod conversation;
+mod coordinators;
 mod cutting;
 mod disk;
 mod disk_faults;
@@ -69,6 +70,7 @@ mod scenario;
 mod several;
 mod toy;
 mod trace;
+mod voters;
 mod weather;
 mod world;
 

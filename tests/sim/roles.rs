@@ -256,8 +256,8 @@ fn a_follower_that_becomes_the_only_replica_stops_fetching() {
     );
 }
 
-#[test]
-fn with_flush_messages_a_follower_confirms_records_when_they_are_durable() {
+/// A follower with `flush.messages=1` whose first record is written and not yet synced.
+fn follower_awaiting_sync() -> Alone {
     let setting = ConfigRecord {
         resource_type: Resource::TOPIC,
         resource_name: "t".into(),
@@ -277,6 +277,26 @@ fn with_flush_messages_a_follower_confirms_records_when_they_are_durable() {
         (alone.end_here(), alone.shard.take_replica_news()),
         (1, vec![])
     );
+    alone
+}
+
+#[test]
+fn with_flush_messages_a_follower_fetches_in_a_new_epoch_when_its_records_are_durable() {
+    let mut alone = follower_awaiting_sync();
+    alone.take_records(&[partition(&[2, 1], &[2, 1], 2, 2)]);
+    let news = alone.shard.take_replica_news();
+    assert_eq!(news, [ReplicaNews::Unfollow(PARTITION)]);
+    alone.finish();
+    let news = alone.shard.take_replica_news();
+    assert!(
+        matches!(&news[..], [ReplicaNews::Follow { position, .. }] if position.end == Offset(1)),
+        "{news:?}"
+    );
+}
+
+#[test]
+fn with_flush_messages_a_follower_confirms_records_when_they_are_durable() {
+    let mut alone = follower_awaiting_sync();
     alone.finish();
     let news = alone.shard.take_replica_news();
     assert!(

@@ -232,6 +232,8 @@ pub struct Clock {
 pub struct Machine<N: Node> {
     /// Its disk.
     pub disk: Arc<SimDisk>,
+    /// How much longer than the weather says its tasks take, microseconds.
+    pub task_delay_us: u64,
     /// Where its broker listens, all on one host.
     addresses: Vec<SocketAddr>,
     clock: Clock,
@@ -344,6 +346,7 @@ impl<N: Node> World<N> {
         disk.set_weather(self.weather.disk.clone());
         self.machines.push(Machine {
             disk: Arc::new(disk),
+            task_delay_us: 0,
             addresses,
             clock,
             pipes: Pipes::default(),
@@ -669,7 +672,9 @@ impl<N: Node> World<N> {
                 Patience::Hot if random.percent(80) => random.below(5),
                 _ => disk.read.draw(random),
             }),
-            Operation::Task(_) => Some(disk.task.draw(random)),
+            Operation::Task(_) => {
+                Some(disk.task.draw(random) + self.machines[place.machine].task_delay_us)
+            }
         };
         let socket = match &operation {
             Operation::Accept { listener: socket } | Operation::Poll { socket, .. } => {

@@ -31,6 +31,8 @@ const SAME_LAYOUT: &[(&str, i16, i16)] = &[
     ("DeleteGroupsRequest", 3, 2),
     // KIP-1228 only added a field to the request.
     ("WriteTxnMarkersResponse", 2, 1),
+    // KIP-1186 only added a field to the request.
+    ("AddRaftVoterResponse", 1, 0),
 ];
 
 /// Versions with fields that kafka-protocol 0.18 lacks, newer than it or gone before it: their bytes are in
@@ -48,6 +50,7 @@ const UNKNOWN_TO_ORACLE: &[(&str, i16)] = &[
     ("WriteTxnMarkersRequest", 2),
     ("TxnOffsetCommitRequest", 6),
     ("TxnOffsetCommitResponse", 6),
+    ("AddRaftVoterRequest", 1),
 ];
 
 /// Messages whose first field must repeat their version; the oracle goes by that field from there on.
@@ -127,6 +130,21 @@ fn the_fields_that_the_oracle_lacks_stand_where_kafkas_schemas_say() {
     request.encode(&mut writer, 5).unwrap();
     let bytes = b"\x02a\x021\x02c\0\0\0\x07\0";
     assert_eq!(writer.finish().0[..], bytes[..]);
+
+    let request = AddRaftVoterRequest {
+        timeout_ms: 9,
+        voter_id: 4,
+        cluster_id: None,
+        ..Default::default()
+    };
+    let mut writer = Writer::new();
+    request.encode(&mut writer, 1).unwrap();
+    let bytes = [
+        &[0, 0, 0, 0, 9, 0, 0, 0, 4][..], // no cluster id, timeout, voter
+        &[0; 16],
+        &[1, 1, 0], // no listeners, acknowledge when committed, no tagged fields
+    ];
+    assert_eq!(writer.finish().0, bytes.concat());
 
     let request = ListOffsetsRequest {
         replica_id: -1,

@@ -66,6 +66,21 @@ impl ClientConfig {
         )
     }
 
+    /// Exactly this user and password, whatever JAAS file the process has. `None` for a mechanism without passwords.
+    pub fn with_password(mechanism: Mechanism, user: &str, password: &str) -> Option<ClientConfig> {
+        let login = Arc::new(Login {
+            user: user.to_owned(),
+            password: password.to_owned(),
+            is_token: false,
+            salted: Mutex::new(None),
+        });
+        match mechanism {
+            Mechanism::Plain => Some(ClientConfig(Credentials::Plain(login))),
+            Mechanism::Scram(scram) => Some(ClientConfig(Credentials::Scram(scram, login))),
+            Mechanism::OAuthBearer => None,
+        }
+    }
+
     fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<ClientConfig, ConfigError> {
         settings.require_built_in(
             "sasl.login.class",

@@ -379,8 +379,8 @@ fn overlaid_timelines(runs: &[Report]) -> String {
 }
 
 fn stages(broker: &BrokerStages, run: Option<&String>) -> String {
-    let title = run.map(|name| format!("{name}: ")).unwrap_or_default()
-        + &format!("broker {}", broker.node);
+    let of_run = run.map(|name| format!(" of {name}")).unwrap_or_default();
+    let title = format!("broker {}{of_run}", broker.node);
     let busy: Vec<String> = broker.shards_busy.iter().copied().map(percent).collect();
     let header = tables::row("Stage", ["per second", "p50", "p99", "max", ""]);
     let mut html = format!(

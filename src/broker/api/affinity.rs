@@ -61,6 +61,7 @@ impl Context<'_> {
     /// Counts records that the connection sends to or receives from a partition. Returns the partition's owner.
     #[inline]
     pub(super) fn record_transfer(&mut self, partition: PartitionId, bytes: u64) -> ShardId {
+        self.session.activity.last_partition = Some(partition);
         if self.shards == 1 {
             return ShardId(0);
         }

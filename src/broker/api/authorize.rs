@@ -306,6 +306,8 @@ impl<'a> Context<'a> {
         if count <= DENIALS_LOGGED_MAX {
             let api = if caller.api == RecoveryStateRequest::KEY {
                 "RecoveryState"
+            } else if caller.api == crate::wire::DescribeDiagnosticsRequest::KEY {
+                "DescribeDiagnostics"
             } else {
                 caller.api.name()
             };
@@ -321,7 +323,8 @@ impl<'a> Context<'a> {
         Some(Authorizer {
             acls: self.image.acl_index(),
             super_users: &config.super_users,
-            allow_if_no_acl: config.allow_if_no_acl,
+            // As in Kafka, only super users are served until the ACLs are loaded.
+            allow_if_no_acl: config.allow_if_no_acl && self.image.metadata_version() > 0,
             principal: self.session.principal(),
             address: self.session.peer,
         })

@@ -30,6 +30,12 @@ pub(super) fn begin(
             ..Default::default()
         }));
     }
+    let activity = &mut context.session.activity;
+    match request.member_epoch {
+        0 => activity.joined_group(&request.group_id, context.metrics),
+        -1 => activity.left_group(context.now, &request.group_id, &request.member_id),
+        _ => {}
+    }
     let beat = ConsumerHeartbeat {
         group: request.group_id.into_owned(),
         member: request.member_id.into_owned(),

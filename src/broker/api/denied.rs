@@ -25,6 +25,7 @@ macro_rules! top_level_errors {
 }
 
 top_level_errors! {
+    add_raft_voter: AddRaftVoterResponse with error_message;
     allocate_producer_ids: AllocateProducerIdsResponse;
     alter_partition: AlterPartitionResponse;
     assign_replicas_to_dirs: AssignReplicasToDirsResponse;
@@ -33,12 +34,15 @@ top_level_errors! {
     describe_acls: DescribeAclsResponse with error_message;
     describe_client_quotas: DescribeClientQuotasResponse with error_message;
     describe_cluster: DescribeClusterResponse with error_message;
+    describe_diagnostics: DescribeDiagnosticsResponse;
     describe_log_dirs: DescribeLogDirsResponse;
     describe_quorum: DescribeQuorumResponse with error_message;
     envelope: EnvelopeResponse;
     fetch: FetchResponse;
     fetch_snapshot: FetchSnapshotResponse;
     list_config_resources: ListConfigResourcesResponse;
+    quorum: QuorumResponse;
+    remove_raft_voter: RemoveRaftVoterResponse with error_message;
     unregister_broker: UnregisterBrokerResponse with error_message;
     update_features: UpdateFeaturesResponse with error_message;
 }

@@ -32,6 +32,9 @@ pub(super) fn begin(
     if !asks_for_it {
         return Ok(head.reply(&unknown(&request, head.version)));
     }
+    if context.is_for_voter() {
+        return Ok(super::voters::describe_quorum(context, head));
+    }
     let ask = Ask::Inspect(InspectAsk::QuorumProgress);
     context.asks.asks.push((Context::CONTROLLER, ask));
     let waiting = DescribeQuorum { head: *head };

@@ -61,7 +61,13 @@ pub(super) fn begin(
         resource_type,
     };
     let is_authorized = |key: &String| context.may(Operation::Describe, resource_type, key);
-    if context.image.topic(topic).is_some() || !find.keys.iter().any(is_authorized) {
+    let may_find = find.keys.iter().any(is_authorized);
+    let has_topic = context.image.topic(topic).is_some();
+    if has_topic && may_find {
+        let usage = &mut context.session.activity.usage;
+        usage.lookups.record(context.now, 1);
+    }
+    if has_topic || !may_find {
         return Ok(find.respond(context, ErrorCode::COORDINATOR_NOT_AVAILABLE.message()));
     }
     let ask = AdminAsk::CreateTopics {

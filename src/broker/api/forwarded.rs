@@ -24,9 +24,9 @@ pub(super) fn begin(context: &mut Context<'_>, head: &Head, frame: &Pieces) -> P
     Progress::Wait(Pending::Forwarded(Forwarded { head: *head }))
 }
 
-/// Whether other nodes are this broker's controllers.
+/// Whether this request has to go to the controllers over a connection.
 pub(super) fn has_others(context: &Context<'_>) -> bool {
-    context.config.controllers != Controllers::Own
+    context.config.controllers != Controllers::Own && !context.is_for_controllers()
 }
 
 /// Has the controller answer a request, which is without its size.

@@ -110,7 +110,7 @@ fn replication_factor(context: &Context<'_>, property: &str, factor: i16) -> i16
     let usable = context
         .image
         .brokers()
-        .filter(|broker| broker.takes_partitions() && !broker.in_controlled_shutdown);
+        .filter(|it| it.takes_partitions() && (it.fenced || !it.in_controlled_shutdown));
     factor.min(i16::try_from(usable.count()).unwrap_or(i16::MAX).max(1))
 }
 

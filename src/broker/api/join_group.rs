@@ -13,6 +13,8 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: JoinGroupRequest<'_> = head.decode(&frame)?;
+    let activity = &mut context.session.activity;
+    activity.joined_group(&request.group_id, context.metrics);
     let protocols = request.protocols.into_iter().map(|protocol| Protocol {
         name: protocol.name.into_owned(),
         metadata: Bytes::from(protocol.metadata.into_owned()),

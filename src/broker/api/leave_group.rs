@@ -14,7 +14,7 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: LeaveGroupRequest<'_> = head.decode(&frame)?;
-    let members = match head.version {
+    let members: Vec<Leaving> = match head.version {
         3.. => {
             let members = request.members.into_iter().map(|leaving| Leaving {
                 member: leaving.member_id.into_owned(),
@@ -29,6 +29,10 @@ pub(super) fn begin(
             reason: None,
         }],
     };
+    if let [leaving] = &members[..] {
+        let activity = &mut context.session.activity;
+        activity.left_group(context.now, &request.group_id, &leaving.member);
+    }
     let call = Call::Leave(Leave {
         group: request.group_id.into_owned(),
         members,

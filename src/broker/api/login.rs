@@ -172,7 +172,7 @@ pub(super) fn intercept(context: &mut Context<'_>, frame: Pieces) -> Progress {
         );
     };
     if has_expired && head.key != ApiKey::SASL_HANDSHAKE {
-        context.metrics.counters.authentications.expired += 1;
+        context.metrics.authentications.expired += 1;
         let principal = context.session.principal().as_str();
         return Progress::Disconnect(format!(
             "the SASL session of {principal:?} expired without re-authentication"
@@ -262,7 +262,7 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
     };
 
     let principal = Principal::user(&authenticated.user).with_token(authenticated.by_token);
-    let counters = &mut context.metrics.counters.authentications;
+    let counters = &mut context.metrics.authentications;
     match sasl.established.replace(mechanism) {
         None => counters.successful += 1,
         Some(_) if principal == previous => counters.successful_reauthentications += 1,
@@ -361,7 +361,7 @@ fn report_failure(context: &mut Context<'_>, cause: &str) {
         return;
     };
     sasl.is_failure_reported = true;
-    let counters = &mut context.metrics.counters.authentications;
+    let counters = &mut context.metrics.authentications;
     let (counter, stage) = match sasl.established {
         None => (&mut counters.failed, "authentication"),
         Some(_) => (&mut counters.failed_reauthentications, "re-authentication"),

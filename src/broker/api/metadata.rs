@@ -60,6 +60,11 @@ pub(super) fn begin(
         with_topic_operations: request.include_topic_authorized_operations,
         uncreatable: SortedSet::new(),
     };
+    // Producers allow topic creation and admin clients do not, so this client is about to connect to a leader.
+    if request.allow_auto_topic_creation && names_existing_topic(context, &asked) {
+        let usage = &mut context.session.activity.usage;
+        usage.lookups.record(context.now, 1);
+    }
     if context.config.auto_create_topics && request.allow_auto_topic_creation {
         let missing = missing_topics(context, &mut asked);
         if !missing.is_empty() {
@@ -94,6 +99,13 @@ fn refuse_ids(head: &Head, request: &MetadataRequest<'_>) -> Progress {
         topics: topics.collect(),
         ..Default::default()
     })
+}
+
+fn names_existing_topic(context: &Context<'_>, asked: &Asked) -> bool {
+    let topics = asked.topics.iter().flatten();
+    topics
+        .filter_map(|(_, name)| context.image.topic(name.as_deref()?))
+        .any(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
 }
 
 /// Names without a topic that may become one.

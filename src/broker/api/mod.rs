@@ -6,6 +6,7 @@
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod affinity;
 mod alter_client_quotas;
 mod alter_configs;
@@ -33,6 +34,7 @@ mod describe_client_quotas;
 mod describe_cluster;
 mod describe_configs;
 mod describe_delegation_token;
+mod describe_diagnostics;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
@@ -70,6 +72,7 @@ mod pending;
 mod produce;
 mod quorum;
 mod recovery;
+mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -83,6 +86,7 @@ mod txn_calls;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod voters;
 mod write_txn_markers;
 
 pub use fetch::Fetch;
@@ -252,6 +256,7 @@ fn begin_for_controllers(
     context.session.is_follower = true;
     let api = match progress {
         Progress::Disconnect(_) => None,
+        _ if head.key == <crate::wire::QuorumRequest<'_> as Body<'_>>::KEY => None,
         _ => Some((context.session.counted_as(head.key), head.version)),
     };
     (api, progress)
@@ -326,6 +331,9 @@ impl Api {
         if self.forwarding != table::Forwarding::Never {
             attribution::attribute_changes(context, head);
         }
+        if context.is_for_voter() {
+            voters::route_to_voter(context);
+        }
         progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
     }
 }
@@ -368,7 +376,7 @@ impl Head {
 
     /// The same for the answers that are given all the time: their bytes lie in the shard's pieces.
     fn reply_from<'a, B: Body<'a>>(&self, pool: &mut Pool, body: &B) -> Progress {
-        match self.encode_from(pool, body) {
+        match self.encode_from(pool, 0, body) {
             Ok(frame) => Progress::Reply(Reply {
                 refusal: frame.refusal,
                 ..Reply::from(frame.bytes.freeze())
@@ -377,8 +385,15 @@ impl Head {
         }
     }
 
-    fn encode_from<'a, B: Body<'a>>(&self, pool: &mut Pool, body: &B) -> Result<Frame, String> {
-        let memory = pool.lend_for_read(limits::REPLY_BYTES_USUAL);
+    /// Encodes into the pool's memory, with room for `extra_bytes` more than usual.
+    fn encode_from<'a, B: Body<'a>>(
+        &self,
+        pool: &mut Pool,
+        extra_bytes: usize,
+        body: &B,
+    ) -> Result<Frame, String> {
+        let memory =
+            pool.lend_for_read((limits::REPLY_BYTES_USUAL + extra_bytes).min(limits::PIECE_BYTES));
         let room = memory.capacity();
         let encoded = encode_response_into(memory, self.version, self.correlation_id, body);
         match self.checked(encoded) {
@@ -422,6 +437,11 @@ impl Context<'_> {
     /// Whether the connection came in by a controller's listener.
     fn is_for_controllers(&self) -> bool {
         self.session.listener >= self.config.listeners.len()
+    }
+
+    /// Whether it came in by the controller listener of a node in a quorum of several.
+    fn is_for_voter(&self) -> bool {
+        self.is_for_controllers() && self.config.voter.is_some()
     }
 
     /// Whether a client calls itself as it did before, and has no quota: then nothing has to be noted or

@@ -6,7 +6,7 @@
 
 use super::forwarded::OriginalClient;
 use super::table::{self, Forwarding};
-use super::{Context, Event, Head, Pending, Progress};
+use super::{Context, Event, Head, Pending, Progress, voters};
 use crate::controller::Registration;
 use crate::io::Pieces;
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
@@ -14,30 +14,26 @@ use crate::net::{Part, Reply};
 use crate::security::Requester;
 use crate::shard::{
     AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
-    SnapshotPart,
+    QuorumAsk, SnapshotPart,
 };
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
     DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode, FetchEpochEndOffset,
     FetchLeader, FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotPartitionResponse, FetchSnapshotRequest,
-    FetchSnapshotResponse, FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records,
-    RequestHeader,
+    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotNodeEndpoint,
+    FetchSnapshotPartitionResponse, FetchSnapshotRequest, FetchSnapshotResponse,
+    FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records, RequestHeader,
 };
 use bytes::BytesMut;
 
 /// The kind of endpoints that controllers have (KIP-919).
-const CONTROLLER_ENDPOINTS: i8 = 2;
+pub(super) const CONTROLLER_ENDPOINTS: i8 = 2;
 
 /// A broker's question that waits for the controller.
 pub enum FromBroker {
     /// For a decision.
     Decision(Head),
-    /// For more of the metadata log.
-    Log(Head),
-    /// For a part of a snapshot, from that byte on.
-    Snapshot(Head, LogPosition, usize),
     /// For the answer to a request that was handed on.
     Envelope(Head, Box<OriginalClient>, Box<Pending>),
 }
@@ -87,13 +83,6 @@ impl FromBroker {
                     }
                 }
             }
-            (FromBroker::Log(head), Event::Answer(Answer::MetadataLog(answer))) => {
-                log_answered(context, &head, &answer)
-            }
-            (
-                FromBroker::Snapshot(head, id, position),
-                Event::Answer(Answer::MetadataSnapshot(part)),
-            ) => snapshot_answered(context, &head, id, position, part.as_ref()),
             (_, Event::Answer(answer)) => unreachable!("nobody asked for {answer:?}"),
             (waiting, Event::Moved | Event::Timeout) => wait(waiting),
         }
@@ -124,8 +113,6 @@ pub(super) fn fetch(
             ..Default::default()
         }));
     };
-    let epoch = context.identity.controller_epoch;
-    let known = LeaderEpoch(asked.current_leader_epoch);
     // The field's default stands for a high watermark that is not given.
     let names_committed =
         request.cluster_id.is_some() && (1..i64::MAX).contains(&asked.high_watermark);
@@ -134,15 +121,6 @@ pub(super) fn fetch(
         directory: asked.replica_directory_id,
         committed: names_committed.then_some(Offset(asked.high_watermark)),
     };
-    // Records of a later epoch show that this log is outdated, which its owner has to learn.
-    let is_ahead = names_committed && asked.last_fetched_epoch > epoch.0;
-    if known != epoch && !is_ahead {
-        let error = match known < epoch {
-            true => ErrorCode::FENCED_LEADER_EPOCH,
-            false => ErrorCode::UNKNOWN_LEADER_EPOCH,
-        };
-        return Ok(routine(lead_elsewhere(context, head, error)));
-    }
     let wait_us = u64::from(request.max_wait_ms.max(0).unsigned_abs()) * 1000;
     let ask = LogAsk {
         after: LogPosition {
@@ -151,55 +129,137 @@ pub(super) fn fetch(
         },
         until_us: context.now.monotonic_us + wait_us,
     };
-    let ask = if reader.id.0 >= 0 {
-        Ask::ObserveMetadataLog(ask, Box::new(reader))
-    } else {
-        Ask::MetadataLog(ask)
-    };
-    context.asks.asks.push((Context::CONTROLLER, ask));
-    Ok(wait(FromBroker::Log(*head)))
+    // Records of a later epoch show that this log is outdated, which its owner has to learn.
+    let committed_epoch = names_committed.then_some(ask.after.epoch);
+    let (head, known) = (*head, LeaderEpoch(asked.current_leader_epoch));
+    Ok(with_leader(
+        context,
+        committed_epoch,
+        move |context, leader| {
+            if !leader.is_local {
+                return routine(lead_elsewhere(
+                    &head,
+                    &leader,
+                    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                ));
+            }
+            if known != leader.epoch && committed_epoch.is_none_or(|epoch| epoch <= leader.epoch) {
+                let error = if known < leader.epoch {
+                    ErrorCode::FENCED_LEADER_EPOCH
+                } else {
+                    ErrorCode::UNKNOWN_LEADER_EPOCH
+                };
+                return routine(lead_elsewhere(&head, &leader, error));
+            }
+            let reader = (reader.id.0 >= 0).then_some(reader);
+            let ask = match reader {
+                _ if context.is_for_voter() => {
+                    Ask::Quorum(Box::new(QuorumAsk::Log(leader.epoch, ask, reader)))
+                }
+                Some(reader) => Ask::ObserveMetadataLog(ask, Box::new(reader)),
+                None => Ask::MetadataLog(ask),
+            };
+            context.asks.asks.push((Context::CONTROLLER, ask));
+            Progress::Wait(Pending::boxed(move |_, answer| match answer {
+                Answer::MetadataLog(answer) => log_answered(&leader, &head, &answer),
+                _ => routine(lead_elsewhere(
+                    &head,
+                    &Leader::unknown(leader.epoch),
+                    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                )),
+            }))
+        },
+    ))
+}
+
+/// The active controller, as this node knows it.
+pub(super) struct Leader {
+    pub(super) epoch: LeaderEpoch,
+    /// With its host and port for the listener that the request came in by.
+    pub(super) node: Option<(NodeId, String, u16)>,
+    /// Whether this node is the leader and serves.
+    pub(super) is_local: bool,
+}
+
+impl Leader {
+    fn unknown(epoch: LeaderEpoch) -> Leader {
+        Leader {
+            epoch,
+            node: None,
+            is_local: false,
+        }
+    }
+
+    /// A broker of Apache Kafka that learns of a leader without its endpoint halts.
+    fn endpoints(&self) -> Vec<FetchNodeEndpoint<'_>> {
+        let endpoints = self.node.iter().map(|(id, host, port)| FetchNodeEndpoint {
+            node_id: id.0,
+            host: host.as_str().into(),
+            port: (*port).into(),
+            rack: None,
+        });
+        endpoints.collect()
+    }
+
+    /// Kafka's brokers take a response without it for one of an earlier epoch.
+    fn to_wire(&self) -> FetchLeader {
+        FetchLeader {
+            leader_id: self.node.as_ref().map_or(-1, |(id, ..)| id.0),
+            leader_epoch: self.epoch.0,
+        }
+    }
+}
+
+/// Continues a request once the leader is known. The sender has committed a batch of that epoch.
+fn with_leader(
+    context: &mut Context<'_>,
+    committed_epoch: Option<LeaderEpoch>,
+    then: impl FnOnce(&mut Context<'_>, Leader) -> Progress + Send + 'static,
+) -> Progress {
+    if context.is_for_voter() {
+        return voters::with_view(context, committed_epoch, |context, view| {
+            let leader = voters::leader(context, &view);
+            then(context, leader)
+        });
+    }
+    let identity = context.identity;
+    let own = &identity.advertised[context.session.listener];
+    let node = Some((identity.node, own.host.clone(), own.port));
+    then(
+        context,
+        Leader {
+            epoch: identity.controller_epoch,
+            node,
+            is_local: true,
+        },
+    )
 }
 
 /// Whether a request names another cluster. As in Kafka, it need not name any.
-fn is_foreign(context: &Context<'_>, cluster_id: Option<&str>) -> bool {
+pub(super) fn is_foreign(context: &Context<'_>, cluster_id: Option<&str>) -> bool {
     cluster_id.is_some_and(|id| *id != *context.identity.cluster_id)
 }
 
 /// Keeps an error out of the log that is a normal step of the protocol: by it a broker learns the leader's epoch.
-fn routine(mut progress: Progress) -> Progress {
+pub(super) fn routine(mut progress: Progress) -> Progress {
     if let Progress::Reply(reply) = &mut progress {
         reply.refusal = None;
     }
     progress
 }
 
-/// Tells the sender who leads the quorum: this node.
-fn lead_elsewhere(context: &Context<'_>, head: &Head, error: ErrorCode) -> Progress {
-    let identity = context.identity;
-    let own = &identity.advertised[context.session.listener];
+/// Tells the sender who leads the quorum.
+fn lead_elsewhere(head: &Head, leader: &Leader, error: ErrorCode) -> Progress {
     head.reply(&FetchResponse {
         responses: metadata_topic(FetchPartitionResponse {
             error_code: error,
             high_watermark: -1,
-            current_leader: leader(context),
+            current_leader: leader.to_wire(),
             ..Default::default()
         }),
-        node_endpoints: vec![FetchNodeEndpoint {
-            node_id: identity.node.0,
-            host: own.host.as_str().into(),
-            port: own.port.into(),
-            rack: None,
-        }],
+        node_endpoints: leader.endpoints(),
         ..Default::default()
     })
-}
-
-/// This node. Kafka's brokers take an answer without it for one of an earlier epoch.
-fn leader(context: &Context<'_>) -> FetchLeader {
-    FetchLeader {
-        leader_id: context.identity.node.0,
-        leader_epoch: context.identity.controller_epoch.0,
-    }
 }
 
 fn metadata_topic(partition: FetchPartitionResponse<'_>) -> Few<FetchTopicResponse<'_>> {
@@ -210,18 +270,18 @@ fn metadata_topic(partition: FetchPartitionResponse<'_>) -> Few<FetchTopicRespon
     }])
 }
 
-fn log_answered(context: &Context<'_>, head: &Head, answer: &LogAnswer) -> Progress {
+fn log_answered(leader: &Leader, head: &Head, answer: &LogAnswer) -> Progress {
     let partition = match answer {
         LogAnswer::Batches(bytes, committed) => FetchPartitionResponse {
             high_watermark: committed.0,
-            current_leader: leader(context),
+            current_leader: leader.to_wire(),
             log_start_offset: 0,
             records: Records::Bytes(bytes[..].into()),
             ..Default::default()
         },
         LogAnswer::Diverging(shared) => FetchPartitionResponse {
             high_watermark: -1,
-            current_leader: leader(context),
+            current_leader: leader.to_wire(),
             log_start_offset: 0,
             diverging_epoch: FetchEpochEndOffset {
                 epoch: shared.epoch.0,
@@ -231,7 +291,7 @@ fn log_answered(context: &Context<'_>, head: &Head, answer: &LogAnswer) -> Progr
         },
         LogAnswer::Snapshot(id) => FetchPartitionResponse {
             high_watermark: id.end.0,
-            current_leader: leader(context),
+            current_leader: leader.to_wire(),
             log_start_offset: 0,
             snapshot_id: snapshot_id(*id),
             ..Default::default()
@@ -239,6 +299,7 @@ fn log_answered(context: &Context<'_>, head: &Head, answer: &LogAnswer) -> Progr
     };
     head.reply(&FetchResponse {
         responses: metadata_topic(partition),
+        node_endpoints: leader.endpoints(),
         ..Default::default()
     })
 }
@@ -274,13 +335,28 @@ pub(super) fn fetch_snapshot(
         epoch: LeaderEpoch(asked.snapshot_id.epoch),
     };
     let position = usize::try_from(asked.position).unwrap_or(usize::MAX);
-    let ask = Ask::MetadataSnapshot(id, position);
-    context.asks.asks.push((Context::CONTROLLER, ask));
-    Ok(wait(FromBroker::Snapshot(*head, id, position)))
+    let head = *head;
+    Ok(with_leader(context, None, move |context, leader| {
+        if !leader.is_local {
+            return routine(snapshot_answered(&leader, &head, id, position, None));
+        }
+        let ask = if context.is_for_voter() {
+            Ask::Quorum(Box::new(QuorumAsk::Snapshot(id, position)))
+        } else {
+            Ask::MetadataSnapshot(id, position)
+        };
+        context.asks.asks.push((Context::CONTROLLER, ask));
+        Progress::Wait(Pending::boxed(move |_, answer| {
+            let Answer::MetadataSnapshot(part) = answer else {
+                unreachable!("nobody asked for {answer:?}")
+            };
+            snapshot_answered(&leader, &head, id, position, part.as_ref())
+        }))
+    }))
 }
 
 fn snapshot_answered(
-    context: &Context<'_>,
+    leader: &Leader,
     head: &Head,
     id: LogPosition,
     position: usize,
@@ -289,7 +365,7 @@ fn snapshot_answered(
     let FetchLeader {
         leader_id,
         leader_epoch,
-    } = leader(context);
+    } = leader.to_wire();
     let mut partition = FetchSnapshotPartitionResponse {
         snapshot_id: snapshot_id(id),
         current_leader: FetchSnapshotLeader {
@@ -304,13 +380,21 @@ fn snapshot_answered(
             partition.position = position as i64;
             partition.unaligned_records = Records::Bytes(part.bytes[..].into());
         }
-        None => partition.error_code = ErrorCode::SNAPSHOT_NOT_FOUND,
+        None if leader.is_local => partition.error_code = ErrorCode::SNAPSHOT_NOT_FOUND,
+        None => partition.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
     }
+    let endpoints = leader.node.iter().filter(|_| head.version >= 1);
+    let endpoints = endpoints.map(|(id, host, port)| FetchSnapshotNodeEndpoint {
+        node_id: id.0,
+        host: host.as_str().into(),
+        port: *port,
+    });
     head.reply(&FetchSnapshotResponse {
         topics: vec![FetchSnapshotTopicResponse {
             name: METADATA_TOPIC_NAME.into(),
             partitions: vec![partition],
         }],
+        node_endpoints: endpoints.collect(),
         ..Default::default()
     })
 }
@@ -329,6 +413,13 @@ pub(super) fn describe_cluster(
             error_message: Some("this listener serves controllers' endpoints only".into()),
             ..Default::default()
         }));
+    }
+    if context.is_for_voter() {
+        return Ok(voters::describe_cluster(
+            context,
+            head,
+            request.include_cluster_authorized_operations,
+        ));
     }
     let identity = context.identity;
     let own = &identity.advertised[context.session.listener];
@@ -394,6 +485,20 @@ fn seal(head: &Head, client: Box<OriginalClient>, progress: Progress) -> Progres
     let reply = match progress {
         Progress::Wait(pending) => {
             return wait(FromBroker::Envelope(*head, client, Box::new(pending)));
+        }
+        // The forwarding broker then asks the active controller.
+        Progress::Reply(reply)
+            if reply.refusal.as_ref().is_some_and(|refusal| {
+                matches!(
+                    refusal.code,
+                    ErrorCode::NOT_CONTROLLER | ErrorCode::NOT_LEADER_OR_FOLLOWER
+                )
+            }) =>
+        {
+            return routine(head.reply(&EnvelopeResponse {
+                error_code: ErrorCode::NOT_CONTROLLER,
+                ..Default::default()
+            }));
         }
         Progress::Reply(reply) => reply,
         // One client's malformed request must not close the connection that all clients of its broker share.

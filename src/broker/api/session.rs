@@ -5,7 +5,7 @@ use super::authorize::Caller;
 use super::fetch::FetchSession;
 use super::login::Login;
 use super::throttle::QuotaCache;
-use crate::metrics::FETCH_OF_FOLLOWER;
+use crate::metrics::{Activity, FETCH_OF_FOLLOWER};
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
 use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, ShardId};
@@ -63,6 +63,7 @@ pub struct Session {
     pub(super) login: Login,
     pub(super) quotas: QuotaCache,
     pub(crate) affinity: Affinity,
+    pub(crate) activity: Activity,
 }
 
 impl Session {
@@ -81,6 +82,7 @@ impl Session {
             replicas_used_up: UsedUp::default(),
             quotas: QuotaCache::default(),
             affinity: Affinity::default(),
+            activity: Activity::default(),
             login: Login::NOT_REQUIRED,
             caller: Caller::new(Principal::anonymous()),
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::security::Operation::{self, *};
 use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use crate::wire::RecoveryStateRequest;
+use crate::wire::{DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -198,6 +198,10 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         Access::Cluster(DescribeConfigs, denied::list_config_resources)),
     Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, "describe_topic_partitions", (0, 0), describe_topic_partitions::begin,
         Access::Resources(&[(Describe, Topic)])),
+    Api::new(ApiKey::ADD_RAFT_VOTER, "add_raft_voter", (0, 1), add_raft_voter::begin,
+        Access::Cluster(Alter, denied::add_raft_voter)).forwarded(),
+    Api::new(ApiKey::REMOVE_RAFT_VOTER, "remove_raft_voter", (0, 0), remove_raft_voter::begin,
+        Access::Cluster(Alter, denied::remove_raft_voter)).forwarded(),
     // -- controller listeners only
     Api::of_controller(ApiKey::FETCH, (17, 18), quorum::fetch,
         Access::Cluster(ClusterAction, denied::fetch)),
@@ -218,7 +222,11 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::of_controller(ApiKey::ASSIGN_REPLICAS_TO_DIRS, (0, 0), quorum::decide,
         Access::Cluster(ClusterAction, denied::assign_replicas_to_dirs)),
     // -- Millstream's own
+    Api::of_controller(QuorumRequest::KEY, (0, 0), voters::exchange,
+        Access::Cluster(ClusterAction, denied::quorum)),
     Api::recovery(Access::Cluster(ClusterAction, denied::recovery_state)),
+    Api::new(DescribeDiagnosticsRequest::KEY, "describe_diagnostics", (0, 0), describe_diagnostics::begin,
+        Access::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
 ];
 
 /// The APIs that a broker listener advertises, by key.
@@ -241,11 +249,11 @@ pub(super) fn find(context: &Context<'_>, key: ApiKey) -> Option<&'static Api> {
         .find(|api| api.key == key && api.is_served(on_controller))
 }
 
-/// The APIs of a controller listener, by key.
+/// The APIs that a controller listener advertises, by key.
 pub(super) fn of_controllers() -> Vec<&'static Api> {
     let mut apis: Vec<_> = APIS_OF_ALL_LISTENERS
         .iter()
-        .filter(|api| api.is_served(true))
+        .filter(|api| api.is_served(true) && api.key != QuorumRequest::KEY)
         .collect();
     apis.sort_by_key(|api| api.key);
     apis
@@ -299,6 +307,11 @@ impl Api {
 
     const fn parsed_from(mut self, version: i16) -> Api {
         self.parsed_from = version;
+        self
+    }
+
+    const fn unadvertised(mut self) -> Api {
+        self.listeners = Listeners::BrokerUnadvertised;
         self
     }
 

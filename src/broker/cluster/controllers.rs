@@ -388,6 +388,9 @@ impl Controllers {
         let Some(membership) = &mut self.membership else {
             return;
         };
+        if response.error_code == ErrorCode::NOT_CONTROLLER {
+            return membership.failed(now, AGAIN_US);
+        }
         let cause = || describe(response.error_code);
         match membership.registered(now, response) {
             Ok(()) if membership.epoch() >= 0 => {
@@ -406,8 +409,11 @@ impl Controllers {
             return;
         };
         let error = response.error_code;
+        if error == ErrorCode::NOT_CONTROLLER {
+            return membership.failed(now, AGAIN_US);
+        }
         let is_new = std::mem::replace(&mut self.heartbeat_error, error) != error;
-        if is_new && !matches!(error, ErrorCode::NONE | ErrorCode::NOT_CONTROLLER) {
+        if is_new && error != ErrorCode::NONE {
             tracing::warn!(
                 "the controller refuses this broker's heartbeats: {}",
                 describe(error)

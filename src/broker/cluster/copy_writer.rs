@@ -20,6 +20,7 @@ const RETRY_US: u64 = 2_000_000;
 pub(super) struct CopyWriter {
     directory: PathBuf,
     segment_bytes_max: u64,
+    is_written: bool,
     /// The newest state that the broker may act on.
     released: State,
     /// Unknown at the start and after a failure, when the files may end with a torn or unsynced write.
@@ -64,6 +65,7 @@ impl CopyWriter {
         CopyWriter {
             directory: stored.directory.clone(),
             segment_bytes_max: stored.segment_bytes_max,
+            is_written: stored.is_written,
             released: stored.state.clone(),
             segment: None,
             phase: Phase::Idle,
@@ -91,6 +93,12 @@ impl CopyWriter {
         now: Now,
         observer: &mut Observer,
     ) -> Option<MetadataWrite> {
+        if !self.is_written {
+            if observer.take_unsaved().is_some() {
+                self.released = observer.state().clone();
+            }
+            return None;
+        }
         let now_us = now.monotonic_us;
         let (is_ready, holds_back) = match &mut self.phase {
             Phase::Idle => (true, true),

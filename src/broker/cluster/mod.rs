@@ -4,6 +4,7 @@
 //! shard 0    controllers   the metadata log -> images for every shard; registration and heartbeats;
 //!                          what only a controller may decide
 //! each one   followers     its partitions that other brokers lead: fetched, cut, marked
+//! shard 0    voters        of a voter: Raft messages and statuses for the other controllers
 //! shard 0    watch         of a controller: whether the processes of the other brokers live
 //! ```
 //!
@@ -28,6 +29,7 @@ mod peers;
 mod quorum_link;
 mod stored_metadata;
 mod unsupported;
+mod voters;
 mod watch;
 
 pub use controllers::Controllers;
@@ -35,6 +37,7 @@ pub use in_sync::Proposal;
 pub use membership::Phase;
 pub use peers::PeerContext;
 pub use stored_metadata::StoredMetadata;
+pub(crate) use voters::check_voter_apis;
 
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
@@ -50,6 +53,7 @@ use link::Link;
 use membership::Membership;
 use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
+use voters::Voters;
 use watch::Watch;
 
 /// The node that leads the metadata quorum.
@@ -104,6 +108,10 @@ enum Question {
     LogEnd(PartitionId, Offset),
     /// WriteTxnMarkers or AddPartitionsToTxn.
     Leader,
+    /// ApiVersions, which tells a controller of Apache Kafka from one of Millstream.
+    VoterVersions,
+    /// A status, perhaps with Raft messages.
+    VoterStatus,
 }
 
 /// A run of a broker that is about to join a cluster.
@@ -127,6 +135,8 @@ pub struct Cluster {
     leader_requests: LeaderRequests,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
+    /// On shard 0 of a voter.
+    voters: Voters,
 }
 
 impl Cluster {
@@ -139,6 +149,7 @@ impl Cluster {
             followers: Followers::new(config.node_id, replication),
             leader_requests: LeaderRequests::default(),
             watch: Watch::default(),
+            voters: Voters::default(),
         }
     }
 
@@ -191,7 +202,7 @@ impl Cluster {
             joining.cluster_id,
             joining.previous_epoch,
             replication.heartbeat_interval_ms,
-            replication.registration_timeout_ms,
+            config.registration_timeout_ms(),
             context.now,
         );
         let installer = Installer::new(config, Image::new(), Offset(-1));
@@ -277,7 +288,11 @@ impl Cluster {
         let controllers = controllers.and_then(|it| it.poll_timeout());
         let followers = self.followers.poll_timeout(&self.peers);
         let peers = self.peers.poll_timeout().into_iter();
-        peers.chain(controllers).chain(followers).min()
+        peers
+            .chain(controllers)
+            .chain(followers)
+            .chain(self.voters.poll_timeout())
+            .min()
     }
 
     /// Does what has become due.
@@ -407,7 +422,10 @@ impl Cluster {
     fn go_on(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
         while let Some(news) = self.peers.next_news(context) {
             match news {
-                News::Connected(peer) => self.watch.connected(peer),
+                News::Connected(peer) => {
+                    self.watch.connected(peer, shard);
+                    self.voters.connected(peer, &mut self.peers, context);
+                }
                 News::Answer {
                     peer,
                     question,
@@ -419,6 +437,7 @@ impl Cluster {
                 }
                 News::Lost(peer, questions) => {
                     self.watch.lost(peer, &self.peers, shard);
+                    self.voters.lost(peer, shard, &self.peers, context);
                     self.leader_requests
                         .on_disconnect(peer, shard, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
@@ -429,6 +448,7 @@ impl Cluster {
             }
         }
         let peers = &mut self.peers;
+        self.voters.drive(shard, peers, context);
         if let Some(controllers) = &mut self.controllers {
             controllers.drive(shard, peers, context);
         }
@@ -454,6 +474,11 @@ impl Cluster {
                 return self
                     .leader_requests
                     .on_response(peer, &frame, shard, context);
+            }
+            Question::VoterVersions | Question::VoterStatus => {
+                return self
+                    .voters
+                    .on_response(peer, &question, &frame, shard, peers, context);
             }
             Question::Records => followers.fetched(peer, &mut frame, shard, peers, context),
             Question::LogStart(id, epoch) => {

@@ -99,7 +99,7 @@ struct Peer {
     correlation: i32,
     pause_us: u64,
     settings: CallerSettings,
-    /// Its addresses whose failure is in the broker's log, and that have not been reached since.
+    /// Its addresses whose failure is in the broker's log, and that have not responded since.
     complained_of: Vec<Address>,
     /// Nothing is asked of it.
     is_watched: bool,
@@ -270,6 +270,21 @@ impl Peers {
     /// Hangs up and calls again after a pause: its questions are lost.
     pub(super) fn call_again(&mut self, id: PeerId, context: &mut PeerContext<'_>) {
         self.fail(id, "it was hung up", context);
+    }
+
+    /// Ends the pause of every peer that refused its last connection, because a node has just started.
+    pub(super) fn retry_refused(&mut self) {
+        for peer in self.peers.values_mut().filter(|peer| peer.refuses) {
+            peer.pause_us = PAUSE_US_MIN;
+            if let Stage::Pausing { until_us } = &mut peer.stage {
+                *until_us = 0;
+            }
+        }
+    }
+
+    /// How many requests to a peer have no response yet.
+    pub(super) fn in_flight(&self, id: PeerId) -> usize {
+        self.peers.get(&id).map_or(0, |peer| peer.asked.len())
     }
 
     fn fail(&mut self, id: PeerId, why: &str, context: &mut PeerContext<'_>) {
@@ -586,6 +601,7 @@ impl Peers {
                 },
             ) => {
                 peer.resolved.confirm();
+                peer.complained_of.retain(|it| *it != peer.address);
                 let question = peer.asked.pop_front().expect("answers follow questions");
                 self.news.push_back(News::Answer {
                     peer: id,
@@ -616,7 +632,6 @@ impl Peers {
     fn on_ready(&mut self, id: PeerId, caller: u64) {
         let peer = self.peers.get_mut(&id).expect("a peer is there");
         peer.pause_us = PAUSE_US_MIN;
-        peer.complained_of.retain(|it| *it != peer.address);
         peer.resolved.on_connect();
         if peer.is_watched {
             peer.resolved.confirm();

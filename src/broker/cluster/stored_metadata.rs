@@ -19,6 +19,8 @@ pub struct StoredMetadata {
     pub(super) directory: PathBuf,
     /// The size at which a snapshot replaces the segment.
     pub(super) segment_bytes_max: u64,
+    /// False on a voter, whose log is in that directory.
+    pub(super) is_written: bool,
     pub(super) state: State,
     pub(super) last_batch: Option<LastBatch>,
 }
@@ -51,6 +53,7 @@ impl StoredMetadata {
         StoredMetadata {
             directory: config.metadata_log_dir.join(metadata::DIRECTORY),
             segment_bytes_max: config.metadata_bytes_between_snapshots,
+            is_written: config.voter.is_none(),
             state: State::new(),
             last_batch: None,
         }

@@ -52,9 +52,10 @@ impl Watch {
     }
 
     /// A connection stands.
-    pub(super) fn connected(&mut self, peer: PeerId) {
-        if let Some(watched) = self.0.values_mut().find(|it| it.peer == peer) {
+    pub(super) fn connected(&mut self, peer: PeerId, shard: &mut Shard) {
+        if let Some((id, watched)) = self.0.iter_mut().find(|(_, it)| it.peer == peer) {
             watched.was_reached = true;
+            shard.process_reached(*id);
         }
     }
 

@@ -8,7 +8,7 @@ use super::load::{ConfigError, Machine, Note, Settings};
 use super::property::list_elements;
 use super::providers::Outside;
 use super::quarantine::QuarantineConfig;
-use super::quorum::Controllers;
+use super::quorum::{Controllers, VoterConfig};
 use super::replication::Replication;
 use super::security::{self, ListenerSpec};
 use super::topic::TopicConfig;
@@ -40,6 +40,8 @@ pub struct BrokerConfig {
     pub advertised_controller_listeners: Vec<Listener>,
     /// Who decides about this broker.
     pub controllers: Controllers,
+    /// On a controller in a quorum of several.
+    pub(crate) voter: Option<VoterConfig>,
     /// How it keeps up with them and with other brokers.
     pub replication: Replication,
 
@@ -280,8 +282,12 @@ impl BrokerConfig {
         notes: &mut Vec<Note>,
     ) -> Result<BrokerConfig, ConfigError> {
         let node_id = node_id(&settings)?;
-        let listeners = listeners::resolve(&settings, machine, notes)?;
-        let controllers = Controllers::new(&settings, node_id, &listeners.controller)?;
+        let listeners = listeners::resolve(&settings, node_id, machine, notes)?;
+        let voter = VoterConfig::new(&settings, node_id, &listeners)?;
+        let controllers = match &voter {
+            Some(voter) => Controllers::Others(voter.servers.clone()),
+            None => Controllers::new(&settings, node_id, &listeners.controller)?,
+        };
         // No other broker can find the controller here.
         let is_alone = controllers == Controllers::Own && listeners.controller.is_empty();
         let log_dirs = log_dirs(&settings, notes)?;
@@ -297,6 +303,7 @@ impl BrokerConfig {
             controller_listeners: listeners.controller,
             advertised_controller_listeners: listeners.advertised_controller,
             controllers,
+            voter,
             replication: Replication::new(&settings),
 
             socket_request_bytes_max: settings.number("socket.request.max.bytes"),

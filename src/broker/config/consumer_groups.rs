@@ -39,16 +39,20 @@ impl ConsumerGroups {
             is_served: protocols.contains(&"consumer"),
             heartbeat_interval_ms: bounded(settings, "heartbeat.interval.ms")?,
             session_timeout_ms: session(settings)?,
-            assignment_interval_ms: settings
-                .explicit("group.consumer.assignment.interval.ms")
-                .and_then(|ms| ms.parse().ok())
-                .unwrap_or(0),
+            assignment_interval_ms: assignment_interval_ms(|name| settings.explicit(name)),
             size_max: settings.number("group.consumer.max.size"),
             assignors: assignors(settings)?,
             migration_policy: policy.unwrap_or("").to_ascii_lowercase(),
             regex_refresh_interval_ms: settings.number("group.consumer.regex.refresh.interval.ms"),
         })
     }
+}
+
+/// `explicit` looks up a value that was set: Kafka's default does not apply.
+pub(super) fn assignment_interval_ms<'a>(explicit: impl FnOnce(&str) -> Option<&'a str>) -> i32 {
+    explicit("group.consumer.assignment.interval.ms")
+        .and_then(|ms| ms.parse().ok())
+        .unwrap_or(0)
 }
 
 fn session(settings: &Settings) -> Result<i32, ConfigError> {

@@ -8,6 +8,7 @@ use super::broker::{
     BrokerConfig, CORDONED_LOG_DIRS, RetentionClock, cordoned_log_dirs, parse_per_ip_overrides,
 };
 use super::cleaner::CleanerConfig;
+use super::consumer_groups::assignment_interval_ms;
 use super::leftovers::take;
 use super::property::{Property, Scope, Update, list_elements};
 use super::topic::TopicConfig;
@@ -88,9 +89,8 @@ impl BrokerConfig {
         }
         config.recovery_threads_per_dir = config.number("num.recovery.threads.per.data.dir");
         config.producer_id_expiration_ms = config.number("producer.id.expiration.ms");
-        let interval = config.explicit("group.consumer.assignment.interval.ms");
         config.consumer_groups.assignment_interval_ms =
-            interval.and_then(|ms| ms.parse().ok()).unwrap_or(0);
+            assignment_interval_ms(|name| config.explicit(name));
         config.cleaner = CleanerConfig::new(|name| config.value(name));
         config.replication.sent_rate_max = config.throttle(OF_LEADER);
         config.replication.fetched_rate_max = config.throttle(OF_FOLLOWER);

@@ -4,6 +4,7 @@ use super::load::{ConfigError, Machine, Note, Settings};
 use super::property::list_elements;
 use super::quorum::{has_role, own_address};
 use crate::sorted::SortedMap;
+use crate::types::NodeId;
 use millstream_auth::SecurityProtocol;
 use std::fmt;
 use std::net::IpAddr;
@@ -53,6 +54,7 @@ pub(super) struct Listeners {
 /// Resolves the listeners as Kafka does.
 pub(super) fn resolve(
     settings: &Settings,
+    node: NodeId,
     machine: &Machine,
     notes: &mut Vec<Note>,
 ) -> Result<Listeners, ConfigError> {
@@ -82,7 +84,7 @@ pub(super) fn resolve(
     }
     let protocols = protocols(settings, &opened)?;
     let advertised_controller =
-        advertised_controller(settings, machine, &controller_names, &controller)?;
+        advertised_controller(settings, node, machine, &controller_names, &controller)?;
     if is_controller_only {
         return Ok(Listeners {
             opened,
@@ -170,6 +172,7 @@ pub(super) fn resolve(
 /// in the quorum settings, else to the machine's name.
 fn advertised_controller(
     settings: &Settings,
+    node: NodeId,
     machine: &Machine,
     names: &[String],
     controller: &[Listener],
@@ -178,7 +181,7 @@ fn advertised_controller(
         Some(_) => parse(settings, "advertised.listeners")?,
         None => Vec::new(),
     };
-    let in_quorum = own_address(settings)?.filter(|address| !is_wildcard(&address.host));
+    let in_quorum = own_address(settings, node)?.filter(|address| !is_wildcard(&address.host));
     let advertise = |listener: &Listener| {
         let explicit = named.iter().find(|other| other.name == listener.name);
         let mut advertised = explicit.unwrap_or(listener).clone();

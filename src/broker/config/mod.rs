@@ -57,6 +57,7 @@ pub use providers::Outside;
 pub use quarantine::QuarantineConfig;
 pub use quorum::Controllers;
 pub(crate) use quorum::IGNORE_UNSUPPORTED;
+pub(crate) use quorum::VoterConfig;
 pub use replication::Replication;
 pub(crate) use sasl::TokenConfig;
 pub use security::{ListenerRole, ListenerSpec};

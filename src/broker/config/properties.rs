@@ -20,7 +20,7 @@ const SHARE: &str = "share groups are not served yet";
 const TWO_PHASE: &str = "two-phase commit (KIP-939) is not served";
 const RESERVED: &str = "disk space is preallocated according to the write rate of each partition";
 const REPLICATION: &str = "this part of replication is not served yet";
-const QUORUM: &str = "a controller of this release is the only voter of its metadata quorum";
+const QUORUM: &str = "Millstream's voters replicate by Raft, whose timing follows from controller.quorum.election.timeout.ms";
 const CLEANERS: &str = "each shard compacts one log at a time, off its own thread";
 pub(super) const SECURITY: &str = "this security feature is not supported";
 const TIERED: &str = "there is no tiered storage";
@@ -69,9 +69,9 @@ const MAIN: &[Property] = &[
     string("broker.rack")
         .doc("The rack or zone of this broker, reported to clients."),
     list("controller.quorum.voters").default("").high()
-        .doc("The voters of the metadata quorum as id@host:port. A Millstream controller accepts only itself."),
+        .doc("The voters of the metadata quorum as id@host:port."),
     list("controller.quorum.bootstrap.servers").default("").high()
-        .doc("Where a broker finds the controllers of its cluster, as host:port."),
+        .doc("Where a node finds the controllers of its cluster, as host:port."),
     list("controller.listener.names").default("").high()
         .doc("The names of the controller listeners. A controller opens them; a broker connects with the first."),
     // -- listeners
@@ -283,7 +283,7 @@ const MAIN: &[Property] = &[
         .doc("How long metadata segments and snapshots are kept."),
     int("metadata.max.idle.interval.ms").default("500").at_least(0).low().not_needed(QUORUM)
         .doc("How often an idle controller writes a no-op record."),
-    int("controller.quorum.election.timeout.ms").default("1000").at_least(0).high().not_needed(QUORUM)
+    int("controller.quorum.election.timeout.ms").default("1000").at_least(0).high()
         .doc("How long a voter waits for a leader before it starts an election."),
     int("controller.quorum.election.backoff.max.ms").default("1000").at_least(0).high().not_needed(QUORUM)
         .doc("The maximum backoff between elections."),
@@ -295,7 +295,7 @@ const MAIN: &[Property] = &[
         .doc("How long the controller accumulates records before it appends them."),
     int("controller.quorum.retry.backoff.ms").default("20").at_least(0).low().not_needed(QUORUM)
         .doc("The backoff before a request between voters is retried."),
-    boolean("controller.quorum.auto.join.enable").default("false").low().not_needed(QUORUM)
+    boolean("controller.quorum.auto.join.enable").default("false").low()
         .doc("Whether a controller joins the voters by itself."),
     int("broker.heartbeat.interval.ms").default("2000")
         .doc("How often a broker sends a heartbeat to the controller."),

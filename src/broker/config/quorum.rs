@@ -1,13 +1,16 @@
 //! A node's part in its cluster: `process.roles`, and which controllers decide about it.
 
 use super::broker::{Address, BrokerConfig};
-use super::listeners::Listener;
+use super::listeners::{Listener, Listeners};
 use super::load::{ConfigError, Settings};
 use super::property::list_elements;
 use crate::types::NodeId;
 
 /// The property that lets a node serve in a cluster although it lacks features that the cluster uses.
 pub(crate) const IGNORE_UNSUPPORTED: &str = "millstream.ignore.unsupported";
+
+/// Heartbeats take a tenth of the election timeout.
+const ELECTION_TIMEOUT_MS_MIN: u64 = 100;
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
@@ -18,8 +21,80 @@ const SERVERS: &str = "controller.quorum.bootstrap.servers";
 pub enum Controllers {
     /// This node is the only controller.
     Own,
-    /// Other nodes. At least one of them is found at these addresses.
+    /// Other nodes, or a quorum of several that this node belongs to. At least one of them is found at these addresses.
     Others(Vec<Address>),
+}
+
+/// The settings of a controller whose quorum settings name several nodes. Its broker, if it has one, treats the quorum
+/// as [`Controllers::Others`].
+#[derive(Clone, Debug)]
+pub struct VoterConfig {
+    /// `controller.quorum.voters`.
+    pub(crate) static_voters: Vec<(NodeId, Address)>,
+    /// Their addresses, and `controller.quorum.bootstrap.servers`.
+    pub(crate) servers: Vec<Address>,
+    /// The first of `controller.listener.names`, by which voters reach each other.
+    pub(crate) listener: String,
+    pub(crate) election_timeout_ms: u64,
+    pub(crate) auto_join: bool,
+    pub(crate) bytes_between_snapshots: u64,
+    pub(crate) snapshot_interval_ms: u64,
+}
+
+impl VoterConfig {
+    pub(super) fn new(
+        settings: &Settings,
+        node: NodeId,
+        listeners: &Listeners,
+    ) -> Result<Option<VoterConfig>, ConfigError> {
+        let (static_voters, mut servers) = (voters(settings)?, servers(settings)?);
+        if !has_role(settings, "controller") || (static_voters.len() < 2 && servers.len() < 2) {
+            return Ok(None);
+        }
+        if !static_voters.is_empty() && static_voters.iter().all(|(id, _)| *id != node) {
+            return Err(settings.refuse(
+                VOTERS,
+                format!("does not name this controller, node {node}"),
+            ));
+        }
+        for (index, (id, address)) in static_voters.iter().enumerate() {
+            if static_voters[..index]
+                .iter()
+                .any(|(other, at)| other == id || at == address)
+            {
+                return Err(settings.refuse(
+                    VOTERS,
+                    format!("{id}@{address} repeats the id or the address of another voter"),
+                ));
+            }
+            if !servers.contains(address) {
+                servers.push(address.clone());
+            }
+        }
+        let name = listeners.controller_names.first();
+        let Some(listener) = listeners
+            .controller
+            .iter()
+            .find(|listener| Some(&listener.name) == name)
+        else {
+            return Err(settings.refuse(
+                "listeners",
+                "a voter needs a listener that is the first of controller.listener.names, such as CONTROLLER://:9093",
+            ));
+        };
+        Ok(Some(VoterConfig {
+            static_voters,
+            servers,
+            listener: listener.name.clone(),
+            election_timeout_ms: settings
+                .number::<u64>("controller.quorum.election.timeout.ms")
+                .max(ELECTION_TIMEOUT_MS_MIN),
+            auto_join: settings.flag("controller.quorum.auto.join.enable"),
+            bytes_between_snapshots: settings
+                .number("metadata.log.max.record.bytes.between.snapshots"),
+            snapshot_interval_ms: settings.number("metadata.log.max.snapshot.interval.ms"),
+        }))
+    }
 }
 
 impl Controllers {
@@ -55,6 +130,19 @@ impl BrokerConfig {
         !self.listeners.is_empty()
     }
 
+    /// Whether `process.roles` includes `controller`.
+    pub(crate) fn is_controller(&self) -> bool {
+        self.controllers == Controllers::Own || self.voter.is_some()
+    }
+
+    /// How long a broker tries to register. A voter waits for its quorum without a limit, unless one is set.
+    pub(crate) fn registration_timeout_ms(&self) -> u64 {
+        if self.voter.is_some() && !self.is_set("initial.broker.registration.timeout.ms") {
+            return u64::MAX / 4000;
+        }
+        self.replication.registration_timeout_ms
+    }
+
     /// Whether `millstream.ignore.unsupported` names the feature.
     pub(crate) fn ignores_unsupported(&self, feature: &str) -> bool {
         list_elements(self.value(IGNORE_UNSUPPORTED).unwrap_or("")).contains(&feature)
@@ -82,10 +170,16 @@ pub(super) fn has_role(settings: &Settings, role: &str) -> bool {
     list_elements(settings.get(ROLES).unwrap_or("")).contains(&role)
 }
 
-/// The address of a controller according to its own quorum settings, which may name no other node.
-pub(super) fn own_address(settings: &Settings) -> Result<Option<Address>, ConfigError> {
-    let voters = voters(settings)?.into_iter().map(|(_, address)| address);
-    Ok(voters.chain(servers(settings)?).next())
+/// The address of a controller according to its own quorum settings. Several bootstrap servers do not tell.
+pub(super) fn own_address(
+    settings: &Settings,
+    node: NodeId,
+) -> Result<Option<Address>, ConfigError> {
+    let own = voters(settings)?.into_iter().find(|(id, _)| *id == node);
+    let servers = servers(settings)?;
+    Ok(own
+        .map(|(_, address)| address)
+        .or_else(|| servers.first().filter(|_| servers.len() == 1).cloned()))
 }
 
 /// A broker without a controller of its own finds the others at `controller.quorum.bootstrap.servers`, or
@@ -123,8 +217,7 @@ fn others(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<Control
 
 /// Refuses settings that name another controller to a broker that is its own.
 fn alone(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<(), ConfigError> {
-    const ALONE: &str = "a cluster has only one controller in this release: \
-                         set process.roles=broker to join others";
+    const ALONE: &str = "name all controllers, this one included, or set process.roles=broker to join without a vote";
     for (id, address) in voters(settings)? {
         if id != node {
             let why = format!("{id}@{address} is another node than {node}: {ALONE}");
@@ -134,7 +227,7 @@ fn alone(settings: &Settings, node: NodeId, own: &[Listener]) -> Result<(), Conf
     let servers = servers(settings)?;
     for server in &servers {
         let is_own = own.is_empty() || own.iter().any(|own| own.port == server.port);
-        if servers.len() > 1 || !is_own {
+        if !is_own {
             let names: Vec<String> = servers.iter().map(Address::to_string).collect();
             let why = format!("{} names another node: {ALONE}", names.join(","));
             return Err(settings.refuse(SERVERS, why));

@@ -286,9 +286,10 @@ impl BrokerConfig {
         &self.listener_specs
     }
 
-    /// The first listener with this role.
+    /// The listener with this role by which this node connects to others, else the first.
     pub(crate) fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
-        self.listener_specs.iter().find(|spec| spec.role == role)
+        let specs = self.listener_specs.iter().filter(|spec| spec.role == role);
+        specs.min_by_key(|spec| spec.usage == TlsUse::Server)
     }
 
     /// The value of `listener.name.LISTENER.NAME`.

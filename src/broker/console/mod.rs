@@ -2,15 +2,13 @@
 //! /groups` for `millstream groups`, `GET /retention` for `millstream topics retention`, `GET /histograms`
 //! for readers of HdrHistogram's logs. It only reads.
 //!
-//! Threads of its own, off the shards, answer HTTP/1.1: one accepts, each connection has one for the
-//! moment that its answer takes. That is what two paths without state need; an HTTP framework with its
-//! runtime would have brought sixty crates and a scheduler into a process whose threads are counted.
+//! The package `src/console` serves these pages over HTTP, off the shards, through [`Node`].
 //!
 //! A question goes to the shards through [`Watched::ask`], which the server provides, and what they say
 //! is kept: a shard that does not answer in time is told of as it was, so that no counter goes back, and
 //! marked as silent.
 //!
-//! - `http`: requests in, answers out
+//! - `node`: what the HTTP listener needs from the node
 //! - `cluster`: metadata, and the leaders on other brokers
 //! - `groups`: how far groups are behind
 //! - `retention`: when old segments go, when the disk is full
@@ -20,35 +18,27 @@
 //! - `window`: what came within the last minute, which quantiles are of
 //!
 //! Beyond what the design lets it know it knows `group`: pages of how far groups have come are that room's.
-//!
-//! Where the port is in use the broker serves without it, says so, and tries again.
 
 mod cluster;
 mod groups;
 pub mod histograms;
-mod http;
+mod node;
 mod prometheus;
 mod retention;
 pub mod stats;
 mod window;
 
 pub(crate) use cluster::Cluster;
-pub(crate) use http::Protection;
+pub use node::{Node, Page, Protection};
 pub use retention::LogDirRoom;
 
-use crate::config::Address;
 use crate::group::{Bookmark, StandingPage};
-use crate::metrics::Report;
+use crate::metrics::{Report, Supplement};
+use crate::sorted::SortedMap;
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use cluster::ClusterView;
 use std::fmt;
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-
-/// How long after a port was found in use it is tried again.
-const AGAIN: Duration = Duration::from_secs(5);
 
 /// How a shard is asked how far groups have come.
 pub type AskStandings = dyn Fn(ShardId, Option<Bookmark>) -> Option<StandingPage> + Send + Sync;
@@ -113,84 +103,12 @@ struct Console {
 #[derive(Default)]
 struct Memory {
     said: Vec<Option<Said>>,
+    supplements: SortedMap<ShardId, Supplement>,
     window: window::Window,
 }
 
-/// Begins to answer there. A port in use is tried again until it is free.
-pub fn start(address: &Address, watched: Watched) {
-    start_with(address, watched, None, Protection::default());
-}
-
-/// Like [`start`]. With `cluster`, metrics also cover partitions that other brokers lead.
-pub(crate) fn start_with(
-    address: &Address,
-    watched: Watched,
-    cluster: Option<Box<dyn Cluster>>,
-    protection: Protection,
-) {
-    let console = Arc::new(Console {
-        begun_us: (watched.clock)(),
-        watched,
-        cluster,
-        memory: Mutex::default(),
-        times: Mutex::default(),
-    });
-    match listen(address) {
-        Ok(listener) => answer_there(listener, console, protection),
-        Err(error) => {
-            tracing::warn!(
-                "no metrics at {address}: {error}; the broker serves without them and tries again \
-                 (millstream.metrics.listener says where; empty turns them off)"
-            );
-            let address = address.clone();
-            run("metrics", move || {
-                let listener = loop {
-                    std::thread::sleep(AGAIN);
-                    if let Ok(listener) = listen(&address) {
-                        break listener;
-                    }
-                };
-                answer_there(listener, console, protection);
-            });
-        }
-    }
-}
-
-fn listen(address: &Address) -> io::Result<TcpListener> {
-    if address.host.is_empty() {
-        // Of both families, or of IPv4 alone where the machine has no IPv6.
-        return match TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port)) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port))
-            }
-            result => result,
-        };
-    }
-    let mut found = (address.host.as_str(), address.port).to_socket_addrs()?;
-    let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    TcpListener::bind(found.next().ok_or_else(none)?)
-}
-
-fn answer_there(listener: TcpListener, console: Arc<Console>, protection: Protection) {
-    if let Ok(bound) = listener.local_addr() {
-        tracing::info!("metrics at {}://{bound}/metrics", protection.scheme());
-    }
-    let clock = console.watched.clock;
-    let answer = move |path: &str| console.answer(path);
-    run("metrics", move || {
-        http::serve(&listener, clock, Arc::new(answer), &protection);
-    });
-}
-
-fn run(name: &str, work: impl FnOnce() + Send + 'static) {
-    let spawned = std::thread::Builder::new().name(name.into()).spawn(work);
-    if let Err(error) = spawned {
-        tracing::warn!("no metrics: {error}");
-    }
-}
-
 impl Console {
-    fn answer(&self, path: &str) -> Option<http::Answer> {
+    fn answer(&self, path: &str) -> Option<Page> {
         match path {
             "/metrics" => {
                 let (said, recent) = self.look();
@@ -198,6 +116,7 @@ impl Console {
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
                 let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
+                body += &prometheus::supplement::text(&self.supplements(&said));
                 if said.iter().all(|shard| shard.answers)
                     && let Some(report) = self
                         .cluster
@@ -206,21 +125,21 @@ impl Console {
                 {
                     body += &prometheus::transactions::text(&report, (self.watched.wall)());
                 }
-                Some(http::Answer {
+                Some(Page {
                     kind: "text/plain; version=0.0.4; charset=utf-8",
                     body,
                 })
             }
             "/stats" => {
                 let (said, _) = self.look();
-                Some(http::Answer {
+                Some(Page {
                     kind: "application/json",
                     body: stats::document(&self.watched, &said).to_string(),
                 })
             }
             "/groups" => {
                 let (said, _) = self.look();
-                Some(http::Answer {
+                Some(Page {
                     kind: "application/json",
                     body: self
                         .lags(&said, self.cluster_view().as_ref())
@@ -230,19 +149,19 @@ impl Console {
             }
             "/retention" => {
                 let (said, _) = self.look();
-                Some(http::Answer {
+                Some(Page {
                     kind: "application/json",
                     body: retention::document(&self.watched, &said).to_string(),
                 })
             }
             "/histograms" => {
                 let (said, _) = self.look();
-                Some(http::Answer {
+                Some(Page {
                     kind: "text/plain; charset=utf-8",
                     body: stats::histogram_log(&self.watched, &said, self.begun_us),
                 })
             }
-            "/" => Some(http::Answer {
+            "/" => Some(Page {
                 kind: "text/plain; charset=utf-8",
                 body: format!(
                     "Millstream {}, node {} of cluster {}\n\
@@ -269,6 +188,18 @@ impl Console {
     fn lags(&self, said: &[Said], view: Option<&ClusterView<'_>>) -> groups::Lags {
         let mut times = self.times.lock().expect("nobody panics with it");
         groups::gather(&self.watched, said, view, &mut times)
+    }
+
+    /// Each shard's latest supplement. A silent shard is not waited for a second time.
+    fn supplements(&self, said: &[Said]) -> SortedMap<ShardId, Supplement> {
+        let responsive = said.iter().filter(|said| said.answers);
+        let fresh: Vec<_> = responsive
+            .map(|said| said.report.shard)
+            .filter_map(|shard| Some((shard, self.cluster.as_ref()?.supplement(shard)?)))
+            .collect();
+        let mut memory = self.memory.lock().expect("nobody panics with it");
+        memory.supplements.extend(fresh);
+        memory.supplements.clone()
     }
 
     /// Asks the shards, and remembers.

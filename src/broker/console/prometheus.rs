@@ -21,6 +21,7 @@
 //! Names in `millstream_` are ours: the stages of each shard as real Prometheus histograms, and what its
 //! connections have moved. `process_` is what Prometheus' client libraries tell of a process.
 
+pub(super) mod supplement;
 pub(super) mod transactions;
 
 use super::groups::{Lags, PartitionLag};
@@ -28,8 +29,8 @@ use super::window::Recent;
 use super::{Said, Watched, retention};
 use crate::metadata::{Image, NO_LEADER};
 use crate::metrics::{
-    Class, ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, MemberReport,
-    QuarantineReport, Replicated, Report, Row, Snapshot, Traffic, Unsynced,
+    Class, ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, MemberReport, Replicated,
+    Report, Row, Snapshot, Traffic, Unsynced,
 };
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::InSyncChanges;
@@ -68,7 +69,6 @@ pub(super) fn text(
     throttled(&mut text, recent);
     let cluster = reports.iter().find_map(|report| report.cluster);
     if let Some(of_member) = reports.iter().find_map(|report| report.member) {
-        quarantine(&mut text, &of_member.quarantine);
         member(&mut text, &of_member, cluster.is_some());
     }
     if let Some(cluster) = cluster {
@@ -317,7 +317,7 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }
     }
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 10] = [
+    let counters: [(&str, &str, Of); 6] = [
         ("connection_creation", "Connections accepted.", |it| {
             it.counters.connections_opened
         }),
@@ -332,24 +332,6 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
         }),
         ("request", "Requests received.", |it| it.counters.frames),
         ("response", "Responses sent.", |it| it.counters.replies),
-        (
-            "successful_authentication",
-            "Successful logins.",
-            |report| report.counters.authentications.successful,
-        ),
-        ("failed_authentication", "Failed logins.", |report| {
-            report.counters.authentications.failed
-        }),
-        (
-            "successful_reauthentication",
-            "Renewed SASL sessions.",
-            |report| report.counters.authentications.successful_reauthentications,
-        ),
-        (
-            "failed_reauthentication",
-            "Failed renewals of SASL sessions.",
-            |report| report.counters.authentications.failed_reauthentications,
-        ),
     ];
     for (name, help, of) in counters {
         let name = format!("{PREFIX}{name}_total");
@@ -359,14 +341,6 @@ fn connections(text: &mut Text, watched: &Watched, reports: &[&Report], recent: 
             text.sample(&name, &[("networkProcessor", &shard)], of(report));
         }
     }
-    let expired = reports
-        .iter()
-        .map(|report| report.counters.authentications.expired);
-    text.gauge(
-        "kafka_network_socketserver_expiredconnectionskilledcount",
-        "Connections closed because their SASL session had expired.",
-        expired.sum::<u64>(),
-    );
     if let Some(busy) = recent.busy {
         let help = "The share of their time that shards sleep or look for work.";
         for name in [
@@ -552,21 +526,11 @@ fn controller(text: &mut Text, watched: &Watched, cluster: &ClusterReport, repor
             "Partitions not led by their first replica.",
             cluster.partitions_elsewhere,
         ),
-        (
-            "metadataerrorcount",
-            "Failed writes of the metadata log and its snapshots.",
-            cluster.metadata_errors as usize,
-        ),
     ];
     for (name, help, value) in gauges {
         let name = format!("kafka_controller_kafkacontroller_{name}");
         text.gauge(&name, help, value);
     }
-    text.counter(
-        "kafka_controller_controllerstats_uncleanleaderelections_total",
-        "Leaders elected that were not in sync.",
-        cluster.unclean_elections,
-    );
     const STATE: &str = "kafka_server_raft_metrics_current_state";
     let help = "Its part in the quorum of the metadata log.";
     text.family(STATE, "gauge", help);
@@ -737,19 +701,6 @@ fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
             text.sample(KEPT, &labels, 1);
         }
     }
-    let uncleanable = || logs().filter(|log| log.is_uncleanable);
-    text.gauge(
-        "millstream_uncleanable_partitions",
-        "Partitions whose compaction has failed or has had to skip a batch.",
-        uncleanable().count(),
-    );
-    const UNCLEANABLE: &str = "millstream_partition_uncleanable";
-    text.family(UNCLEANABLE, "gauge", "1 for each uncleanable partition.");
-    for log in uncleanable() {
-        let partition = log.partition.to_string();
-        let labels = [("topic", &*log.topic), ("partition", &partition)];
-        text.sample(UNCLEANABLE, &labels, 1);
-    }
     const SIZE: &str = "millstream_retention_expected_bytes";
     let help =
         "The largest size that a topic comes to on this broker; none where it grows without end.";
@@ -781,37 +732,6 @@ fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
         "Old segments that were deleted.",
         reports().map(|report| report.segments_deleted).sum::<u64>(),
     );
-}
-
-fn quarantine(text: &mut Text, report: &QuarantineReport) {
-    text.gauge(
-        "millstream_quarantine_entries",
-        "Logs and truncated parts of logs in quarantine.",
-        report.entries,
-    );
-    text.gauge(
-        "millstream_quarantine_bytes",
-        "Bytes of records in quarantine.",
-        report.bytes,
-    );
-    text.gauge(
-        "millstream_quarantine_permanent_bytes",
-        "Bytes of records in -stray directories that never expire.",
-        report.permanent_bytes,
-    );
-    const EVICTIONS: &str = "millstream_quarantine_evictions_total";
-    text.family(
-        EVICTIONS,
-        "counter",
-        "Quarantine entries that a limit deleted.",
-    );
-    for (limit, count) in [
-        ("age", report.evicted_by_age),
-        ("size", report.evicted_by_size),
-        ("disk", report.evicted_by_disk),
-    ] {
-        text.sample(EVICTIONS, &[("limit", limit)], count);
-    }
 }
 
 // -- kafka_exporter's
@@ -991,7 +911,7 @@ fn shards(text: &mut Text, said: &[Said]) {
         said.report.counters.worked_us as f64 / 1e6
     });
     type Of = fn(&Report) -> u64;
-    let counters: [(&str, &str, Of); 10] = [
+    let counters: [(&str, &str, Of); 7] = [
         ("receives", "Receives that brought something.", |it| {
             it.counters.receives
         }),
@@ -1024,21 +944,6 @@ fn shards(text: &mut Text, said: &[Said]) {
             "requests_parked",
             "Requests that waited for queued.max.request.bytes.",
             |it| it.counters.frames_parked,
-        ),
-        (
-            "shard_messages",
-            "Messages sent to other shards.",
-            |report| report.counters.shard_messages,
-        ),
-        (
-            "shard_batches",
-            "Batches of messages sent to other shards.",
-            |report| report.counters.shard_batches,
-        ),
-        (
-            "connections_migrated",
-            "Connections taken over from other shards.",
-            |report| report.counters.connections_migrated,
         ),
     ];
     for (name, help, of) in counters {

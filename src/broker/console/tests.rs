@@ -107,7 +107,6 @@ pub(super) fn report(shard: u16) -> Report {
             },
             segments: 1,
             is_offline: false,
-            is_uncleanable: false,
             replicas: 1,
             insync_replicas: 1,
             insync_replicas_min: 1,
@@ -130,15 +129,12 @@ pub(super) fn report(shard: u16) -> Report {
         member: (shard == 0).then_some(MemberReport {
             state: 3,
             log_dirs_offline: 0,
-            quarantine: Default::default(),
         }),
         cluster: (shard == 0).then_some(ClusterReport {
             brokers_active: 1,
             brokers_fenced: 0,
             partitions_offline: 0,
             partitions_elsewhere: 0,
-            unclean_elections: 2,
-            metadata_errors: 3,
             topics: 1,
             partitions: 2,
             epoch: LeaderEpoch(7),
@@ -148,11 +144,23 @@ pub(super) fn report(shard: u16) -> Report {
 }
 
 fn console(watched: Watched) -> Console {
+    let supplement = Supplement {
+        uncleanable: vec![("orders".into(), 1)],
+        quarantine: Some(Default::default()),
+        controller: Some(crate::metrics::ControllerCounters {
+            unclean_elections: 2,
+            metadata_errors: 3,
+        }),
+        ..Supplement::default()
+    };
     Console {
         begun_us: 0,
         watched,
         cluster: None,
-        memory: Mutex::default(),
+        memory: Mutex::new(Memory {
+            supplements: [(ShardId(1), supplement)].into_iter().collect(),
+            ..Memory::default()
+        }),
         times: Mutex::default(),
     }
 }

@@ -100,7 +100,7 @@ impl Cluster<'_> {
 
     /// Forgets a broker that will not come back. Others lead what it led, where they can.
     pub fn unregister(&self, sessions: &mut Sessions, id: NodeId) -> Answer<()> {
-        let decision = crate::metadata::unregister_broker(self.image, self.rules.node, id);
+        let decision = crate::metadata::unregister_broker(self.image, sessions.own, id);
         if decision.outcome.is_ok() {
             sessions.end(id);
         }
@@ -137,7 +137,7 @@ impl Cluster<'_> {
                 format!("Broker ID {} is negative", broker.id),
             ));
         }
-        let is_duplicate = if broker.id == self.rules.node {
+        let is_duplicate = if broker.id == sessions.own {
             sessions.own_incarnation != Some(broker.incarnation)
         } else {
             self.image.broker(broker.id).is_some_and(|known| {

@@ -15,8 +15,9 @@ pub struct Sessions {
     /// When [`Sessions::look`] is next due.
     look_us: u64,
     brokers: SortedMap<NodeId, Session>,
-    /// The controller's node. The session of its broker never expires: they are one process.
-    own: NodeId,
+    /// The controller's node. The session of its broker never expires: they are one process. In a quorum of several
+    /// voters it is no node, because there every broker sends heartbeats over a connection.
+    pub(super) own: NodeId,
     /// The incarnation of that broker, the only one that may register with this id.
     pub(super) own_incarnation: Option<Uuid>,
 }

@@ -3,6 +3,7 @@
 use super::call::Reply;
 use super::config::GroupConfig;
 use super::coordinator::{Record, Step};
+use super::history::History;
 use super::timers::{GroupNumber, MemberNumber, Numbers, Timer, Timers};
 use crate::batch::HEADER_BYTES;
 use crate::limits::GROUP_RECORD_OVERHEAD_BYTES;
@@ -96,6 +97,7 @@ pub(in crate::group) struct GroupContext<'a> {
     pub(in crate::group) group: GroupNumber,
     pub(in crate::group) timers: &'a mut Timers,
     pub(in crate::group) numbers: &'a mut Numbers,
+    pub(in crate::group) history: &'a mut History,
     pub(in crate::group) draft: &'a mut Draft,
 }
 

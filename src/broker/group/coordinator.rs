@@ -5,6 +5,7 @@ use super::classic::{Classic, NewMember, Waiting, distinct};
 use super::config::GroupConfig;
 use super::consumer::{ConsumerEntry, TopicHashes};
 use super::context::{Draft, GroupContext};
+use super::history::History;
 use super::kind::{Group, Kind};
 use super::maintenance::Maintenance;
 use super::offsets::Offsets;
@@ -82,6 +83,7 @@ pub struct Coordinator {
     pub(in crate::group) timers: Timers,
     pub(in crate::group) numbers: Numbers,
     pub(in crate::group) maintenance: Maintenance,
+    pub(in crate::group) history: History,
     pub(in crate::group) hashes: TopicHashes,
     pub(in crate::group) pending: PendingOffsets,
     pub(crate) unreplicated: Unreplicated,
@@ -99,6 +101,7 @@ impl Coordinator {
             timers: Timers::default(),
             numbers: Numbers::default(),
             maintenance: Maintenance::default(),
+            history: History::default(),
             hashes: TopicHashes::default(),
             pending: PendingOffsets::default(),
             unreplicated: Unreplicated::default(),
@@ -125,7 +128,7 @@ impl Coordinator {
         if let Entry::Consumer { group, entry } = &entry {
             self.check_entry(group, entry)?;
         }
-        self.pending.supersede(&entry);
+        self.pending.apply_tombstone(&entry);
         self.take_in(entry);
         Ok(())
     }
@@ -601,6 +604,7 @@ impl Coordinator {
             group: number,
             timers: &mut self.timers,
             numbers: &mut self.numbers,
+            history: &mut self.history,
             draft,
         };
         match &mut group.kind {
@@ -625,7 +629,7 @@ impl Coordinator {
             {
                 self.record_undo(group, topic, *partition);
             }
-            self.pending.supersede(&entry);
+            self.pending.apply_tombstone(&entry);
             self.take_in(entry);
         }
     }

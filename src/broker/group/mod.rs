@@ -30,6 +30,7 @@
 //! | `transactions` | TxnOffsetCommit, and offsets that wait for their marker |
 //! | `admin` | describe, list, delete |
 //! | `standing` | everything committed, and who consumes it, for the console |
+//! | `history` | the last rebalances and their causes |
 //! | `maintenance` | expiry, deleted topics, what takes more than one batch |
 //! | `records` | the log's format |
 //! | `context`, `timers` | what a group works with during one call |
@@ -81,6 +82,7 @@ mod config;
 mod consumer;
 mod context;
 mod coordinator;
+mod history;
 mod kind;
 mod maintenance;
 mod offsets;

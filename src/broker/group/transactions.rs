@@ -1,8 +1,8 @@
 //! Offsets that were committed in transactions whose marker is not in the log yet (KIP-447).
 //!
 //! They take effect with a commit marker. Until then OffsetFetch with `require_stable` reports
-//! UNSTABLE_OFFSET_COMMIT, and the partition's offset does not expire. The later record in the log wins, whenever a
-//! transaction ends.
+//! UNSTABLE_OFFSET_COMMIT, even after a later commit, and the partition's offset does not expire. The later record in
+//! the log wins, whenever a transaction ends.
 
 use super::call::{self, TxnCommit};
 use super::context::Draft;
@@ -29,7 +29,7 @@ struct PendingOffset {
 pub(super) struct PendingOffsets {
     /// In log order, and never an empty list.
     by_partition: SortedMap<Key, Vec<PendingOffset>>,
-    /// What each producer has written, including superseded offsets.
+    /// What each producer has written, including deleted offsets.
     by_producer: SortedMap<ProducerId, SortedSet<Key>>,
 }
 
@@ -57,14 +57,14 @@ impl PendingOffsets {
             .map(|(_, topic, partition)| (topic.as_str(), *partition))
     }
 
-    /// Drops the offsets that a record outside of any transaction replaces.
-    pub(super) fn supersede(&mut self, entry: &Entry) {
+    /// Drops a partition's pending offsets if the record is its tombstone.
+    pub(super) fn apply_tombstone(&mut self, entry: &Entry) {
         if !self.by_partition.is_empty()
             && let Entry::Offset {
                 group,
                 topic,
                 partition,
-                ..
+                committed: None,
             } = entry
         {
             self.by_partition
@@ -72,21 +72,12 @@ impl PendingOffsets {
         }
     }
 
-    /// Removes a producer's offset. A commit also removes the earlier offsets of other producers.
-    fn remove(
-        &mut self,
-        key: &Key,
-        producer: ProducerId,
-        is_commit: bool,
-    ) -> Option<PendingOffset> {
+    fn remove(&mut self, key: &Key, producer: ProducerId) -> Option<PendingOffset> {
         let pending = self.by_partition.get_mut(key)?;
         let position = pending
             .iter()
             .position(|offset| offset.producer == producer)?;
         let removed = pending.remove(position);
-        if is_commit {
-            pending.drain(..position);
-        }
         if pending.is_empty() {
             self.by_partition.remove(key);
         }
@@ -161,14 +152,16 @@ impl Coordinator {
             .remove(&producer)
             .unwrap_or_default()
         {
-            let Some(offset) = self
-                .pending
-                .remove(&key, producer, is_commit)
-                .filter(|_| is_commit)
-            else {
+            let Some(offset) = self.pending.remove(&key, producer).filter(|_| is_commit) else {
                 continue;
             };
             let (group, topic, partition) = key;
+            let current = self
+                .get(&group)
+                .and_then(|group| group.offsets.stamp(&topic, partition));
+            if current > Some(offset.stamp) {
+                continue;
+            }
             self.record_undo(&group, &topic, partition);
             let number = self.find_or_make(&group);
             let offsets = &mut self.group_mut(number).offsets;

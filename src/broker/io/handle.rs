@@ -1,8 +1,8 @@
 //! Handles of files and sockets, counted: the last holder closes.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
 
 /// Closes what a handle stands for. `sys` hands file descriptors of files to a thread off the shards
 /// (the last close of an unlinked segment frees its pages for tens of milliseconds) and closes
@@ -77,6 +77,22 @@ handle! {
 handle! {
     /// A connected or listening socket.
     Socket
+}
+
+/// Recognizes the clones of a [`File`] without keeping it open. Unlike a descriptor, it is never reused.
+#[derive(Debug)]
+pub(super) struct FileIdentity(Weak<Handle>);
+
+impl File {
+    pub(super) fn identity(&self) -> FileIdentity {
+        FileIdentity(Arc::downgrade(&self.0))
+    }
+}
+
+impl FileIdentity {
+    pub(super) fn is_of(&self, file: &File) -> bool {
+        std::ptr::eq(self.0.as_ptr(), Arc::as_ptr(&file.0))
+    }
 }
 
 /// A pipe, both ends of it: where bytes of a file wait for room in a socket without being copied.

@@ -11,6 +11,7 @@
 //! - Sends, receives, writes and reads may be short. The submitter goes on from there.
 
 mod address;
+mod appended;
 mod disk;
 mod handle;
 mod handshake;
@@ -19,6 +20,7 @@ mod pieces;
 mod semaphore;
 
 pub use address::literal_address;
+pub(crate) use appended::AppendedBytes;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
 pub use handle::{Closer, File, Pipe, Socket};
 pub use handshake::HandshakeStep;

@@ -51,7 +51,15 @@ impl Pieces {
     }
 
     /// Adds all parts of `other` at the end.
+    #[inline]
     pub fn append(&mut self, other: Pieces) {
+        match self.is_empty() {
+            true => *self = other,
+            false => self.append_parts(other),
+        }
+    }
+
+    fn append_parts(&mut self, other: Pieces) {
         other.first.into_iter().for_each(|part| self.push(part));
         if let Some(rest) = other.rest {
             rest.into_iter().for_each(|part| self.push(part));
@@ -212,7 +220,16 @@ impl Pieces {
     /// Overwrites the bytes from `position` on.
     ///
     /// Panics if they are not all there.
+    #[inline]
     pub fn patch_at(&mut self, position: usize, bytes: &[u8]) {
+        let range = position..position + bytes.len();
+        match self.first.as_mut().and_then(|first| first.get_mut(range)) {
+            Some(target) => target.copy_from_slice(bytes),
+            None => self.patch_parts(position, bytes),
+        }
+    }
+
+    fn patch_parts(&mut self, position: usize, bytes: &[u8]) {
         assert!(
             position + bytes.len() <= self.length,
             "patch_at past the end"

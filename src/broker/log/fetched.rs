@@ -1,7 +1,7 @@
 //! What a follower appends: batches as its leader has them, offsets and all. The leader has judged them; here they
 //! only have to be what they say they are, and to follow what is there.
 
-use super::machine::{Log, Staged, StagedBatch};
+use super::machine::{Log, ProducerAhead, Staged, StagedBatch};
 use super::producers::Marker;
 use super::scan::CONTROL_BYTES_MAX;
 use super::segment::Tail;
@@ -126,7 +126,7 @@ impl Log {
             size,
             time,
             marker,
-            is_judged: false,
+            producer: ProducerAhead::Untracked,
             segment: self.ahead.base,
             position: added.position,
             now,

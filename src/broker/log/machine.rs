@@ -15,6 +15,7 @@ use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -73,11 +74,33 @@ pub(super) struct StagedBatch {
     pub(super) time: Timestamp,
     /// How it ends its producer's transaction.
     pub(super) marker: Option<Marker>,
-    /// It counts in `Log::producers_ahead`.
-    pub(super) is_judged: bool,
+    pub(super) producer: ProducerAhead,
     pub(super) segment: Offset,
     pub(super) position: u64,
     pub(super) now: Timestamp,
+}
+
+/// How a staged batch bears on the state against which its producer's next batch is checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ProducerAhead {
+    /// It has no producer, or a leader has checked it.
+    Untracked,
+    /// It is the oldest staged batch, and its producer's only one. Most complete before another follows, so the state
+    /// is computed on demand.
+    Deferred,
+    /// It counts in `Log::producers_ahead`.
+    Counted,
+}
+
+impl StagedBatch {
+    /// Its producer's state after it.
+    fn producer_after(&self, known: Option<&Producer>) -> Producer {
+        let header = &self.header;
+        match self.marker {
+            None => Producer::after(known, header, header.base_offset, self.time, self.now),
+            Some(marker) => Producer::after_marker(known, header, marker, self.now),
+        }
+    }
 }
 
 /// One partition's log. See the module's page for the order of calls.
@@ -121,6 +144,10 @@ pub struct Log {
     pub(super) keeps_tombstones: bool,
     /// The disk was too full for the derived files when the log was loaded.
     lacks_derived_files: bool,
+    /// Loading it may have added an entry to the quarantine.
+    pub(crate) has_quarantined: bool,
+    /// The high watermark follows [`Log::replica_end`] by itself.
+    is_sole_replica: bool,
 }
 
 /// Where a batch is to be written.
@@ -265,6 +292,8 @@ impl Log {
             last_read: 0,
             keeps_tombstones: false,
             lacks_derived_files: false,
+            has_quarantined: false,
+            is_sole_replica: false,
         };
         log.settle(log_start, log.high, log_end);
         log
@@ -442,19 +471,24 @@ impl Log {
         let added = self
             .ahead
             .add(&self.config, size, last_offset, max_timestamp);
-        if header.has_producer() {
-            self.producer_ahead(&header, marker, now);
-        }
+        let producer = match header.has_producer() {
+            false => ProducerAhead::Untracked,
+            true if self.staged.is_empty() => ProducerAhead::Deferred,
+            true => ProducerAhead::Counted,
+        };
         self.staged.push_back(StagedBatch {
             header,
             size,
             time: max_timestamp,
             marker,
-            is_judged: header.has_producer(),
+            producer,
             segment: self.ahead.base,
             position: added.position,
             now,
         });
+        if producer == ProducerAhead::Counted {
+            self.count_newest();
+        }
         if planted(Mutation::HighWatermarkEarly) {
             self.high.offset = self.next_offset();
         }
@@ -470,11 +504,22 @@ impl Log {
 
     /// A producer's state after all staged batches.
     #[inline]
-    pub(super) fn staged_producer(&self, id: ProducerId) -> Option<&Producer> {
-        match self.producers_ahead.get(&id) {
-            Some((producer, _)) => Some(producer),
-            None => self.producers.get(id),
+    pub(super) fn staged_producer(&self, id: ProducerId) -> Option<Cow<'_, Producer>> {
+        if let Some((producer, _)) = self.producers_ahead.get(&id) {
+            return Some(Cow::Borrowed(producer));
         }
+        let known = self.producers.get(id);
+        match self.deferred_batch(id) {
+            Some(batch) => Some(Cow::Owned(batch.producer_after(known))),
+            None => known.map(Cow::Borrowed),
+        }
+    }
+
+    #[inline]
+    fn deferred_batch(&self, id: ProducerId) -> Option<&StagedBatch> {
+        let oldest = self.staged.front()?;
+        (oldest.producer == ProducerAhead::Deferred && oldest.header.producer_id == id)
+            .then_some(oldest)
     }
 
     fn check_producer_epoch(&self, header: &Header) -> Result<(), Refused> {
@@ -492,7 +537,7 @@ impl Log {
             return Ok(());
         }
         let known = self.staged_producer(header.producer_id);
-        Producer::judge(known, header).map_err(|objection| match objection {
+        Producer::judge(known.as_deref(), header).map_err(|objection| match objection {
             Objection::Duplicate(batch) => Refused::Duplicate {
                 base_offset: batch.first,
                 last_offset: batch.last,
@@ -507,16 +552,17 @@ impl Log {
         })
     }
 
-    fn producer_ahead(&mut self, header: &Header, marker: Option<Marker>, now: Timestamp) {
-        let id = header.producer_id;
-        let ahead = self.producers_ahead.get(&id);
-        let known = ahead.map(|(producer, _)| producer);
-        let known = known.or_else(|| self.producers.get(id));
-        let next = match marker {
-            None => Producer::after(known, header, header.base_offset, header.max_timestamp, now),
-            Some(marker) => Producer::after_marker(known, header, marker, now),
-        };
-        let staged = ahead.map_or(0, |(_, staged)| *staged);
+    /// Enters the newest staged batch in `producers_ahead`, and with it a deferred batch of its producer.
+    #[inline(never)]
+    fn count_newest(&mut self) {
+        let newest = self.staged.back().expect("just staged");
+        let id = newest.header.producer_id;
+        let next = newest.producer_after(self.staged_producer(id).as_deref());
+        let mut staged = self.producers_ahead.get(&id).map_or(0, |(_, count)| *count);
+        if self.deferred_batch(id).is_some() {
+            self.staged[0].producer = ProducerAhead::Counted;
+            staged += 1;
+        }
         self.producers_ahead.insert(id, (next, staged + 1));
     }
 
@@ -530,7 +576,7 @@ impl Log {
         for _ in 0..count {
             let batch = self.staged.pop_front().expect("just counted");
             epochs_changed |= self.enter(&batch);
-            if batch.is_judged {
+            if batch.producer == ProducerAhead::Counted {
                 let id = batch.header.producer_id;
                 let (_, staged) = self.producers_ahead.get_mut(&id).expect("it was staged");
                 *staged -= 1;
@@ -548,6 +594,7 @@ impl Log {
         if !self.awaits_flush(log_end) {
             self.replica_end = log_end;
         }
+        self.commit_if_sole_replica();
         Completed {
             from,
             log_end,
@@ -641,6 +688,21 @@ impl Log {
             true => self.replica_end.max(offset),
             false => self.log_end,
         };
+        self.commit_if_sole_replica();
+    }
+
+    /// With `true`, the high watermark follows [`Log::replica_end`] from now on.
+    #[deprecated(note = "call `set_high_watermark` with `replica_end` after each append and flush")]
+    pub fn set_sole_replica(&mut self, sole: bool) {
+        self.is_sole_replica = sole;
+        self.commit_if_sole_replica();
+    }
+
+    #[inline]
+    fn commit_if_sole_replica(&mut self) {
+        if self.is_sole_replica {
+            self.set_high_watermark(self.replica_end);
+        }
     }
 
     /// The append failed and the file is cut back: all staged batches are forgotten.

@@ -128,28 +128,30 @@ impl Producer {
         timestamp: Timestamp,
         now: Timestamp,
     ) -> Producer {
-        let mut producer = known
-            .filter(|known| known.epoch == batch.producer_epoch)
-            .copied()
-            .unwrap_or_else(|| Producer {
-                // A new epoch forgets the batches; a transaction stays open until its marker.
-                open_since: known.and_then(|known| known.open_since),
-                coordinator_epoch: known.map_or(-1, |known| known.coordinator_epoch),
-                ..Producer::new(batch.producer_epoch)
-            });
-        producer.remember(Remembered {
+        let mut producer = known.map_or_else(|| Producer::new(batch.producer_epoch), |it| *it);
+        producer.append(batch, first, timestamp, now);
+        producer
+    }
+
+    /// [`Producer::after`] in place.
+    fn append(&mut self, batch: &Header, first: Offset, timestamp: Timestamp, now: Timestamp) {
+        if self.epoch != batch.producer_epoch {
+            // A new epoch forgets the batches; a transaction stays open until its marker.
+            self.epoch = batch.producer_epoch;
+            self.window = [None; PRODUCER_WINDOW_BATCHES];
+        }
+        self.remember(Remembered {
             first_sequence: batch.base_sequence,
             last_sequence: batch.last_sequence(),
             first,
             last: first.plus(batch.last_offset_delta as i64),
             timestamp,
         });
-        producer.timestamp = timestamp;
-        producer.heard = now;
+        self.timestamp = timestamp;
+        self.heard = now;
         if batch.is_transactional() {
-            producer.open_since = producer.open_since.or(Some(first));
+            self.open_since = self.open_since.or(Some(first));
         }
-        producer
     }
 
     /// The producer after the control batch that holds `marker`.
@@ -186,14 +188,14 @@ impl Producer {
         match self.window.iter_mut().find(|place| place.is_none()) {
             Some(free) => *free = Some(batch),
             None => {
-                self.window.rotate_left(1);
+                self.window.copy_within(1.., 0);
                 self.window[PRODUCER_WINDOW_BATCHES - 1] = Some(batch);
             }
         }
     }
 
     fn newest(&self) -> Option<&Remembered> {
-        self.window.iter().flatten().last()
+        self.window.iter().flatten().next_back()
     }
 }
 
@@ -451,16 +453,18 @@ impl Producers {
         if !batch.has_producer() {
             return None;
         }
-        let known = self.known.get(&batch.producer_id);
         if !batch.is_control() {
             if batch.base_sequence >= 0 {
-                let first = batch.base_offset;
-                let time = batch.max_timestamp;
-                let producer = Producer::after(known, batch, first, time, now);
-                self.set(batch.producer_id, producer);
+                let entry = self.known.entry(batch.producer_id);
+                let producer = entry.or_insert_with(|| Producer::new(batch.producer_epoch));
+                producer.append(batch, batch.base_offset, batch.max_timestamp, now);
+                if let Some(first) = producer.open_since {
+                    self.open.insert(first, batch.producer_id);
+                }
             }
             return None;
         }
+        let known = self.known.get(&batch.producer_id);
         let marker = marker?;
         let producer = Producer::after_marker(known, batch, marker, now);
         let open_since = known.and_then(|known| known.open_since);

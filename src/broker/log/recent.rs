@@ -147,7 +147,12 @@ impl Stretch {
             return None;
         }
         let target = self.relative(offset);
-        let at = self.batches.partition_point(|batch| batch.last < target);
+        // Most readers want the newest batch, and a search would touch cache lines that are long cold.
+        let count = self.batches.len();
+        let at = match count >= 2 && self.batches[count - 2].last < target {
+            true => count - usize::from(target <= self.batches[count - 1].last),
+            false => self.batches.partition_point(|batch| batch.last < target),
+        };
         let position = self.batches.get(at)?.position;
         let end = self.batches.get(at + 1).map_or(self.end, |it| it.position);
         Some(Place {

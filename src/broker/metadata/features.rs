@@ -98,6 +98,44 @@ pub(crate) fn update_features_for(
     }
 }
 
+/// Refuses a level that one of these controllers could not replay. Before controllers register, none can be checked.
+pub(crate) fn check_controller_support(
+    image: &super::Image,
+    controllers: &[NodeId],
+    updates: &[FeatureUpdate],
+) -> Result<(), Refusal> {
+    if image.metadata_version() < super::versions::CONTROLLER_REGISTRATION {
+        return Ok(());
+    }
+    for (node, FeatureUpdate { name, level, .. }) in controllers
+        .iter()
+        .flat_map(|node| updates.iter().map(move |update| (node, update)))
+    {
+        let why = match image
+            .controllers()
+            .find(|controller| controller.id == *node)
+        {
+            None => format!("Controller {node} has not registered."),
+            Some(controller) => {
+                let range = controller
+                    .features
+                    .iter()
+                    .find(|(feature, ..)| feature == name);
+                let (first, last) = range.map_or((0, 0), |(_, first, last)| (*first, *last));
+                if (first..=last).contains(level) {
+                    continue;
+                }
+                format!("Controller {node} only supports versions {first}-{last}")
+            }
+        };
+        return Err(Refusal::new(
+            ErrorCode::INVALID_UPDATE_VERSION,
+            format!("Invalid update version {level} for feature {name}. {why}"),
+        ));
+    }
+    Ok(())
+}
+
 /// Whether the update is a record, or why it is refused.
 fn check(
     state: &State,

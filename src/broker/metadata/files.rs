@@ -8,8 +8,8 @@
 //!
 //! All are replaced as a whole (tmp, fsync, rename, fsync of the directory).
 
-use super::json::{Json, quote};
 use crate::types::{NodeId, Uuid};
+use serde_json::{Value, json};
 use std::fmt;
 
 /// Why a file's text could not be read.
@@ -136,20 +136,16 @@ impl QuorumState {
             file: QuorumState::NAME,
             why: why.to_string(),
         };
-        let json = Json::parse(text).ok_or_else(|| fault("not JSON"))?;
-        let number = |key: &str| json.get(key).and_then(Json::number);
+        let json: Value = serde_json::from_str(text).map_err(|_| fault("not JSON"))?;
+        let number = |key: &str| json[key].as_i64();
         let int32 = |key: &str| number(key).and_then(|number| i32::try_from(number).ok());
         let node = |key| int32(key).map(|id| if id < 0 { None } else { Some(NodeId(id)) });
         let voters = match number("data_version") {
             Some(1) => None,
             Some(0) => {
                 let mut voters = Vec::new();
-                for voter in json
-                    .get("currentVoters")
-                    .and_then(Json::array)
-                    .unwrap_or_default()
-                {
-                    let id = voter.get("voterId").and_then(Json::number);
+                for voter in json["currentVoters"].as_array().into_iter().flatten() {
+                    let id = voter["voterId"].as_i64();
                     let id = id.and_then(|id| i32::try_from(id).ok());
                     voters.push(NodeId(id.ok_or_else(|| fault("a voter has no voterId"))?));
                 }
@@ -158,7 +154,7 @@ impl QuorumState {
             Some(_) => return Err(fault("data_version is not 0 or 1")),
             None => return Err(fault("there is no data_version")),
         };
-        let voted_directory = match json.get("votedDirectoryId").and_then(Json::string) {
+        let voted_directory = match json["votedDirectoryId"].as_str() {
             None => Uuid::ZERO,
             Some(id) => Uuid::parse(id).ok_or_else(|| fault("votedDirectoryId is not an id"))?,
         };
@@ -175,25 +171,25 @@ impl QuorumState {
     pub fn format(&self) -> String {
         let id = |node: Option<NodeId>| node.map_or(-1, |node| node.0);
         let (leader, voted, epoch) = (id(self.leader), id(self.voted), self.epoch);
-        match &self.voters {
-            None => format!(
-                "{{\"leaderId\":{leader},\"leaderEpoch\":{epoch},\"votedId\":{voted},\
-                 \"votedDirectoryId\":{},\"data_version\":1}}",
-                quote(&self.voted_directory.to_string())
-            ),
-            Some(voters) => {
-                let voters: Vec<String> = voters
-                    .iter()
-                    .map(|voter| format!("{{\"voterId\":{voter}}}"))
-                    .collect();
-                format!(
-                    "{{\"clusterId\":\"\",\"leaderId\":{leader},\"leaderEpoch\":{epoch},\
-                     \"votedId\":{voted},\"appliedOffset\":0,\"currentVoters\":[{}],\
-                     \"data_version\":0}}",
-                    voters.join(",")
-                )
-            }
-        }
+        let document = match &self.voters {
+            None => json!({
+                "leaderId": leader,
+                "leaderEpoch": epoch,
+                "votedId": voted,
+                "votedDirectoryId": self.voted_directory.to_string(),
+                "data_version": 1,
+            }),
+            Some(voters) => json!({
+                "clusterId": "",
+                "leaderId": leader,
+                "leaderEpoch": epoch,
+                "votedId": voted,
+                "appliedOffset": 0,
+                "currentVoters": Value::from_iter(voters.iter().map(|id| json!({"voterId": id.0}))),
+                "data_version": 0,
+            }),
+        };
+        document.to_string()
     }
 }
 
@@ -210,8 +206,9 @@ impl CleanShutdown {
 
     /// Reads the file; anything unreadable, emptiness included, says only that the stop was clean.
     pub fn parse(text: &str) -> CleanShutdown {
-        let epoch = Json::parse(text)
-            .and_then(|json| json.get("brokerEpoch").and_then(Json::number))
+        let epoch = serde_json::from_str::<Value>(text)
+            .ok()
+            .and_then(|json| json["brokerEpoch"].as_i64())
             .unwrap_or(-1);
         CleanShutdown {
             broker_epoch: epoch,
@@ -268,6 +265,26 @@ mod tests {
         }
         for text in ["", "{}", r#"{"data_version":2}"#, r#"{"data_version":1}"#] {
             assert!(QuorumState::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn quorum_state_may_have_spaces_escapes_and_unknown_fields() {
+        let text = r#" {"a": [1, -2 ,true,null], "b\n" : "q\"\u0041", "c":{}, "leader\u0049d" : 3,
+            "leaderEpoch":7, "votedId":-1, "currentVoters":[], "data_version":0 } "#;
+        let state = QuorumState::parse(text).expect("good");
+        assert_eq!((state.leader, state.epoch), (Some(NodeId(3)), 7));
+        assert_eq!(state.voters, Some(Vec::new()));
+    }
+
+    #[test]
+    fn malformed_json_is_refused() {
+        let deep = "[".repeat(100_000);
+        for text in [
+            "", "{", "{}x", "[1,]", "{\"a\"}", "\"", "\"\\u12", "1.5", "tru", "--1", &deep,
+        ] {
+            assert!(QuorumState::parse(text).is_err(), "{text:.20}");
+            assert_eq!(CleanShutdown::parse(text).broker_epoch, -1, "{text:.20}");
         }
     }
 

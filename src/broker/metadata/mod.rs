@@ -24,7 +24,6 @@ mod difference;
 mod features;
 mod files;
 mod image;
-mod json;
 mod lifecycle;
 mod lineage;
 mod log;
@@ -50,8 +49,8 @@ pub use configs::{
 pub use coordination::coordinating_partition;
 pub use credentials::CredentialChange;
 pub(crate) use credentials::{alter_credentials, remove_expired_tokens};
-pub(crate) use features::update_features_for;
 pub use features::{FeatureUpdate, UpgradeType, update_features};
+pub(crate) use features::{check_controller_support, update_features_for};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};
 pub use image::{
     Acl, Broker, Controller, DelegationToken, ELR_VERSION, Endpoint, GROUP_VERSION, Image,
@@ -78,8 +77,11 @@ pub use quotas::{
     leftover_quotas,
 };
 pub use replay::{ReplayError, registered_endpoints, registered_features};
+pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
+pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
+pub(crate) use topics::TRANSACTIONS_TOPIC_NAME;
 pub use topics::{
     ConfigCheck, CreatedTopic, Decision, METADATA_TOPIC_NAME, MorePartitions, NewTopic,
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,

@@ -94,12 +94,13 @@ pub fn place_replicas(
     Ok(placed)
 }
 
-/// The brokers that take partitions: those on their way down do not.
+/// The brokers that take partitions: those on their way down do not. As in Kafka, one that has
+/// finished its controlled shutdown counts like any fenced broker.
 fn candidates(image: &Image) -> Vec<Candidate<'_>> {
     let mut racks: SortedMap<Option<&str>, usize> = SortedMap::new();
     let brokers = image
         .brokers()
-        .filter(|it| it.takes_partitions() && !it.in_controlled_shutdown);
+        .filter(|it| it.takes_partitions() && (it.fenced || !it.in_controlled_shutdown));
     brokers
         .map(|broker| {
             let next = racks.len();

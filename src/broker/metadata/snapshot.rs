@@ -132,7 +132,7 @@ pub fn register_broker(broker: &Broker, version: i16) -> MetadataRecord<'static>
 }
 
 /// A controller's registration as its record.
-pub(super) fn register_controller(controller: &Controller) -> MetadataRecord<'static> {
+pub(crate) fn register_controller(controller: &Controller) -> MetadataRecord<'static> {
     MetadataRecord::RegisterController(RegisterControllerRecord {
         controller_id: controller.id.0,
         incarnation_id: controller.incarnation,

@@ -68,8 +68,8 @@ impl fmt::Display for Refused {
             ),
             Refused::Voters(voters) => write!(
                 f,
-                "the metadata quorum has the voters {}: only a directory whose sole voter is this \
-                 node can be served; remove the others first (kafka-metadata-quorum remove-controller)",
+                "the metadata quorum has the voters {}: name them all in controller.quorum.voters or \
+                 controller.quorum.bootstrap.servers, or remove the others first (millstream cluster quorum remove)",
                 list(voters)
             ),
             Refused::VoterDirectory { expected, found } => write!(
@@ -203,6 +203,11 @@ pub fn check_state(
     {
         return Err(Refused::Voters(voters.to_vec()));
     }
+    check_features(state)
+}
+
+/// Checks that this release supports the finalized features.
+pub(crate) fn check_features(state: &State) -> Result<(), Refused> {
     let image = &state.image;
     match image.metadata_version() {
         CONTROLLED_SHUTDOWN..=LATEST => {}

@@ -25,6 +25,9 @@ pub const METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 /// The topic that holds the groups and what they have committed.
 pub const OFFSETS_TOPIC_NAME: &str = "__consumer_offsets";
 
+/// The topic that holds the state of transactional ids.
+pub(crate) const TRANSACTIONS_TOPIC_NAME: &str = "__transaction_state";
+
 /// Records that belong into one batch, and what the request made of it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Decision<T> {
@@ -294,6 +297,16 @@ fn create_partitions(
             format!(
                 "The topic {name} currently has {present} partition(s); {count} would not be an \
                  increase."
+            ),
+        ));
+    }
+    // Kafka accepts this, and its brokers remap the ids as they restart.
+    if *topic.name == *TRANSACTIONS_TOPIC_NAME {
+        return Err(Refusal::new(
+            ErrorCode::INVALID_PARTITIONS,
+            format!(
+                "The partition count of {name} cannot change: transactional ids would move to \
+                 coordinators that do not know their transactions."
             ),
         ));
     }

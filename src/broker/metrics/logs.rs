@@ -1,6 +1,7 @@
 //! The side of the partitions: what they have taken and given, and how long appends took.
 
 use super::histogram::Histogram;
+use super::oversized::OversizedLog;
 use super::report::Row;
 use crate::limits::CHECKS_PER_TIMED;
 use crate::types::InSyncChanges;
@@ -79,6 +80,7 @@ pub struct Logs {
     segments_deleted: u64,
     in_sync_changes: InSyncChanges,
     replicated: Replicated,
+    pub(crate) oversized: OversizedLog,
 }
 
 impl Logs {

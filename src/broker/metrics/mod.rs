@@ -26,18 +26,30 @@
 //! throttle     for how long clients over their quota are held back
 //! ```
 
+mod clients;
+mod diagnostics;
+mod forecast;
 mod histogram;
 mod logs;
+mod oversized;
 mod report;
 mod requests;
+mod slow;
+mod supplement;
 mod transactions;
 
+pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
+pub use diagnostics::ShardDiagnostics;
+pub(crate) use forecast::{Growth, full_after};
 pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
+pub(crate) use oversized::{Excess, OversizedLog};
 pub use report::{
     ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
     Row, Unsynced,
 };
 pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
+pub use supplement::{ControllerCounters, ShardTraffic, Supplement};
 pub use transactions::TransactionReport;
 pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

@@ -114,8 +114,6 @@ pub struct LogReport {
     pub segments: usize,
     /// Whether its storage has failed.
     pub is_offline: bool,
-    /// Whether compaction has failed, or has had to skip a batch.
-    pub is_uncleanable: bool,
     /// Its replicas.
     pub replicas: usize,
     /// Those in sync.
@@ -192,8 +190,6 @@ pub struct MemberReport {
     pub state: u8,
     /// Log directories whose disk has failed.
     pub log_dirs_offline: usize,
-    /// Its quarantine.
-    pub quarantine: QuarantineReport,
 }
 
 /// The cluster, of which this broker is the controller.
@@ -215,8 +211,4 @@ pub struct ClusterReport {
     pub partitions_offline: usize,
     /// Partitions not led by their first replica.
     pub partitions_elsewhere: usize,
-    /// Unclean leader elections since the controller started.
-    pub unclean_elections: u64,
-    /// Failed writes of the metadata log and its snapshots since the controller started.
-    pub metadata_errors: u64,
 }

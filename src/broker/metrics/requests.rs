@@ -1,10 +1,14 @@
 //! The side of the connections: what they have moved, and how long requests took.
 
+use super::clients::Rejoin;
 use super::histogram::Histogram;
 use super::report::{ApiReport, Row};
+use super::slow::SlowLog;
+use super::supplement::ShardTraffic;
 use crate::limits::{API_KEYS, API_VERSIONS};
 use crate::sorted::SortedMap;
 use crate::types::{Now, TopicId};
+use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -15,8 +19,6 @@ pub struct Counters {
     pub connections_opened: u64,
     /// Connections that are gone.
     pub connections_closed: u64,
-    /// The outcomes of logins.
-    pub authentications: Authentications,
     /// Bytes received.
     pub bytes_received: u64,
     /// Receives that brought something.
@@ -45,12 +47,6 @@ pub struct Counters {
     pub bytes_replicated_throttled: u64,
     /// Microseconds that the event loop has worked.
     pub worked_us: u64,
-    /// Messages sent to other shards.
-    pub shard_messages: u64,
-    /// The batches that carried them.
-    pub shard_batches: u64,
-    /// Connections taken over from other shards.
-    pub connections_migrated: u64,
 }
 
 /// Counts of logins by outcome.
@@ -82,9 +78,11 @@ pub enum Class {
     Other,
 }
 
-/// Kafka's keys of the two.
+/// Kafka's API keys.
 const PRODUCE: u8 = 0;
 const FETCH: u8 = 1;
+const JOIN_GROUP: u8 = 11;
+const SYNC_GROUP: u8 = 14;
 /// The fetches of followers are counted like those of an API of their own, with a key that no API has.
 pub const FETCH_OF_FOLLOWER: i16 = API_KEYS as i16;
 const OF_FOLLOWER: u8 = API_KEYS as u8;
@@ -118,7 +116,7 @@ impl Class {
 /// is answered; the moment at which it came, in microseconds of the monotonic clock. Moments are counted
 /// round, so a request that takes longer than half an hour shows as one that took what is left over; and
 /// how long the send of an answer took is unknown where the answer took longer than a minute.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Meter(NonZeroU64);
 
 const CAME_BITS: u32 = 31;
@@ -146,8 +144,21 @@ impl Meter {
     }
 
     #[inline]
-    fn api(self) -> u8 {
+    pub(super) fn api(self) -> u8 {
         (self.0.get() >> API_SHIFT) as u8 - 1
+    }
+
+    pub(super) fn is_measured(self) -> bool {
+        self.api() != NOT_MEASURED
+    }
+
+    pub(crate) fn is_fetch(self) -> bool {
+        matches!(self.api(), FETCH | OF_FOLLOWER)
+    }
+
+    /// Whether the request waits for records or for other clients.
+    pub(super) fn waits_by_design(self) -> bool {
+        self.is_fetch() || matches!(self.api(), JOIN_GROUP | SYNC_GROUP)
     }
 
     /// Microseconds since it came.
@@ -164,7 +175,7 @@ impl Meter {
 
     /// Microseconds from its coming to its answer, if they are known.
     #[inline]
-    fn answered_after_us(self) -> Option<u64> {
+    pub(super) fn answered_after_us(self) -> Option<u64> {
         let after_us = self.0.get() >> CAME_BITS & AFTER_MASK;
         (after_us < AFTER_MASK).then_some(after_us)
     }
@@ -193,6 +204,8 @@ impl Api {
 pub struct Requests {
     /// What connections have moved.
     pub counters: Counters,
+    pub(crate) authentications: Authentications,
+    pub(crate) shard_traffic: ShardTraffic,
     apis: Vec<Option<Box<Api>>>,
     queue: [Histogram; 4],
     send: [Histogram; 4],
@@ -202,12 +215,19 @@ pub struct Requests {
     bytes_out: SortedMap<TopicId, u64>,
     /// Of topics that have been deleted.
     bytes_out_gone: u64,
+    pub(crate) slow: SlowLog,
+    pub(crate) rejoins: VecDeque<Rejoin>,
+    /// Whether the connection that is being driven has had a slow send or a page cache miss.
+    pub(crate) needs_attribution: bool,
+    unattributed_misses: u64,
 }
 
 impl Default for Requests {
     fn default() -> Requests {
         Requests {
             counters: Counters::default(),
+            authentications: Authentications::default(),
+            shard_traffic: ShardTraffic::default(),
             apis: (0..=API_KEYS).map(|_| None).collect(),
             queue: Default::default(),
             send: Default::default(),
@@ -216,6 +236,10 @@ impl Default for Requests {
             follower_wait: Histogram::default(),
             bytes_out: SortedMap::new(),
             bytes_out_gone: 0,
+            slow: SlowLog::default(),
+            rejoins: VecDeque::new(),
+            needs_attribution: false,
+            unattributed_misses: 0,
         }
     }
 }
@@ -246,7 +270,29 @@ impl Requests {
         if let Some(after_us) = meter.answered_after_us() {
             let send_us = total_us.saturating_sub(after_us);
             self.send[Class::of(meter.api()) as usize].record(send_us);
+            if total_us >= self.slow.threshold_us {
+                self.sent_slowly(meter, after_us, send_us);
+            }
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn sent_slowly(&mut self, meter: Meter, after_us: u64, send_us: u64) {
+        self.needs_attribution |= self.slow.sent(meter, after_us, send_us);
+    }
+
+    /// A range of a response is not in the page cache.
+    pub(crate) fn page_cache_miss(&mut self) {
+        self.counters.cold_ranges += 1;
+        self.unattributed_misses += 1;
+        self.needs_attribution = true;
+    }
+
+    /// Ends an attribution. Returns the page cache misses since the last one.
+    pub(crate) fn take_misses(&mut self) -> u64 {
+        self.needs_attribution = false;
+        std::mem::take(&mut self.unattributed_misses)
     }
 
     /// An answer that tells this error, by Kafka's code.

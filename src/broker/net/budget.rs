@@ -78,7 +78,7 @@ impl Budget {
         Budget { overflow, ..self }
     }
 
-    /// Whether it is queued at the overflow budget. Nobody announces the grant, so the shard has to poll
+    /// Whether it has requested a loan from the overflow budget. A grant sends no wake-up, so the shard has to poll
     /// [`Budget::release_unused_loan`] and [`Budget::next_admitted`].
     pub(crate) fn awaits_loan(&self) -> bool {
         self.loan.is_some()

@@ -129,8 +129,18 @@ impl Pool {
     }
 
     /// A piece with at least `space` bytes free.
+    #[inline]
     fn piece(&mut self, space: usize) -> BytesMut {
         debug_assert!(space <= PIECE_BYTES);
+        match self.ready.pop_if(|last| last.capacity() >= space) {
+            Some(piece) => piece,
+            None => self.find_piece(space),
+        }
+    }
+
+    /// The same where the piece used last is too full.
+    #[inline(never)]
+    fn find_piece(&mut self, space: usize) -> BytesMut {
         if let Some(at) = self.ready.iter().rposition(|p| p.capacity() >= space) {
             return self.ready.remove(at);
         }

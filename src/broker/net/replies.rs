@@ -55,7 +55,9 @@ pub struct Reply {
 
 impl From<Bytes> for Reply {
     fn from(bytes: Bytes) -> Reply {
-        Reply::from(Parts::from_iter([Part::Bytes(bytes)]))
+        let mut parts = Parts::new();
+        parts.push(Part::Bytes(bytes));
+        Reply::from(parts)
     }
 }
 

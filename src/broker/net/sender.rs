@@ -206,17 +206,26 @@ impl Sender {
                 range.length = range.length.min(COLD_READ_BYTES_MAX as u64);
                 return Some(Operation::Fill { range });
             }
-            let finished = self.finished_replies_end();
+            let finished = if is_small {
+                self.finished_replies_end()
+            } else {
+                0
+            };
             if count == 0 || (is_small && finished == 0 && self.may_gather()) {
                 return Some(self.read(count, pool));
             }
-            if is_small && finished > 0 {
+            if finished > 0 {
                 count = finished;
                 more = false;
             }
         }
-        let parts: SmallVec<[Bytes; 2]> = self.queue.iter().take(count).map(Item::bytes).collect();
-        let bytes = parts.iter().map(Bytes::len).sum();
+        let mut parts: SmallVec<[Bytes; 2]> = SmallVec::with_capacity(count);
+        let mut bytes = 0;
+        for at in 0..count {
+            let part = self.queue[at].bytes();
+            bytes += part.len();
+            parts.push(part);
+        }
         self.flight = Flight::Sending { bytes };
         Some(Operation::Send {
             socket,
@@ -299,7 +308,7 @@ impl Sender {
                     ColdMode::Read => Way::Cold,
                     ColdMode::Splice => Way::Splice,
                 };
-                metrics.counters.cold_ranges += 1;
+                metrics.page_cache_miss();
                 return Ok(0);
             }
             Ok(Some(0)) => return Err(Disconnect::File(cut_short())),
@@ -457,6 +466,7 @@ impl Sender {
     }
 
     /// Counts the items in memory at the front, as far as one send may take them.
+    #[inline]
     fn gather(&mut self) {
         while self.may_gather()
             && let Some(Item {

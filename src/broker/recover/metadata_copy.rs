@@ -5,8 +5,9 @@ use crate::batch;
 use crate::io::Disk;
 use crate::log::{self, FileKind};
 use crate::metadata::{self, State};
+use crate::quorum::{JOURNAL_NAME, Journal};
 use crate::store::files;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::Path;
 
@@ -35,7 +36,27 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, until: Offset) -> io::Result<Op
             break;
         }
     }
+    if until == Offset::MAX
+        && let Some(journaled) = read_journal(disk, path)
+        && age(&journaled) > age(&state)
+    {
+        state = journaled;
+    }
     Ok((state.image.metadata_version() > 0).then_some(state))
+}
+
+/// Orders logs as an election does.
+pub(super) fn age(state: &State) -> (LeaderEpoch, Offset) {
+    (state.position.epoch, state.position.end)
+}
+
+/// What a voter has acknowledged, which after a crash is more than its segment has.
+fn read_journal(disk: &dyn Disk, path: &Path) -> Option<State> {
+    let journal = Journal::parse(&files::read_whole(disk, &path.join(JOURNAL_NAME)).ok()?)?;
+    let position = journal.snapshot()?;
+    let snapshot = files::read_whole(disk, &path.join(metadata::snapshot_name(position))).ok()?;
+    let mut state = State::from_snapshot(&snapshot, position).ok()?;
+    journal.replay(&mut state).ok().map(|()| state)
 }
 
 /// Whether the log at `path`, which leads to `own`, contains `copy`. A restored backup that has been started can be

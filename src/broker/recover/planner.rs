@@ -5,7 +5,7 @@ use super::target::Target;
 use super::{
     Options, Plan, RecoverError, RecoveredPartition, Replica, Source, metadata_copy, topics,
 };
-use crate::config::{BrokerConfig, Controllers};
+use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::metadata::{
     self, Image, LogPosition, NO_LEADER, Partition, State, UNASSIGNED_DIRECTORY, VoterNode,
@@ -52,7 +52,15 @@ pub fn plan(
         }
     };
     let mut own = target.sources(disk, &cluster_id)?;
-    let copy = choose_base(disk, &target, brokers, &own, options.force)?;
+    // A surviving voter's log is intact, and yet it cannot form a quorum.
+    let copy = if config.voter.is_some() {
+        let copies = newest_copy(brokers).into_iter().chain(newest_copy(&own));
+        copies
+            .max_by_key(|(_, state)| metadata_copy::age(state))
+            .or_else(|| Some((config.node_id, target.staged(disk)?)))
+    } else {
+        choose_base(disk, &target, brokers, &own, options.force)?
+    };
     if let Some((_, state)) = &copy {
         discard_forked_logs(&mut target, &mut own, state);
     }
@@ -79,7 +87,11 @@ pub fn plan(
             (None, new_cluster(config, &sources)?)
         }
     };
-    check_controller(config.node_id, &state)?;
+    if config.voter.is_some() {
+        make_sole_voter(config.node_id, &target, &mut state)?;
+    } else {
+        check_controller(config.node_id, &state)?;
+    }
     if state.image.in_transaction() {
         apply(&mut state.image, metadata::abort_transaction())?;
     }
@@ -101,7 +113,7 @@ pub fn plan(
 }
 
 fn check_sources(config: &BrokerConfig, brokers: &[Source]) -> Result<(), RecoverError> {
-    if matches!(config.controllers, Controllers::Others(_)) {
+    if !config.is_controller() {
         return Err(RecoverError::Refused(
             "process.roles does not include controller: use the controller's server.properties"
                 .into(),
@@ -156,6 +168,21 @@ fn check_controller(node: NodeId, state: &State) -> Result<(), RecoverError> {
     let voters = (!registered.is_empty()).then_some(&registered[..]);
     metadata::check_state(state, node, None, voters)
         .map_err(|refused| RecoverError::Refused(refused.to_string()))
+}
+
+/// Lets this node found a new quorum alone, which the other controllers then join. A static quorum becomes a dynamic
+/// one, because only that records its voters in the log.
+fn make_sole_voter(node: NodeId, target: &Target, state: &mut State) -> Result<(), RecoverError> {
+    let voter = metadata::VoterNode {
+        id: node,
+        directory: target.metadata_directory_id(),
+        endpoints: Vec::new(),
+    };
+    state.quorum = metadata::Quorum {
+        kraft_version: 1,
+        voters: Some(vec![voter]),
+    };
+    metadata::check_features(state).map_err(|refused| RecoverError::Refused(refused.to_string()))
 }
 
 /// The copy to continue, and its node.

@@ -98,6 +98,10 @@ impl Target {
         directory.map_or(metadata::UNASSIGNED_DIRECTORY, |directory| directory.id)
     }
 
+    pub(super) fn metadata_directory_id(&self) -> Uuid {
+        self.directories[0].id
+    }
+
     pub(super) fn metadata_path(&self) -> PathBuf {
         self.directories[0].path.join(metadata::DIRECTORY)
     }

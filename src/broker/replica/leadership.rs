@@ -6,8 +6,8 @@
 //! an append, [`Leadership::change_wanted`] says what to ask the controller for.
 //!
 //! A follower that stands at the end of the log has caught up for as long as nothing is appended. So partitions that a
-//! fetch session leaves out need not be reported, and thousands of idle ones cost nothing. The exception is a follower
-//! that does not tell its broker epoch: only a new fetch proves what it has.
+//! fetch session leaves out need not be reported, and thousands of idle ones cost nothing. The exception is the first
+//! fetch after [`Leadership::install`]: a follower that has left the ISR or registered again has to prove what it has.
 //! Once records are appended, an idle follower's lag counts from the last request of its session ([`LastFetch`]), so
 //! one that stopped fetching long ago leaves the ISR without holding producers up for `replica.lag.time.max.ms`.
 //!
@@ -303,6 +303,10 @@ impl Leadership {
             self.partition_epoch = partition.partition_epoch;
             self.take_over(partition, brokers);
         } else if let Some(followers) = &mut self.followers {
+            if partition.partition_epoch == self.partition_epoch {
+                // The response to a change that completes a reassignment names only the ISR.
+                followers.adding_count = partition.adding.len();
+            }
             followers.register(self.me, brokers);
         }
         self.raise(now)
@@ -327,7 +331,12 @@ impl Leadership {
                 let at = known.iter().position(|follower| follower.id == *id);
                 let mut follower =
                     at.map_or_else(|| Follower::new(*id), |at| known.swap_remove(at));
-                follower.in_sync = partition.isr.contains(id);
+                let in_sync = partition.isr.contains(id);
+                if follower.in_sync && !in_sync {
+                    // It may have lost its log: only a new fetch makes it eligible again.
+                    follower.broker_epoch = None;
+                }
+                follower.in_sync = in_sync;
                 follower.joining = false;
                 let at = partition.replicas.iter().position(|it| it == id);
                 let directory = at.and_then(|at| partition.directories.get(at));

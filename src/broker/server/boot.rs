@@ -162,11 +162,11 @@ impl Traces {
 
 /// The directory that holds the metadata log, which may be none of the log directories.
 pub(super) struct MetadataHome {
-    id: Uuid,
+    pub(super) id: Uuid,
     /// It needs a `meta.properties` of its own.
     is_to_be_identified: bool,
     /// A `meta.properties` is anywhere: it is known of which cluster the metadata are.
-    is_known: bool,
+    pub(super) is_known: bool,
 }
 
 /// Checks that the log directories and the metadata log belong together.
@@ -260,7 +260,7 @@ pub(super) fn look_at_directories(
         let locked = make_directories(disk, path, &mut traces.directories)
             .and_then(|()| lock(disk, path, &mut traces.locks));
         let is_needed = failed.len() + 1 == config.log_dirs.len()
-            || *path == config.metadata_log_dir && config.controllers == config::Controllers::Own;
+            || *path == config.metadata_log_dir && config.is_controller();
         match locked {
             Ok(()) => metas.push(read_identity(disk, path)?),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {

@@ -29,6 +29,14 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
     let Controllers::Others(servers) = &config.controllers else {
         return Ok(None);
     };
+    if let Some(voter) = &config.voter {
+        let cluster_id =
+            super::discover_voters::find_cluster_id(config, voter, stored_cluster_id(config))?;
+        return Ok(Some(Seat {
+            servers: servers.clone(),
+            cluster_id,
+        }));
+    }
     let until_us = sys::monotonic_us() + config.replication.registration_timeout_ms * 1000;
     let listener = config
         .listener_with_role(ListenerRole::Controller)
@@ -92,7 +100,7 @@ fn stored_cluster_id(config: &BrokerConfig) -> Option<String> {
 }
 
 /// Asks one controller.
-fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<String> {
+pub(super) fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<String> {
     let mut connection = Outbound::open(
         server,
         listener,

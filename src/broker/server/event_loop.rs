@@ -10,6 +10,7 @@ use crate::sys::{self, Kernel, Waker};
 use crate::types::{Now, ShardId};
 use crossbeam_channel::{Receiver, Sender};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Messages, with the shard that sent them.
 type Batch = (ShardId, Vec<Mail>);
@@ -21,6 +22,8 @@ pub(super) struct Channels {
     pub(super) inbox: Receiver<Batch>,
     /// The inboxes of all shards.
     pub(super) senders: Vec<Sender<Batch>>,
+    /// For the readiness probe.
+    pub(super) has_started: Arc<AtomicBool>,
 }
 
 /// Runs a shard until it has stopped. Returns the failure that stopped it, if any.
@@ -52,6 +55,7 @@ pub(super) fn run(
         round.end_round();
         if is_starting && round.worker.is_ready() {
             is_starting = false;
+            channels.has_started.store(true, Ordering::Relaxed);
             tracing::info!(shards = round.senders.len(), "the broker is ready");
             notify::ready();
         }
@@ -203,7 +207,8 @@ impl Round {
             if self.done.is_empty() {
                 return;
             }
-            self.now.monotonic_us = sys::monotonic_us();
+            // The wall clock too: a request that was received just now must not get an earlier LogAppendTime.
+            self.now = sys::clock();
             for completion in self.done.drain(..) {
                 if let Outcome::Received {
                     result: Ok(count), ..

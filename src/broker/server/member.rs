@@ -10,6 +10,7 @@ use super::boot::{
 use super::inventory::remember_partitions;
 use super::metadata_log::MetadataLog;
 use super::shared::Shared;
+use super::voter_start;
 use crate::api::{Endpoint, Identity};
 use crate::cluster::{Joining, StoredMetadata};
 use crate::config::{Address, BrokerConfig};
@@ -18,7 +19,7 @@ use crate::metadata::{self, CleanShutdown, Image};
 use crate::server::Worker;
 use crate::shard::{
     CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, Placement,
-    RECOVERY_POINTS, Random, Shard, effective,
+    RECOVERY_POINTS, Random, Shard, VoterHost, effective,
 };
 use crate::sorted::SortedSet;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
@@ -81,6 +82,10 @@ pub(super) fn prepare_member(
         seed,
         &mut traces,
     );
+    let node = node.and_then(|mut node| {
+        node.voter = voter_start::read(config, disk, &node, seed)?;
+        Ok(node)
+    });
     node.inspect_err(|_| traces.remove(disk))?
         .start(config, disk, seat.servers, None)
 }
@@ -90,6 +95,7 @@ pub(super) struct Node {
     pub(super) directories: Vec<Directory>,
     pub(super) home: MetadataHome,
     pub(super) identity: metadata::Identity,
+    voter: Option<crate::quorum::Seed>,
     sockets: Vec<Socket>,
     advertised: Vec<Endpoint>,
     random: Random,
@@ -126,6 +132,7 @@ impl Node {
             directories,
             home,
             identity,
+            voter: None,
             sockets,
             advertised,
             random,
@@ -234,6 +241,14 @@ impl Node {
                 metadata.open(config, disk, &directories[0].cluster_id, self.random.draw())?;
             controller.admit_own_broker(self.identity.incarnation);
             shard.host_controller(controller);
+        }
+        if let Some(seed) = self.voter.take() {
+            shard.host_voter(VoterHost::new(
+                seed,
+                config,
+                &directories[0].cluster_id,
+                self.random.draw(),
+            ));
         }
         Ok((shard, are_logs_intact))
     }

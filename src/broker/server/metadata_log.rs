@@ -72,6 +72,8 @@ impl MetadataLog {
         };
         let state = found.state;
         let end = state.position.end;
+        super::voter_start::check_journal_is_exported(disk, &path, quorum_state.as_ref(), end)
+            .map_err(|why| fault(&why))?;
         let is_new = state.image.metadata_version() == 0;
         let voters = quorum_state.as_ref().and_then(|it| it.voters.as_deref());
         let check = |state: &State, voters: Option<&[NodeId]>| {
@@ -342,17 +344,17 @@ impl Opening {
 }
 
 /// What the files say.
-struct Found {
-    state: State,
+pub(super) struct Found {
+    pub(super) state: State,
     snapshots: Vec<Snapshot>,
     /// Bytes of batches that are not in the newest snapshot.
     behind_snapshot: u64,
     /// The snapshot of nothing, in which a format leaves the records of a new log.
-    bootstrap: Option<Vec<u8>>,
+    pub(super) bootstrap: Option<Vec<u8>>,
 }
 
 /// Replays the newest snapshot and the log behind it.
-fn read_state(disk: &dyn Disk, path: &Path) -> Result<Found, Box<dyn fmt::Display>> {
+pub(super) fn read_state(disk: &dyn Disk, path: &Path) -> Result<Found, Box<dyn fmt::Display>> {
     let io = |error: io::Error| -> Box<dyn fmt::Display> { Box::new(error) };
     let log = |fault: metadata::LogFault| -> Box<dyn fmt::Display> { Box::new(fault) };
     let names = names_in(disk, path).map_err(io)?;

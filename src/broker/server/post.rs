@@ -9,7 +9,7 @@
 //! come through.
 
 use crate::limits;
-use crate::metrics::Counters;
+use crate::metrics::ShardTraffic;
 use crate::shard::{Ask, Mail, Outbox};
 use crate::types::ShardId;
 use std::collections::VecDeque;
@@ -67,13 +67,13 @@ impl Post {
     #[inline]
     pub(super) fn flush(
         &mut self,
-        counters: &mut Counters,
+        traffic: &mut ShardTraffic,
         mut send: impl FnMut(ShardId, Vec<Mail>),
     ) {
         for &to in &self.targets {
             let batch = std::mem::take(&mut self.batches[usize::from(to.0)]);
-            counters.shard_messages += batch.len() as u64;
-            counters.shard_batches += 1;
+            traffic.messages += batch.len() as u64;
+            traffic.batches += 1;
             send(to, batch);
         }
         self.targets.clear();

@@ -24,7 +24,7 @@ fn check_bootstrap_server(config: &BrokerConfig) -> Result<(), StartError> {
     }
     let message = format!(
         "controller.quorum.bootstrap.servers: {server} is not an address of this node, which is the only controller \
-         of a cluster of its own. To join the cluster at that address, set process.roles=broker; to run a separate \
+         of a cluster of its own. To join the cluster at that address, set process.roles=broker, or list all its controllers and this one; to run a separate \
          cluster, remove the setting"
     );
     // A name that does not resolve yet may be this node's, and an existing cluster keeps running.

@@ -3,7 +3,8 @@
 use super::StartError;
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
-use crate::metadata::Image;
+use crate::metadata::{Acl, Image};
+use crate::security::Principal;
 use crate::shard::effective;
 use crate::sys::{self, Files};
 use millstream_auth::SecurityProtocol;
@@ -49,7 +50,41 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
     for warning in config.exposure_warnings() {
         tracing::warn!("{warning}");
     }
+    warn_of_denied_listeners(config);
     Ok(())
+}
+
+/// Warns of plaintext listeners whose clients, all anonymous, no stored ACL allows anything.
+fn warn_of_denied_listeners(config: &BrokerConfig) {
+    let Some(authorizer) = &config.authorizer else {
+        return;
+    };
+    let anonymous = Principal::anonymous();
+    let is_anonymous = |principal: &str| principal == anonymous.as_str();
+    let opened = config.listeners.iter().chain(&config.controller_listeners);
+    let plaintext: Vec<_> = opened
+        .zip(config.listener_specs())
+        .filter(|(_, spec)| spec.protocol == SecurityProtocol::Plaintext)
+        .collect();
+    if plaintext.is_empty()
+        || authorizer.allow_if_no_acl
+        || authorizer.super_users.iter().any(|user| is_anonymous(user))
+    {
+        return;
+    }
+    let stored = StoredMetadata::read(config, &Files);
+    let is_allowed = stored.image().acl_index().values().any(|acl| {
+        acl.permission == Acl::ALLOW && (is_anonymous(&acl.principal) || acl.principal == "User:*")
+    });
+    if is_allowed {
+        return;
+    }
+    for (listener, _) in plaintext {
+        tracing::warn!(
+            "authorizer.class.name is set, so every client of listener {listener} is denied until an ACL allows \
+             User:ANONYMOUS: use SASL, add such an ACL, or remove the setting (docs/security.md)"
+        );
+    }
 }
 
 /// Starts the thread that applies changed stores, if any listener uses TLS.

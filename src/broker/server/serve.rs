@@ -12,6 +12,7 @@ use super::watch;
 use super::worker::Event;
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
+use crate::console::Node;
 use crate::io::Socket;
 use crate::store::Task;
 use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
@@ -21,20 +22,26 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// Runs a broker until SIGTERM or SIGINT has stopped it cleanly.
+/// Runs a broker until SIGTERM or SIGINT has stopped it cleanly. It opens no HTTP listener: `attach` is called once,
+/// just before the shards run, with what such a listener needs.
 ///
 /// # Errors
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
-pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
+pub fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
     super::preflight::check(&config)?;
     super::security::load(&config)?;
     let seat = find_cluster(&config)?;
     sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
     raise_descriptors();
     let listeners = open_listeners(&config)?;
+    let bound = listeners
+        .iter()
+        .map_while(|listener| sys::local_address(&listener.socket).ok())
+        .collect();
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.to_owned());
     for directory in &config.log_dirs {
         tracing::info!("the data is in {}", absolute(directory).display());
@@ -63,7 +70,7 @@ pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
         }
     })?;
     let threads = Threads::start(&config, node.recovery_threads)?;
-    run(&config, node, &threads)
+    run(&config, node, &threads, bound, attach)
 }
 
 /// What a shard's thread needs to start.
@@ -75,7 +82,13 @@ struct Start {
     go: Receiver<Arc<Vec<Waker>>>,
 }
 
-fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(), StartError> {
+fn run(
+    config: &BrokerConfig,
+    node: Prepared,
+    placement: &Threads,
+    bound: Vec<SocketAddr>,
+    attach: &dyn Fn(Node),
+) -> Result<(), StartError> {
     let Prepared {
         workers,
         cluster_id,
@@ -88,6 +101,7 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
     let (mail_senders, inboxes): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
     let (ready, readiness) = bounded(shards);
     let (go, wait) = bounded(shards);
+    let has_started = Arc::new(AtomicBool::new(false));
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
         for (shard, ((worker, events), inbox)) in
@@ -105,6 +119,7 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
                     events,
                     inbox,
                     senders: mail_senders.clone(),
+                    has_started: has_started.clone(),
                 },
                 ready: ready.clone(),
                 go: wait.clone(),
@@ -132,7 +147,9 @@ fn run(config: &BrokerConfig, node: Prepared, placement: &Threads) -> Result<(),
         });
         match started {
             Ok(wakers) => {
-                watch::start_console(config, cluster_id, senders.clone(), wakers.clone());
+                let (senders, to_wake) = (senders.clone(), wakers.clone());
+                let node = watch::node(config, cluster_id, senders, to_wake, bound, has_started);
+                attach(node);
                 (0..shards).for_each(|_| go.send(wakers.clone()).expect("shards wait for it"));
             }
             Err(error) => {
@@ -173,6 +190,7 @@ impl Start {
         // Built after pinning, so that its memory is on this CPU's NUMA node.
         let mut worker = build();
         worker.measure_with(sys::monotonic_ns);
+        worker.set_memory_bytes(sys::memory::limit_bytes());
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
         let kernel = match Kernel::new(self.kernel, tasks) {
@@ -269,7 +287,7 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     for (listener, advertised) in controllers.zip(&config.advertised_controller_listeners) {
         match open_listener(config, listener, advertised) {
             Ok(listening) => open.push(listening),
-            Err(why) if !config.is_broker() => return Err(why),
+            Err(why) if !config.is_broker() || config.voter.is_some() => return Err(why),
             // A broker alone needs nobody to reach it as a controller.
             Err(why) => {
                 tracing::warn!("other brokers cannot join this one: {why}");
@@ -334,7 +352,7 @@ const LISTEN_AGAIN: u32 = 20;
 const LISTEN_PAUSE: Duration = Duration::from_millis(20);
 
 /// The address that a listener binds; no host stands for every address.
-fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
+pub(super) fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
     let (host, port) = (listener.host.as_str(), listener.port);
     if host.is_empty() {
         return Ok(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
@@ -348,7 +366,7 @@ fn resolve(listener: &Listener) -> Result<SocketAddr, StartError> {
         .ok_or_else(|| failed("the name has no address".into()))
 }
 
-fn listen_error(address: SocketAddr, error: &std::io::Error) -> StartError {
+pub(super) fn listen_error(address: SocketAddr, error: &std::io::Error) -> StartError {
     let port = address.port();
     let host = match address.ip() {
         every if every.is_unspecified() => String::new(),

@@ -17,7 +17,7 @@ use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
 use crate::metadata::Image;
-use crate::metrics::{Report, Requests};
+use crate::metrics::{Arrival, Report, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
 use crate::shard::{Mail, Outbox, Shard, TimePart};
 use crate::sorted::{SortedMap, SortedSet};
@@ -25,6 +25,7 @@ use crate::store::TaskOutcome;
 use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How often a shard checks whether a broker-wide budget has granted its loan.
@@ -53,6 +54,8 @@ pub enum Event {
     Image(Sender<Arc<Image>>),
     /// The console wants the shard's transactions.
     Transactions(Sender<crate::metrics::TransactionReport>),
+    /// The console wants the figures that supplement the shard's report.
+    Supplement(Sender<crate::metrics::Supplement>),
     /// The console wants to know how far groups have come, from that place on.
     Standings(Option<Bookmark>, Sender<StandingPage>),
     /// The console wants to know when records were written.
@@ -65,7 +68,7 @@ macro_rules! context_of {
     ($worker:ident, $now:ident, $live:ident, $asks:ident) => {
         crate::api::Context {
             now: $now,
-            image: $worker.shard.image(),
+            image: $worker.shard.image_for($live.session.listener),
             config: $worker.shard.config(),
             identity: &$worker.identity,
             session: &mut $live.session,
@@ -84,6 +87,7 @@ macro_rules! context_of {
 // Declared after the macro, which they use.
 mod connections;
 mod console;
+mod diagnostics;
 mod lifecycle;
 mod migration;
 mod refusals;
@@ -110,6 +114,7 @@ pub struct Worker {
     loan_poll_us: u64,
     utilization: Utilization,
     metrics: Requests,
+    diagnostics: diagnostics::State,
     complaints: Complaints,
     load_estimate: LoadEstimate,
     metadata_cache: MetadataCache,
@@ -130,6 +135,9 @@ pub struct Worker {
     frames: Vec<Frame>,
     /// Connections with answers that have not been given to the socket.
     answered: Vec<u64>,
+    /// The tickets of fetches that have records now. They resume after all events at hand, so that one response carries
+    /// the records of all partitions that were appended to together.
+    woken: VecDeque<u64>,
     post: Post,
     /// The stop has begun, here on shard 0.
     stop_asked: bool,
@@ -154,6 +162,7 @@ struct Live {
 struct Request {
     connection: u64,
     slot: SlotId,
+    arrival: Arrival,
     pending: Pending,
     lent: Option<Lent>,
 }
@@ -212,6 +221,7 @@ impl Worker {
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),
+            diagnostics: diagnostics::State::default(),
             complaints: Complaints::default(),
             load_estimate: LoadEstimate::default(),
             metadata_cache: MetadataCache::default(),
@@ -226,6 +236,7 @@ impl Worker {
             timers: SortedSet::new(),
             frames: Vec::new(),
             answered: Vec::new(),
+            woken: VecDeque::new(),
             post: Post::new(shards),
             stop_asked: false,
             draining: None,
@@ -302,6 +313,7 @@ impl Worker {
     /// The events that follow were there at `now`, however long each of them waits for those before it.
     pub fn begin_round(&mut self, now: Now) {
         self.came_us = now.monotonic_us;
+        self.metrics.slow.tick(now);
     }
 
     /// Takes one event. What earlier events of the same round left in the outbox stays there.
@@ -322,6 +334,9 @@ impl Worker {
             Event::Transactions(to) => {
                 let _ = to.send(self.shard.transaction_report(now));
             }
+            Event::Supplement(to) => {
+                let _ = to.send(self.supplement());
+            }
             Event::Standings(from, to) => {
                 let _ = to.send(self.shard.group_standings(now, from));
             }
@@ -339,7 +354,12 @@ impl Worker {
 
     /// Sends the answers that events have brought, those of one connection together.
     pub fn send_answers(&mut self, now: Now, out: &mut Outbox) {
-        while !self.answered.is_empty() {
+        while !(self.answered.is_empty() && self.woken.is_empty()) {
+            while let Some(ticket) = self.woken.pop_front() {
+                self.keep_routed(out);
+                self.resume(now, ticket, api::Event::Moved, out);
+                self.settle(now, out);
+            }
             self.keep_routed(out);
             let mut answered = std::mem::take(&mut self.answered);
             for id in answered.drain(..) {

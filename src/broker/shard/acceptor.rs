@@ -30,6 +30,8 @@ pub(crate) struct Acceptor {
     throttled: Vec<(u64, Socket)>,
     rates: ConnectionRates,
     limits: ConnectionLimits,
+    /// The index of the first listener that accepts; controller listeners come last.
+    first_open: usize,
     is_open: bool,
     is_closed: bool,
 }
@@ -108,6 +110,7 @@ impl Acceptor {
                 per_listener: Vec::new(),
                 per_address: SortedMap::new(),
             },
+            first_open: usize::MAX,
             is_open: false,
             is_closed: false,
         }
@@ -122,9 +125,15 @@ impl Acceptor {
     /// Begins to accept.
     pub(crate) fn open(&mut self, out: &mut Outbox) {
         self.is_open = true;
-        for index in 0..self.listeners.len() {
+        self.open_from(0, out);
+    }
+
+    /// Begins to accept on the listeners from that index on.
+    pub(crate) fn open_from(&mut self, first: usize, out: &mut Outbox) {
+        for index in first..self.first_open.min(self.listeners.len()) {
             self.accept(index, out);
         }
+        self.first_open = self.first_open.min(first);
     }
 
     /// Takes nobody in any more.

@@ -150,6 +150,9 @@ impl Waiters {
             Acks::Leader => &mut self.written,
         };
         // Only the duplicate of a batch still in flight arrives out of order.
+        if queue.back().is_none_or(|newest| newest.last <= ack.last) {
+            return queue.push_back(ack);
+        }
         let at = queue.partition_point(|before| before.last <= ack.last);
         queue.insert(at, ack);
     }

@@ -3,6 +3,7 @@
 //! [`ControlMessage`].
 
 use super::acceptor::Acceptor;
+use super::voter::VoterHost;
 use super::{
     Checkpoints, ClosedLog, Controller, CutLog, HighWatermark, Mail, Outbox, Partitions,
     checkpoints, quarantine, stop,
@@ -17,6 +18,8 @@ pub(super) struct ControlPlane {
     pub(super) acceptor: Acceptor,
     /// On shard 0 of a broker that is its own controller.
     pub(super) controller: Option<Controller>,
+    /// On shard 0 of a controller in a quorum of several.
+    pub(super) voter: Option<Box<VoterHost>>,
     /// The broker epoch for the clean-shutdown marker.
     pub(super) broker_epoch: i64,
     pub(super) checkpoints: Checkpoints,
@@ -82,6 +85,7 @@ pub(super) enum ControlTask {
     MetadataSnapshot(LogPosition, Timestamp),
     MetadataCut,
     MetadataReserve,
+    VoterWrite,
     Checkpoint(checkpoints::FileId),
     Farewell,
     QuarantineSwept,
@@ -106,6 +110,7 @@ impl ControlPlane {
         ControlPlane {
             acceptor: Acceptor::new(config.shards),
             controller,
+            voter: None,
             broker_epoch: -1,
             checkpoints,
             sweeper: quarantine::Sweeper::default(),
@@ -185,6 +190,7 @@ impl ControlPlane {
                 self.metadata_snapshotted(partitions, now, (position, made), outcome, out);
             }
             ControlTask::MetadataReserve => self.reserve_allocated(now, &outcome),
+            ControlTask::VoterWrite => self.voter_written(partitions, now, outcome, out),
             ControlTask::MetadataCut => partitions.metadata_cut(outcome),
             ControlTask::Checkpoint(file) => {
                 self.checkpoint_written(partitions, now, file, outcome, out)

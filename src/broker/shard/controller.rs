@@ -7,31 +7,26 @@
 //! A failed append changes nothing, sessions included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync
 //! every request does, because what the disk holds is unknown until the next start.
 
-use super::admin::MutationBuckets;
-use super::admin::{AdminAnswer, AdminAsk, Alteration, TopicDeleted, TopicName};
+use super::active::{ActiveController, all_refused, refused, unclean_election};
+use super::admin::{AdminAnswer, AdminAsk};
 use super::mail::Answer;
 use super::published::Published;
-use super::random::Random;
 use super::reserve::Reserve;
-use super::settings;
 use super::{
     ControlPlane, ControlTask, Outbox, Partitions, QuorumState, ReplicaNews, ReturnTo, Shard,
     Waiting,
 };
 use crate::batch::{self, Rules, TimestampType};
-use crate::config::{self, BrokerConfig};
-use crate::controller::{self, Cluster, Sessions};
+use crate::controller::{self, Sessions};
 use crate::io::{Outcome, Pieces};
 use crate::limits;
-use crate::metadata::{self, Image, Refusal, Snapshots, State, TopicDefaults, VoterNode};
-use crate::security;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::metadata::{self, Image, Refusal, Snapshots, State, VoterNode};
+use crate::sorted::SortedSet;
 use crate::store::{Event, Store, Task, TaskOutcome};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, Uuid};
 use crate::wire::{ErrorCode, MetadataRecord};
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// A metadata record that borrows nothing.
 pub(super) type Record = MetadataRecord<'static>;
@@ -72,24 +67,13 @@ pub struct ControllerSeed {
 
 /// The metadata log's owner.
 pub struct Controller {
-    pub(super) node: NodeId,
+    pub(super) active: ActiveController,
     pub(super) epoch: LeaderEpoch,
-    pub(super) rules: controller::Rules,
-    pub(super) sessions: Sessions,
     pub(super) published: Published,
-    /// When first replicas are made leaders again, microseconds.
-    pub(super) balance_due_us: u64,
-    pub(super) balance_interval_us: u64,
-    /// When expired delegation tokens are next removed, in microseconds.
-    token_sweep_us: u64,
-    /// Partitions without a leader may have become free to take any replica for one.
-    pub(super) may_elect_uncleanly: bool,
     pub(super) store: Store,
-    pub(super) state: State,
     pub(super) snapshots: Snapshots,
     /// One is being written.
     pub(super) is_snapshotting: bool,
-    random: Random,
     queue: VecDeque<(ReturnTo, AdminAsk)>,
     current: Option<Current>,
     pub(super) failed: bool,
@@ -101,10 +85,7 @@ pub struct Controller {
     paused_until_us: u64,
     /// The sessions before the decision that is being appended.
     sessions_before: Option<Sessions>,
-    /// Brokers with an expired session whose fence is being appended.
-    pub(super) fencing: Vec<NodeId>,
     pub(super) reserve: Reserve,
-    pub(super) mutation_buckets: MutationBuckets,
     pub(super) unclean_elections: u64,
     /// Failed appends and snapshots.
     pub(super) write_errors: u64,
@@ -136,27 +117,26 @@ impl Controller {
 
     /// Takes over from the start.
     pub fn new(seed: ControllerSeed) -> Controller {
-        let interval_us = seed.balance_interval_ms.map_or(u64::MAX, |ms| ms * 1000);
+        let sessions = Sessions::new(
+            seed.session_timeout_ms,
+            &seed.state.image,
+            seed.node,
+            seed.now,
+        );
         Controller {
-            node: seed.node,
             epoch: seed.epoch,
-            sessions: Sessions::new(
-                seed.session_timeout_ms,
-                &seed.state.image,
-                seed.node,
+            published: Published::new(seed.state.position),
+            active: ActiveController::new(
+                seed.rules,
+                seed.state,
+                sessions,
+                seed.balance_interval_ms,
+                seed.seed,
                 seed.now,
             ),
-            published: Published::new(seed.state.position),
-            rules: seed.rules,
-            balance_due_us: seed.now.monotonic_us.saturating_add(interval_us),
-            balance_interval_us: interval_us,
-            token_sweep_us: 0,
-            may_elect_uncleanly: false,
             store: seed.store,
-            state: seed.state,
             snapshots: seed.snapshots,
             is_snapshotting: false,
-            random: Random::new(seed.seed),
             queue: VecDeque::new(),
             current: None,
             failed: false,
@@ -164,9 +144,7 @@ impl Controller {
             applied: Offset(-1),
             paused_until_us: u64::MAX,
             sessions_before: None,
-            fencing: Vec::new(),
             reserve: Reserve::default(),
-            mutation_buckets: MutationBuckets::default(),
             unclean_elections: 0,
             write_errors: 0,
         }
@@ -179,11 +157,11 @@ impl Controller {
 
     /// Lets the broker of this process register.
     pub(crate) fn admit_own_broker(&mut self, incarnation: Uuid) {
-        self.sessions.admit_own_broker(incarnation);
+        self.active.sessions.admit_own_broker(incarnation);
     }
 
     fn committed_offset(&self) -> Offset {
-        Offset(self.state.position.end.0 - 1)
+        Offset(self.active.state.position.end.0 - 1)
     }
 
     fn respond(&mut self, to: ReturnTo, response: AdminAnswer, out: &mut Outbox) {
@@ -200,210 +178,13 @@ impl Controller {
     pub(super) fn is_idle(&self) -> bool {
         self.current.is_none() && self.queue.is_empty()
     }
-
-    fn cluster(&self) -> Cluster<'_> {
-        Cluster {
-            image: &self.state.image,
-            rules: &self.rules,
-        }
-    }
-
-    /// The epoch of this broker's registration.
-    pub(super) fn broker_epoch(&self) -> i64 {
-        self.state
-            .image
-            .broker(self.node)
-            .map_or(-1, |broker| broker.epoch)
-    }
-
-    /// Decides what an ask changes: records, and what follows them.
-    pub(super) fn decide(
-        &mut self,
-        now: Now,
-        config: &Arc<BrokerConfig>,
-        from: ReturnTo,
-        ask: AdminAsk,
-    ) -> (Vec<Record>, Then) {
-        match ask {
-            AdminAsk::Broker(ask) => self.decide_for_broker(now, config, from, &ask),
-            AdminAsk::CreateTopics {
-                topics,
-                validate_only,
-            } => {
-                let defaults = TopicDefaults {
-                    partitions: config.partitions_default,
-                    replication_factor: config.replication_factor_default,
-                };
-                let random = &mut self.random;
-                let decision = metadata::create_topics(
-                    &self.state.image,
-                    &topics,
-                    validate_only,
-                    defaults,
-                    &|settings| config::validate_topic(config, settings),
-                    &mut || random.bytes(),
-                );
-                let answer = AdminAnswer::Created(decision.outcome);
-                (decision.records, Then::Answer(from, answer))
-            }
-            AdminAsk::CreatePartitions {
-                topics,
-                validate_only,
-            } => {
-                let decision = metadata::grow_topics(&self.state.image, &topics, validate_only);
-                let answer = AdminAnswer::Grown(decision.outcome);
-                (decision.records, Then::Answer(from, answer))
-            }
-            AdminAsk::DeleteTopics { topics } => {
-                let (records, deleted) = self.delete(topics);
-                (records, Then::Answer(from, AdminAnswer::Deleted(deleted)))
-            }
-            AdminAsk::Alter(alteration) => {
-                let (records, results) = self.alter(config, alteration);
-                (records, Then::Answer(from, AdminAnswer::Altered(results)))
-            }
-            AdminAsk::AlterConfigs {
-                changes,
-                validate_only,
-            } => {
-                let image = &self.state.image;
-                let decision = settings::alter(image, config, &changes, validate_only);
-                let answer = AdminAnswer::Configured(decision.outcome);
-                (decision.records, Then::Answer(from, answer))
-            }
-            AdminAsk::ElectLeaders { kind, partitions } => {
-                let decision = self.cluster().elect_leaders(kind, partitions.as_deref());
-                let answer = AdminAnswer::Elected(Ok(decision.outcome));
-                (decision.records, Then::Answer(from, answer))
-            }
-            AdminAsk::DeleteAcls(filters) => {
-                let decision = security::delete_acls(&self.state.image, &filters);
-                (
-                    decision.records,
-                    Then::Answer(from, AdminAnswer::AclsDeleted(decision.outcome)),
-                )
-            }
-            AdminAsk::ForClient(change) => self.decide_for_client(now, config, from, *change),
-            AdminAsk::Forward { .. } => {
-                unreachable!("a node with its own controller forwards nothing")
-            }
-            // Brokers hand out single ids from their blocks.
-            AdminAsk::ProducerId => {
-                let response = AdminAnswer::ProducerId(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-                (Vec::new(), Then::Answer(from, response))
-            }
-        }
-    }
-
-    fn token_sweep_due_us(&self) -> Option<u64> {
-        (!self.failed && !self.state.image.tokens().is_empty()).then_some(self.token_sweep_us)
-    }
-
-    /// Removes expired delegation tokens, at most once per check interval.
-    fn sweep_tokens(&mut self, now: Now, config: &BrokerConfig) -> Vec<Record> {
-        if self
-            .token_sweep_due_us()
-            .is_none_or(|due_us| now.monotonic_us < due_us)
-        {
-            return Vec::new();
-        }
-        let interval_us = config.token_expiry_check_interval_ms().saturating_mul(1000);
-        self.token_sweep_us = now.monotonic_us.saturating_add(interval_us);
-        metadata::remove_expired_tokens(&self.state.image, now.wall)
-    }
-
-    /// Refuses replicas that their brokers could not open.
-    fn limit(&self, records: Vec<Record>, then: Then) -> (Vec<Record>, Then) {
-        match (self.cluster().check_capacity(&records), then) {
-            (Err(why), Then::Answer(to, response)) => {
-                (Vec::new(), Then::Answer(to, all_refused(response, &why)))
-            }
-            (_, then) => (records, then),
-        }
-    }
-
-    fn alter(
-        &mut self,
-        config: &BrokerConfig,
-        alteration: Alteration,
-    ) -> (Vec<Record>, Vec<Result<(), Refusal>>) {
-        let decision = match alteration {
-            Alteration::Features {
-                updates,
-                validate_only,
-            } => {
-                let from_file = config.with_dynamic(&SortedMap::new(), &SortedMap::new());
-                let min_isr = from_file.topic_defaults.insync_replicas_min;
-                metadata::update_features_for(
-                    &self.state,
-                    self.node,
-                    min_isr,
-                    &updates,
-                    validate_only,
-                )
-            }
-            Alteration::Quotas {
-                changes,
-                validate_only,
-            } => {
-                let image = &self.state.image;
-                let decision = metadata::alter_client_quotas(image, &changes, validate_only);
-                return (decision.records, decision.outcome);
-            }
-            Alteration::CreateAcls(acls) => {
-                let decision =
-                    security::create_acls(&self.state.image, &acls, &mut || self.random.bytes());
-                return (decision.records, decision.outcome);
-            }
-            Alteration::Credentials(changes) => {
-                let decision = metadata::alter_credentials(&self.state.image, changes);
-                return (decision.records, decision.outcome);
-            }
-            Alteration::Unregister(broker) => {
-                let cluster = Cluster {
-                    image: &self.state.image,
-                    rules: &self.rules,
-                };
-                cluster.unregister(&mut self.sessions, broker)
-            }
-            Alteration::Reassign {
-                moves,
-                may_change_factor,
-            } => {
-                let decision = self.cluster().reassign(&moves, may_change_factor);
-                return (decision.records, decision.outcome);
-            }
-        };
-        (decision.records, vec![decision.outcome])
-    }
-
-    fn delete(&self, topics: Vec<TopicName>) -> (Vec<Record>, Vec<TopicDeleted>) {
-        let named: Vec<(TopicName, Result<TopicId, Refusal>)> = topics
-            .into_iter()
-            .map(|topic| {
-                let id = match &topic {
-                    TopicName::Name(name) => metadata::topic_id(&self.state.image, name),
-                    TopicName::Id(id) => Ok(*id),
-                };
-                (topic, id)
-            })
-            .collect();
-        let ids: Vec<TopicId> = named.iter().filter_map(|(_, id)| id.clone().ok()).collect();
-        let decision = metadata::delete_topics(&self.state.image, &ids);
-        let deleted: SortedMap<_, _> = decision.outcome.into_iter().collect();
-        let answers = named.into_iter().map(|(asked, id)| {
-            let result = id.and_then(|id| deleted[&id].clone().map(|name| (id, name)));
-            TopicDeleted { asked, result }
-        });
-        (decision.records, answers.collect())
-    }
 }
 
 impl ControlPlane {
     /// How the metadata log's quorum stands.
     pub(super) fn quorum(&self) -> QuorumState {
         let controller = self.controller.as_ref().expect("shard 0 is asked");
-        let state = &controller.state;
+        let state = &controller.active.state;
         let registered = || {
             let controllers = state.image.controllers().map(|node| VoterNode {
                 id: node.id,
@@ -417,11 +198,11 @@ impl ControlPlane {
             controllers.collect()
         };
         QuorumState {
-            leader: controller.node,
+            leader: controller.active.rules.node,
             epoch: controller.epoch,
             log_end: controller.store.log().log_end(),
             voters: state.quorum.voters.clone().unwrap_or_else(registered),
-            observers: controller.sessions.observers().collect(),
+            observers: controller.active.sessions.observers().collect(),
         }
     }
 
@@ -434,11 +215,22 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         if self.is_closing() {
-            return out.answer(from, Answer::Admin(storage_failed(&ask)));
+            return out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
         }
         let controller = self.controller.as_mut().expect("shard 0 is asked");
         controller.queue.push_back((from, ask));
         self.next_change(partitions, now, out);
+    }
+
+    /// The committed metadata of the controller or the voter on this shard.
+    fn committed(&self) -> Option<&State> {
+        match &self.voter {
+            Some(host) => host.voter.is_member().then(|| host.voter.state()),
+            None => self
+                .controller
+                .as_ref()
+                .map(|controller| &controller.active.state),
+        }
     }
 
     fn controller(&mut self) -> &mut Controller {
@@ -449,16 +241,23 @@ impl ControlPlane {
 
     /// When [`ControlPlane::control`] has something to do, microseconds.
     pub(super) fn control_due_us(&self, partitions: &Partitions) -> Option<u64> {
-        let controller = self.controller.as_ref().filter(|_| !self.is_closing())?;
+        let Some(controller) = &self.controller else {
+            return self.voter.as_ref()?.poll_timeout();
+        };
+        if self.is_closing() {
+            return None;
+        }
         match partitions.is_leaving || controller.current.is_some() {
             // Only who waits for news is answered; what else is due comes after the change that is under way.
             true => controller.published.poll_timeout(),
             false => {
                 let timed = controller
+                    .active
                     .poll_timeout()
                     .into_iter()
-                    .chain(controller.token_sweep_due_us())
+                    .chain(controller.reserve.poll_timeout())
                     .min()
+                    .filter(|_| !controller.failed)
                     .map(|due_us| due_us.max(controller.paused_until_us));
                 timed
                     .into_iter()
@@ -470,11 +269,19 @@ impl ControlPlane {
 
     /// Does what time brings to the controller of several brokers.
     pub(super) fn control(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        if self.voter.is_some() {
+            return self.with_voter(partitions, now, out, |host, _| {
+                host.voter.handle_timeout(now)
+            });
+        }
         let due_us = self.control_due_us(partitions);
         if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) {
             self.controller().published.give_up_waiting(now, out);
             let controller = self.controller();
-            if let Some(task) = controller.reserve.poll_task(now, &controller.state.image) {
+            if let Some(task) = controller
+                .reserve
+                .poll_task(now, &controller.active.state.image)
+            {
                 partitions.submit_task(Waiting::Control(ControlTask::MetadataReserve), task, out);
             }
             self.next_change(partitions, now, out);
@@ -498,15 +305,11 @@ impl ControlPlane {
             if controller.current.is_some() {
                 return;
             }
-            controller.sessions_before = Some(controller.sessions.clone());
+            controller.sessions_before = Some(controller.active.sessions.clone());
             let is_paused = now.monotonic_us < controller.paused_until_us;
             let due = match controller.failed || is_leaving || is_paused {
                 true => Vec::new(),
-                false => {
-                    let mut records = controller.decide_by_time(now);
-                    records.extend(controller.sweep_tokens(now, &config));
-                    records
-                }
+                false => controller.active.decide_due(now, &config),
             };
             if !due.is_empty() {
                 return self.change(partitions, now, due, Then::Nothing, out);
@@ -515,11 +318,12 @@ impl ControlPlane {
                 return self.close_when_idle(partitions, out);
             };
             if controller.failed {
-                out.answer(from, Answer::Admin(storage_failed(&ask)));
+                out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
                 continue;
             }
-            let (records, then) = controller.decide(now, &config, from, ask);
-            let (records, then) = controller.limit(records, then);
+            let (records, then) = controller
+                .active
+                .decide_within_limits(now, &config, from, ask);
             if records.is_empty() {
                 let Then::Answer(from, answer) = then else {
                     unreachable!("only answers come without a change")
@@ -548,7 +352,7 @@ impl ControlPlane {
             then = Then::GoOn(rest, Box::new(then));
         }
         let controller = self.controller();
-        let before = &controller.state.image;
+        let before = &controller.active.state.image;
         let mut image = before.clone();
         let mut unclean = Vec::new();
         for record in &records {
@@ -557,12 +361,8 @@ impl ControlPlane {
                 .replay(record)
                 .expect("what was decided on this image applies to it");
         }
-        let allows_more = |record: &Record| match record {
-            MetadataRecord::Config(it) => it.name == controller::UNCLEAN_ELECTION,
-            _ => false,
-        };
-        controller.may_elect_uncleanly |= records.iter().any(allows_more);
         let (epoch, version) = (controller.epoch, before.metadata_version());
+        controller.active.note_settings(&records);
         let log_end = controller.store.log().log_end();
         let batch = metadata::encode_batch(&records, log_end, epoch, now.wall, version);
         let mut unplaced = batch.clone();
@@ -601,11 +401,18 @@ impl ControlPlane {
             Some(Event::Appended { to }) => {
                 controller.store.set_high_watermark(to);
                 let file = controller.store.active_file();
-                partitions.submit_task(
-                    Waiting::Control(ControlTask::MetadataSync),
-                    Task::Sync { file },
-                    out,
-                );
+                let base = controller.store.log().active_segment().base;
+                // The first batch of a segment is durable only with the segment's name.
+                let task = if base == controller.active.state.position.end {
+                    Task::Flush {
+                        file,
+                        doubted: 0..0,
+                        names: Some(controller.store.directory().to_path_buf()),
+                    }
+                } else {
+                    Task::Sync { file }
+                };
+                partitions.submit_task(Waiting::Control(ControlTask::MetadataSync), task, out);
             }
             Some(Event::Durable { .. }) => self.cut_metadata_log(out),
             Some(Event::SegmentsDeleted { segments }) => {
@@ -630,6 +437,7 @@ impl ControlPlane {
         let controller = self.controller();
         let mut current = controller.current.take().expect("a change was synced");
         controller
+            .active
             .state
             .replay_appended(&current.records, controller.epoch, now.wall)
             .expect("it has been replayed on a copy of this state");
@@ -637,19 +445,19 @@ impl ControlPlane {
         let batch = std::mem::take(&mut current.batch);
         controller
             .published
-            .add(controller.state.position, batch, out);
+            .add(controller.active.state.position, batch, out);
         assert_eq!(
-            controller.state.position.end,
+            controller.active.state.position.end,
             controller.store.log().log_end()
         );
         controller.reserve.review_later(now);
         controller.unclean_elections += current.unclean.len() as u64;
-        for broker in controller.fencing.drain(..) {
-            tracing::warn!(
-                "broker {broker} does not answer: it is fenced, and others lead in its place"
-            );
-        }
-        for line in &current.unclean {
+        for line in controller
+            .active
+            .take_fenced()
+            .iter()
+            .chain(&current.unclean)
+        {
             tracing::warn!("{line}");
         }
         match current.then {
@@ -691,9 +499,9 @@ impl ControlPlane {
         };
         let controller = self.controller();
         controller.write_errors += 1;
-        controller.fencing.clear();
+        controller.active.fencing.clear();
         if let Some(sessions) = controller.sessions_before.take() {
-            controller.sessions = sessions;
+            controller.active.sessions = sessions;
         }
         let then = match failed.then {
             Then::GoOn(_, then) => *then,
@@ -702,7 +510,7 @@ impl ControlPlane {
         match then {
             Then::GoOn(..) => unreachable!("a change goes on once"),
             Then::Nothing => {
-                controller.may_elect_uncleanly = true;
+                controller.active.may_elect_uncleanly = true;
                 controller.paused_until_us = now.monotonic_us + RETRY_US;
             }
             Then::Answer(to, answer) => {
@@ -723,7 +531,7 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         let controller = self.controller();
-        let (image, node) = (&controller.state.image, controller.node);
+        let (image, node) = (&controller.active.state.image, controller.active.rules.node);
         let is_fenced = image.broker(node).is_none_or(|broker| broker.fenced);
         let batches = if is_fenced {
             Vec::new()
@@ -752,16 +560,17 @@ impl ControlPlane {
 impl Shard {
     /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.
     pub fn committed_image(&self) -> &Image {
-        let controller = self.control.controller.as_ref();
-        controller.map_or(self.image(), |it| &it.state.image)
+        self.control
+            .committed()
+            .map_or(self.image(), |state| &state.image)
     }
 
     /// The offset of the last record in [`Shard::committed_image`].
     pub(crate) fn committed_offset(&self) -> Offset {
-        self.control
-            .controller
-            .as_ref()
-            .map_or(self.partitions.image_offset, Controller::committed_offset)
+        let committed = self.control.committed();
+        committed.map_or(self.partitions.image_offset, |state| {
+            Offset(state.position.end.0 - 1)
+        })
     }
 
     /// Whether the controller runs on this shard.
@@ -797,7 +606,10 @@ impl Shard {
 
     /// The process of a broker that had registered with this epoch has ended: it is fenced at once.
     pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
-        self.control.controller().process_ended(id, epoch);
+        match &mut self.control.voter {
+            Some(host) => host.process_ended(id, epoch),
+            None => self.control.controller().active.process_ended(id, epoch),
+        }
     }
 }
 
@@ -818,108 +630,4 @@ fn storage_failure() -> Refusal {
         code: ErrorCode::KAFKA_STORAGE_ERROR,
         message: "the metadata log cannot be written; the broker's log says why".into(),
     }
-}
-
-fn storage_failed(ask: &AdminAsk) -> AdminAnswer {
-    match ask {
-        AdminAsk::CreateTopics { topics, .. } => AdminAnswer::Created(
-            topics
-                .iter()
-                .map(|topic| (topic.name.clone(), Err(storage_failure())))
-                .collect(),
-        ),
-        AdminAsk::CreatePartitions { topics, .. } => AdminAnswer::Grown(
-            topics
-                .iter()
-                .map(|topic| (topic.name.clone(), Err(storage_failure())))
-                .collect(),
-        ),
-        AdminAsk::DeleteTopics { topics } => AdminAnswer::Deleted(
-            topics
-                .iter()
-                .map(|asked| TopicDeleted {
-                    asked: asked.clone(),
-                    result: Err(storage_failure()),
-                })
-                .collect(),
-        ),
-        AdminAsk::Alter(alteration) => {
-            AdminAnswer::Altered(vec![Err(storage_failure()); alteration.items()])
-        }
-        AdminAsk::AlterConfigs { changes, .. } => AdminAnswer::Configured(
-            changes
-                .iter()
-                .map(|change| (change.resource.clone(), Err(storage_failure())))
-                .collect(),
-        ),
-        AdminAsk::DeleteAcls(filters) => {
-            AdminAnswer::AclsDeleted(vec![Err(storage_failure()); filters.len()])
-        }
-        AdminAsk::ForClient(change) => storage_failed(&change.ask),
-        AdminAsk::Forward { .. } => unreachable!("a node with its own controller forwards nothing"),
-        AdminAsk::ElectLeaders { .. } => AdminAnswer::Elected(Err(storage_failure())),
-        AdminAsk::ProducerId => AdminAnswer::ProducerId(Err(ErrorCode::KAFKA_STORAGE_ERROR)),
-        AdminAsk::Broker(ask) => AdminAnswer::Broker(ask.refuse(ErrorCode::KAFKA_STORAGE_ERROR)),
-    }
-}
-
-/// Turns every item that would have succeeded into that error.
-fn all_refused(answer: AdminAnswer, why: &Refusal) -> AdminAnswer {
-    match answer {
-        AdminAnswer::Created(topics) => AdminAnswer::Created(
-            topics
-                .into_iter()
-                .map(|(name, result)| (name, result.and_then(|_| Err(why.clone()))))
-                .collect(),
-        ),
-        AdminAnswer::Grown(topics) => AdminAnswer::Grown(
-            topics
-                .into_iter()
-                .map(|(name, result)| (name, result.and_then(|()| Err(why.clone()))))
-                .collect(),
-        ),
-        AdminAnswer::Deleted(topics) => AdminAnswer::Deleted(
-            topics
-                .into_iter()
-                .map(|topic| TopicDeleted {
-                    result: topic.result.and_then(|_| Err(why.clone())),
-                    ..topic
-                })
-                .collect(),
-        ),
-        AdminAnswer::Altered(results) => AdminAnswer::Altered(
-            results
-                .into_iter()
-                .map(|result| result.and_then(|()| Err(why.clone())))
-                .collect(),
-        ),
-        AdminAnswer::Configured(resources) => AdminAnswer::Configured(
-            resources
-                .into_iter()
-                .map(|(resource, result)| (resource, result.and_then(|()| Err(why.clone()))))
-                .collect(),
-        ),
-        AdminAnswer::AclsDeleted(results) => {
-            AdminAnswer::AclsDeleted(vec![Err(why.clone()); results.len()])
-        }
-        AdminAnswer::ForClient(result) => all_refused(result.answer, why),
-        AdminAnswer::Elected(_) => AdminAnswer::Elected(Err(why.clone())),
-        AdminAnswer::ProducerId(_) => AdminAnswer::ProducerId(Err(why.code)),
-        AdminAnswer::Broker(answer) => AdminAnswer::Broker(answer.failed(why.code)),
-    }
-}
-
-/// The log line for a record that elects a leader from outside the ISR and the eligible replicas.
-fn unclean_election(before: &Image, record: &Record) -> Option<String> {
-    let MetadataRecord::PartitionChange(change) = record else {
-        return None;
-    };
-    let (index, leader) = (PartitionIndex(change.partition_id), NodeId(change.leader));
-    let (topic, partition) = before.partition(change.topic_id, index)?;
-    let mut candidates = partition.isr.iter().chain(&partition.elr);
-    // A replica that joins the ISR and completes a reassignment is elected by the same record.
-    let has_joined = change.leader_recovery_state != 1 && !partition.recovering;
-    (leader.0 >= 0 && !has_joined && candidates.all(|id| *id != leader)).then(|| {
-        format!("unclean leader election for {}-{index}: broker {leader} was not in the ISR, so committed records may be lost", topic.name)
-    })
 }

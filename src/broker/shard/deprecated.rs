@@ -1,8 +1,28 @@
-//! Released methods that the broker itself does not call.
+//! Released methods and fields that the broker itself does not use.
 
-use super::{Answer, Ask, ControlMessage, Mail, Placement};
+use super::{Answer, Ask, ClosedLog, ControlMessage, FoundPartition, Mail, Placement};
 use crate::group::{Call, Reply};
+use crate::store::{OpenedLog, Remembered};
 use crate::types::Uuid;
+use std::ops::Deref;
+
+/// Keeps `log_start`, `high_watermark`, `cleaned`, `recovery_point` and `clean` readable as direct fields.
+impl Deref for ClosedLog {
+    type Target = Remembered;
+
+    fn deref(&self) -> &Remembered {
+        &self.remembered
+    }
+}
+
+/// Keeps `log`, `active` and `recovery_point` readable as direct fields.
+impl Deref for FoundPartition {
+    type Target = OpenedLog;
+
+    fn deref(&self) -> &OpenedLog {
+        &self.opened
+    }
+}
 
 impl Placement {
     /// The index of a log directory by its id; 0 for an unknown id.

@@ -8,7 +8,6 @@
 
 use super::mail::Mail;
 use super::{ControlPlane, Outbox, Partitions, ReplicaNews, Shard};
-use crate::config::Controllers;
 use crate::io::File;
 use crate::store::is_of_the_disk;
 use crate::types::{PartitionId, ShardId, Uuid};
@@ -143,7 +142,7 @@ impl Shard {
             .to_string();
         tracing::error!("log directory {path} is offline until the next start: {why}");
         // Where other nodes are the controllers, the metadata log is with them.
-        let has_metadata = self.partitions.config.controllers == Controllers::Own
+        let has_metadata = self.partitions.config.is_controller()
             && self.partitions.placement.log_dirs[log_dir].0
                 == self.partitions.config.metadata_log_dir;
         if has_metadata {

@@ -9,13 +9,16 @@
 //! changes, and each has a fence between its two steps. A wake-up may be spurious.
 
 use super::mail::{ReadResult, Replicas};
+use crate::io::AppendedBytes;
+use crate::limits::SESSION_COPIED_BYTES_MAX;
 use crate::log::Isolation;
 use crate::mutation::{Mutation, planted};
 use crate::replica::LastFetch;
 use crate::types::{NodeId, Offset, ReturnTo, ShardId};
 use crossbeam_channel::{Receiver, Sender};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicU16, AtomicU64, fence};
+use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, fence};
 
 /// The parameters that a session's subscriptions depend on. A request with others starts a new feed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,6 +59,16 @@ pub(crate) enum PartitionChange {
     Stale,
 }
 
+/// A change in the feed.
+#[derive(Debug)]
+pub(crate) struct Published {
+    /// The session's id for the partition.
+    pub(crate) entry: u32,
+    pub(crate) change: PartitionChange,
+    /// A copy of the partition's newest records.
+    pub(crate) appended: Option<Arc<AppendedBytes>>,
+}
+
 /// Identifies the time from one [`SessionFeed::wait`] to the next [`SessionFeed::take`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct WaitId(u64);
@@ -65,9 +78,10 @@ pub(crate) struct WaitId(u64);
 pub(crate) struct SessionFeed {
     pub(crate) params: FetchParams,
     pub(crate) last_fetch: LastFetch,
-    /// Each change comes with the session's id for its partition.
-    sender: Sender<(u32, PartitionChange)>,
-    receiver: Receiver<(u32, PartitionChange)>,
+    sender: Sender<Published>,
+    receiver: Receiver<Published>,
+    /// Bytes of the copies that were offered since the last [`SessionFeed::take`].
+    copied: AtomicUsize,
     /// Odd during a wait. Only the connection's shard writes it.
     phase: AtomicU64,
     /// The bytes that the waiting request lacks; 0 if there is none to wake.
@@ -84,6 +98,7 @@ impl SessionFeed {
             last_fetch: LastFetch::default(),
             sender,
             receiver,
+            copied: AtomicUsize::new(0),
             phase: AtomicU64::new(0),
             lacking: AtomicU64::new(0),
             waiter_shard: AtomicU16::new(0),
@@ -92,19 +107,21 @@ impl SessionFeed {
     }
 
     /// Ends the wait, and takes the changes published so far, those of each partition in order.
-    pub(crate) fn take(&self) -> impl Iterator<Item = (u32, PartitionChange)> {
+    pub(crate) fn take(&self) -> impl Iterator<Item = Published> {
         let ended = self.current_wait();
         if let Some(WaitId(phase)) = ended {
             self.lacking.store(0, Relaxed);
             self.phase.store(phase + 1, Relaxed);
         }
+        self.copied.store(0, Relaxed);
         let changes = self.receiver.try_iter().take(self.receiver.len());
-        changes.map(move |(entry, change)| match change {
+        changes.map(move |mut published| {
             // A request since then may have named another offset.
-            PartitionChange::Records(_, wait) if Some(wait) != ended => {
-                (entry, PartitionChange::Stale)
+            if matches!(published.change, PartitionChange::Records(_, wait) if Some(wait) != ended)
+            {
+                published.change = PartitionChange::Stale;
             }
-            change => (entry, change),
+            published
         })
     }
 
@@ -128,10 +145,19 @@ impl SessionFeed {
         &self,
         entry: u32,
         change: PartitionChange,
+        appended: Option<Arc<AppendedBytes>>,
         bytes: u64,
     ) -> Option<ReturnTo> {
+        let appended = appended.filter(|copy| {
+            self.copied.fetch_add(copy.len(), Relaxed) + copy.len() <= SESSION_COPIED_BYTES_MAX
+        });
+        let published = Published {
+            entry,
+            change,
+            appended,
+        };
         self.sender
-            .send((entry, change))
+            .send(published)
             .expect("the feed holds the receiver");
         fence(SeqCst);
         let count =
@@ -164,7 +190,8 @@ mod tests {
     fn a_request_is_woken_once_when_its_bytes_are_there() {
         let feed = feed();
         assert!(feed.wait(REQUEST, 100));
-        let woken = [60, 0, 40, 100].map(|bytes| feed.publish(0, PartitionChange::Stale, bytes));
+        let woken =
+            [60, 0, 40, 100].map(|bytes| feed.publish(0, PartitionChange::Stale, None, bytes));
         assert_eq!(woken, [None, None, Some(REQUEST), None]);
     }
 
@@ -179,10 +206,11 @@ mod tests {
             feed.publish(
                 0,
                 PartitionChange::Records(ReadResult::refused(ErrorCode::NONE), wait),
+                None,
                 1,
             );
         }
-        let changes: Vec<_> = feed.take().map(|(_, change)| change).collect();
+        let changes: Vec<_> = feed.take().map(|it| it.change).collect();
         assert!(matches!(
             changes[..],
             [PartitionChange::Stale, PartitionChange::Records(..)]
@@ -203,8 +231,8 @@ mod tests {
                 .collect()
         };
         std::thread::scope(|scope| {
-            let owner =
-                scope.spawn(|| race(|feed| feed.publish(0, PartitionChange::Stale, 1).is_some()));
+            let owner = scope
+                .spawn(|| race(|feed| feed.publish(0, PartitionChange::Stale, None, 1).is_some()));
             let waits = race(|feed| feed.wait(REQUEST, 1));
             let woken = owner.join().unwrap();
             assert!(

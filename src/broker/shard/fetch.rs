@@ -4,7 +4,7 @@
 //! disk becomes a [`LookUp`] and the answer waits for it.
 
 use super::commit::Leadership;
-use super::mail::{Elsewhere, Mail, ReadPart, ReadResult, Replicas};
+use super::mail::{Answer, Elsewhere, Mail, ReadPart, ReadResult, Replicas};
 use super::{Outbox, Partition, Partitions, Parts, ReturnTo, Waiting};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, ReadEnd, Sifted};
@@ -26,7 +26,13 @@ pub(super) struct LookUp {
 /// Where the result goes.
 #[derive(Clone, Copy)]
 pub(super) enum To {
-    /// A fetch.
+    /// A fetch that asks this shard for one partition.
+    Alone {
+        to: ReturnTo,
+        /// The part's place in the request.
+        index: u32,
+    },
+    /// Any other fetch.
     Part {
         /// The answer in the making.
         gather: u64,
@@ -55,7 +61,8 @@ impl LookUp {
     }
 
     fn is_of_follower(&self) -> bool {
-        self.want.isolation == Isolation::Replica && matches!(self.to, To::Part { .. })
+        self.want.isolation == Isolation::Replica
+            && matches!(self.to, To::Alone { .. } | To::Part { .. })
     }
 }
 
@@ -111,8 +118,10 @@ impl Partitions {
         replicas: &Replicas,
         out: &mut Outbox,
     ) {
-        let results = Parts::Read(Few::with_capacity(parts.len()));
-        let gather = self.open_gather(from, parts.len(), results);
+        let gather = (parts.len() != 1).then(|| {
+            let results = Parts::Read(Few::with_capacity(parts.len()));
+            self.open_gather(from, parts.len(), results)
+        });
         for part in parts {
             let want = Want {
                 offset: part.offset,
@@ -120,7 +129,11 @@ impl Partitions {
                 isolation,
             };
             let index = part.index;
-            let lookup = LookUp::new(To::Part { gather, index }, want);
+            let to = match gather {
+                None => To::Alone { to: from, index },
+                Some(gather) => To::Part { gather, index },
+            };
+            let lookup = LookUp::new(to, want);
             let slot = match replicas {
                 Replicas::Leader => self.check_leader(part.partition, part.epoch),
                 Replicas::Any | Replicas::InRack(_) => {
@@ -356,6 +369,9 @@ impl Partitions {
 
     pub(super) fn read_done(&mut self, lookup: &LookUp, result: ReadResult, out: &mut Outbox) {
         match lookup.to {
+            To::Alone { to, index } => {
+                out.answer(to, Answer::Read(Few::from_buf([(index, result)])));
+            }
             To::Part { gather, index } => self.gather(gather, out, |parts| match parts {
                 Parts::Read(parts) => parts.push((index, result)),
                 _ => unreachable!("a read gathers reads"),

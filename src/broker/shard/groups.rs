@@ -1,7 +1,7 @@
 //! The group coordinator on the coordinator runtime: its calls, its settings, and changes of topics.
 
 use super::mail::Answer;
-use super::runtime::{Replies, StateMachine, Step};
+use super::runtime::{Replies, StateMachine, Step, batch_bytes_max};
 use super::txn_offsets::UnverifiedCommit;
 use super::{Coordinators, Outbox, Partitions, ReturnTo, Shard};
 use crate::batch::Codec;
@@ -242,7 +242,7 @@ fn group_config(config: &BrokerConfig, topic: &TopicConfig) -> Arc<GroupConfig> 
         offset_metadata_max: config.offset_metadata_bytes_max,
         offsets_retention_ms: config.offsets_retention_ms,
         offsets_retention_check_interval_ms: config.offsets_retention_check_ms,
-        batch_bytes_max: topic.max_message_bytes as usize,
+        batch_bytes_max: batch_bytes_max(topic),
         consumer_session_timeout_ms: consumer.session_timeout_ms,
         consumer_heartbeat_interval_ms: consumer.heartbeat_interval_ms,
         consumer_assignment_interval_ms: consumer.assignment_interval_ms,

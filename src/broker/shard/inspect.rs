@@ -7,9 +7,11 @@ use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
 use crate::log::ProducerState;
 use crate::metadata::{State, VoterNode};
+use crate::metrics::ShardDiagnostics;
 use crate::store::{Task, TaskOutcome};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use crate::wire::{ErrorCode, RecoveryStateLog};
+use millstream_client::diagnostics::Sections;
 use std::sync::Arc;
 
 /// A question.
@@ -35,6 +37,8 @@ pub enum InspectAsk {
     LogEnds,
     /// The metadata that this broker has fetched (shard 0). -> `CommittedMetadata`.
     CommittedMetadata,
+    /// These sections of the shard's diagnostics; with a group id, only that group's rebalances. -> `Diagnostics`.
+    Diagnostics(Sections, Option<Arc<str>>),
 }
 
 /// The answer to the [`InspectAsk`] that names it.
@@ -61,6 +65,8 @@ pub enum Inspected {
     LogEnds(Vec<RecoveryStateLog<'static>>),
     /// It may be ahead of the shards' image.
     CommittedMetadata(Box<State>),
+    /// The shard's part.
+    Diagnostics(Box<ShardDiagnostics>),
 }
 
 /// An epoch, and the offset behind its last record.
@@ -180,6 +186,7 @@ impl Shard {
             InspectAsk::CommittedMetadata => {
                 unreachable!("the worker routes it to the observer of the metadata log")
             }
+            InspectAsk::Diagnostics(..) => unreachable!("the worker answers it"),
             InspectAsk::Space => {
                 let directories = self.partitions.placement.log_dirs.iter();
                 let directories = directories.map(|(path, _)| path.clone()).collect();

@@ -197,6 +197,7 @@ impl Shard {
         if !config.has_retention_of(&before) {
             self.retention.look_again(slot);
         }
+        self.partitions.configure_coordinator(slot);
     }
 
     pub(super) fn install(
@@ -434,7 +435,7 @@ impl Shard {
         image: &Image,
         out: &mut Outbox,
     ) {
-        if opened.has_quarantined {
+        if opened.log.has_quarantined {
             QuarantineEvent::Admitted.send(out);
         }
         let config = topic_config(&self.partitions.config, image, &partition.topic);

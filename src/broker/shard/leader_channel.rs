@@ -82,7 +82,7 @@ pub(super) struct LeaderChannel {
     /// Requests in flight to shards of this broker.
     local: Places<Vec<LeaderRequest>>,
     transactions: SortedMap<u64, PendingMarkers>,
-    /// Transactions whose coordinator has yet to learn that no marker is missing.
+    /// Transactions whose coordinator has yet to learn that no marker is missing, or that it is fenced.
     finished: Vec<u64>,
 }
 
@@ -174,7 +174,11 @@ impl LeaderChannel {
         match error {
             ErrorCode::NONE => {}
             ErrorCode::INVALID_PRODUCER_EPOCH => pending.result = pending.result.and(Err(error)),
-            ErrorCode::TRANSACTION_COORDINATOR_FENCED => pending.result = Err(error),
+            // The newer coordinator writes the missing markers.
+            ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
+                pending.result = Err(error);
+                return self.finished.push(request.ticket);
+            }
             // Giving up after an unexpected error would leave the transaction hanging.
             _ => {
                 let backoff_us =

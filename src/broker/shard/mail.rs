@@ -11,6 +11,7 @@ use super::inspect::{InspectAsk, Inspected};
 use super::moves::MovePart;
 use super::published::{LogAnswer, LogAsk, LogReader, SnapshotPart};
 use super::quotas::{Debit, Way};
+use super::voter::{QuorumAnswer, QuorumAsk};
 use crate::group::{Call, Reply};
 use crate::io::{File, FileRange, Pieces, Socket};
 use crate::log::{Aborted, Isolation};
@@ -319,6 +320,8 @@ pub enum Ask {
     ForgetStrays(Arc<Change>),
     /// Take over a new image (from shard 0).
     Install(Arc<Change>),
+    /// For the metadata voter on shard 0.
+    Quorum(Box<QuorumAsk>),
 }
 
 /// The answer to the [`Ask`] of the same name.
@@ -368,6 +371,8 @@ pub enum Answer {
     StraysForgotten,
     /// The image is in force on that shard.
     Installed,
+    /// The metadata voter's response, where no other variant fits.
+    Quorum(Box<QuorumAnswer>),
 }
 
 /// Record sets for partitions of one shard. Answered when this broker has written them or, for acks=-1, when

@@ -94,7 +94,6 @@ impl Missing {
             segments: 0,
             unsynced: Unsynced::default(),
             is_offline: true,
-            is_uncleanable: false,
             replicas: 1,
             insync_replicas: 0,
             insync_replicas_min: 1,

@@ -8,6 +8,7 @@
 //! parts of the answer as completions bring them.
 
 mod acceptor;
+mod active;
 mod admin;
 mod assignment;
 mod checkpoints;
@@ -18,6 +19,7 @@ mod controller;
 mod cut;
 mod delete_records;
 mod deprecated;
+mod diagnostics;
 mod directories;
 mod failure;
 mod feed;
@@ -27,6 +29,7 @@ mod groups;
 mod inspect;
 mod install;
 mod leader_channel;
+mod leadership;
 mod mail;
 mod markers;
 mod missing;
@@ -58,6 +61,7 @@ mod timers;
 mod transactions;
 mod txn_offsets;
 mod verification;
+mod voter;
 
 pub use admin::{AdminAnswer, AdminAsk, Alteration, Change, TopicDeleted, TopicName};
 pub(crate) use assignment::{ShardAssigner, TopicOwners, data_shards};
@@ -95,6 +99,7 @@ pub use stop::LOCK;
 pub use strays::FoundDirectory;
 pub(crate) use subscriptions::SessionRead;
 pub(crate) use verification::transactional_header;
+pub(crate) use voter::{QuorumAnswer, QuorumAsk, QuorumView, VoterHost};
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 
@@ -382,6 +387,9 @@ impl Shard {
             Ask::Admin(ask) => self
                 .control
                 .admin(&mut self.partitions, now, from, ask, out),
+            Ask::Quorum(ask) => self
+                .control
+                .ask_voter(&mut self.partitions, now, from, *ask, out),
             Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
             Ask::Install(change) => self.install(now, from, change, out),
         }
@@ -476,8 +484,18 @@ impl Shard {
                 );
             }
             Token::Partition { slot, operation } => {
-                if let Outcome::Appended { took_ns, .. } = &completion.outcome {
+                if let Outcome::Appended {
+                    pieces,
+                    result,
+                    took_ns,
+                } = &completion.outcome
+                {
                     self.partitions.metrics.appended(*took_ns);
+                    if self.partitions.has_subscriptions(slot)
+                        && let Ok(written) = result
+                    {
+                        self.partitions.share_append(slot, pieces, *written);
+                    }
                 }
                 let partition = self.partitions.slots[slot as usize]
                     .as_mut()
@@ -509,6 +527,7 @@ impl Shard {
                     Waiting::GroupBatches(id, number) => {
                         self.coordinators.group_batches_read(
                             &mut self.partitions,
+                            now,
                             (id, number),
                             outcome,
                             out,

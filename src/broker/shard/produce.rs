@@ -172,7 +172,7 @@ impl Partitions {
         let length = records.len();
         partition.traffic.produces += 1;
         let checked = batch::check(records.chunks(), length, &rules)
-            .map_err(|fault| refuse_in(partition, &fault, length))?;
+            .map_err(|fault| self.reject_batch(now, slot, &fault, length))?;
         self.metrics.checked(timing);
         if length > checked.size {
             records = records.split_to(checked.size);
@@ -254,7 +254,7 @@ impl Partitions {
                     self.append(now, slot, client, checked, pieces, out);
                 }
                 Err(fault) => {
-                    let refused = refuse_in(self.slot(slot), &fault, 0);
+                    let refused = self.reject_batch(now, slot, &fault, 0);
                     self.produced(first.place, refused, out);
                 }
             }
@@ -314,9 +314,10 @@ impl Partitions {
             }
             Err(Rejected::Refused(refused)) => {
                 partition.traffic.produces_failed += 1;
-                let mut refused = refuse(&refused);
-                refused.log_start = partition.store.log().log_start();
-                return self.produced(place, refused, out);
+                let mut produced = refuse(&refused);
+                produced.log_start = partition.store.log().log_start();
+                self.record_rejected_append(now, slot, &refused, bytes);
+                return self.produced(place, produced, out);
             }
         };
         let log = partition.store.log();
@@ -394,7 +395,7 @@ fn target(config: &TopicConfig) -> Option<Target> {
 }
 
 /// Refuses a record set of so many bytes, and counts it as Kafka does.
-fn refuse_in(partition: &mut Partition, fault: &Fault, bytes: usize) -> Produced {
+pub(super) fn refuse_in(partition: &mut Partition, fault: &Fault, bytes: usize) -> Produced {
     let mut refused = refuse_fault(fault);
     match refused.error {
         ErrorCode::MESSAGE_TOO_LARGE => partition.traffic.bytes_rejected += bytes as u64,

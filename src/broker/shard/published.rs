@@ -190,9 +190,7 @@ impl Published {
             self.bytes -= batch.len();
             self.begin = end;
         }
-        for (from, ask) in std::mem::take(&mut self.waiting) {
-            out.answer(from, Answer::MetadataLog(self.read(ask.after)));
-        }
+        self.release_fetches(out);
     }
 
     fn read(&self, after: LogPosition) -> LogAnswer {
@@ -241,7 +239,7 @@ impl Published {
 impl Controller {
     /// Also serves these batches, with which the log ended at start-up; each with the position after it.
     pub(crate) fn with_recent_batches(mut self, recent: Vec<(LogPosition, Bytes)>) -> Controller {
-        self.published = Published::with_recent(self.state.position, recent);
+        self.published = Published::with_recent(self.active.state.position, recent);
         self
     }
 }
@@ -250,7 +248,7 @@ impl ControlPlane {
     /// The observers that have fetched the metadata log from this controller.
     pub(super) fn metadata_readers(&self) -> Vec<ReaderProgress> {
         let controller = self.controller.as_ref().expect("shard 0 is asked");
-        controller.published.readers.values().copied().collect()
+        controller.published.readers()
     }
 
     /// Answers a broker that follows the metadata log, now or when there is more.
@@ -263,40 +261,13 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         let controller = self.controller.as_mut().expect("shard 0 is asked");
-        let published = &mut controller.published;
-        let divergence = published.divergence(ask.after, controller.store.log().epochs());
-        let shows_loss = |committed: Offset| {
-            committed == HISTORY_REJECTED
-                || divergence
-                    .is_some_and(|shared| shared.end < committed || ask.after.end <= committed)
-        };
-        if let Some(reader) = reader.filter(|reader| reader.committed.is_some_and(shows_loss)) {
-            let shared = divergence.unwrap_or(published.end());
-            out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
-            let reported_for_us = published.record_report(now);
-            let is_registered = controller.state.image.broker(reader.id).is_some();
-            if is_registered || reported_for_us >= UNREGISTERED_GRACE_US {
-                self.fail(lost_history(reader.id));
-            } else if reported_for_us == 0 {
-                tracing::error!("{}", lost_history(reader.id));
-            }
-            return;
+        let log = (&controller.active.state, controller.store.log().epochs());
+        if let Err(why) = controller
+            .published
+            .serve_log(now, from, ask, reader, log, out)
+        {
+            self.fail(why);
         }
-        if let Some(shared) = divergence {
-            return out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
-        }
-        if let Some(reader) = reader {
-            published.record_fetch(now, reader, ask.after.end);
-        }
-        if ask.after == published.end() && ask.until_us > now.monotonic_us {
-            published.waiting.push((from, ask));
-            return;
-        }
-        let mut answer = published.read(ask.after);
-        if let LogAnswer::Snapshot(id) = &mut answer {
-            *id = published.offer_snapshot(ask.after, &controller.state);
-        }
-        out.answer(from, Answer::MetadataLog(answer));
     }
 
     /// Answers with a part of the snapshot at that position, which is the newest one.
@@ -308,13 +279,86 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         let controller = self.controller.as_mut().expect("shard 0 is asked");
-        let published = &mut controller.published;
-        let is_current = |(at, _): &(LogPosition, Bytes)| *at == id;
-        if !published.snapshot.as_ref().is_some_and(is_current) && controller.state.position == id {
-            published.snapshot = Some((id, controller.state.snapshot().into()));
+        let part = controller
+            .published
+            .snapshot_part(id, position, &controller.active.state);
+        out.answer(from, Answer::MetadataSnapshot(part));
+    }
+}
+
+impl Published {
+    pub(super) fn readers(&self) -> Vec<ReaderProgress> {
+        self.readers.values().copied().collect()
+    }
+
+    /// Responds to a fetch, now or when there is more.
+    ///
+    /// # Errors
+    /// Why this node has to stop.
+    pub(super) fn serve_log(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        ask: LogAsk,
+        reader: Option<LogReader>,
+        (state, epochs): (&State, &Epochs),
+        out: &mut Outbox,
+    ) -> Result<(), String> {
+        let divergence = self.divergence(ask.after, epochs);
+        let shows_loss = |committed: Offset| {
+            committed == HISTORY_REJECTED
+                || divergence
+                    .is_some_and(|shared| shared.end < committed || ask.after.end <= committed)
+        };
+        if let Some(reader) = reader.filter(|reader| reader.committed.is_some_and(shows_loss)) {
+            let shared = divergence.unwrap_or(self.end());
+            out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
+            let reported_for_us = self.record_report(now);
+            if state.image.broker(reader.id).is_some() || reported_for_us >= UNREGISTERED_GRACE_US {
+                return Err(lost_history(reader.id));
+            } else if reported_for_us == 0 {
+                tracing::error!("{}", lost_history(reader.id));
+            }
+            return Ok(());
         }
-        let snapshot = published.snapshot.as_ref().filter(|it| is_current(it));
-        let part = snapshot
+        if let Some(shared) = divergence {
+            out.answer(from, Answer::MetadataLog(LogAnswer::Diverging(shared)));
+            return Ok(());
+        }
+        if let Some(reader) = reader {
+            self.record_fetch(now, reader, ask.after.end);
+        }
+        if ask.after == self.end() && ask.until_us > now.monotonic_us {
+            self.waiting.push((from, ask));
+            return Ok(());
+        }
+        let mut answer = self.read(ask.after);
+        if let LogAnswer::Snapshot(id) = &mut answer {
+            *id = self.offer_snapshot(ask.after, state);
+        }
+        out.answer(from, Answer::MetadataLog(answer));
+        Ok(())
+    }
+
+    /// Responds to every waiting fetch, so that its sender asks again and learns of the next leader.
+    pub(super) fn release_fetches(&mut self, out: &mut Outbox) {
+        for (from, ask) in std::mem::take(&mut self.waiting) {
+            out.answer(from, Answer::MetadataLog(self.read(ask.after)));
+        }
+    }
+
+    pub(super) fn snapshot_part(
+        &mut self,
+        id: LogPosition,
+        position: usize,
+        state: &State,
+    ) -> Option<SnapshotPart> {
+        let is_current = |(at, _): &(LogPosition, Bytes)| *at == id;
+        if !self.snapshot.as_ref().is_some_and(is_current) && state.position == id {
+            self.snapshot = Some((id, state.snapshot().into()));
+        }
+        let snapshot = self.snapshot.as_ref().filter(|it| is_current(it));
+        snapshot
             .filter(|(_, all)| position < all.len())
             .map(|(_, all)| {
                 let end = all.len().min(position + limits::METADATA_ANSWER_BYTES);
@@ -322,8 +366,7 @@ impl ControlPlane {
                     bytes: all.slice(position..end),
                     size: all.len(),
                 }
-            });
-        out.answer(from, Answer::MetadataSnapshot(part));
+            })
     }
 }
 

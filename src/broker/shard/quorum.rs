@@ -2,7 +2,8 @@
 //!
 //! [`crate::controller`] decides; the records take the way of every other change.
 
-use super::controller::{Controller, Record, Then};
+use super::active::ActiveController;
+use super::controller::{Record, Then};
 use super::directories::by_directory;
 use super::{AdminAnswer, ReturnTo};
 use crate::config::BrokerConfig;
@@ -108,7 +109,7 @@ impl BrokerAnswer {
     }
 }
 
-impl Controller {
+impl ActiveController {
     /// Decides what a broker asks for.
     #[expect(deprecated, reason = "released requests stay served")]
     pub(super) fn decide_for_broker(
@@ -118,7 +119,7 @@ impl Controller {
         from: ReturnTo,
         ask: &BrokerAsk,
     ) -> (Vec<Record>, Then) {
-        let end = self.store.log().log_end();
+        let end = self.state.position.end;
         let cluster = Cluster {
             image: &self.state.image,
             rules: &self.rules,
@@ -169,7 +170,7 @@ impl Controller {
             }
             BrokerAsk::OwnReplica(id, directory) => {
                 let lies = AssignReplicasToDirsRequest {
-                    broker_id: self.node.0,
+                    broker_id: self.rules.node.0,
                     broker_epoch: self.broker_epoch(),
                     directories: by_directory([(*id, *directory)]),
                 };
@@ -177,7 +178,7 @@ impl Controller {
             }
             BrokerAsk::OwnInSyncSet(id, change) => {
                 let request = AlterPartitionRequest {
-                    broker_id: self.node.0,
+                    broker_id: self.rules.node.0,
                     broker_epoch: self.broker_epoch(),
                     topics: vec![AlterPartitionTopic {
                         topic_id: id.topic,
@@ -229,18 +230,15 @@ impl Controller {
         self.sessions.process_ended(id, epoch);
     }
 
-    /// When [`Controller::decide_by_time`] has something to do, microseconds.
+    /// When [`ActiveController::decide_by_time`] has something to do, microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        if self.failed {
-            return None;
-        }
         let sessions = self.sessions.poll_timeout();
         let look = self.sessions.look_timeout();
         sessions
             .into_iter()
             .chain(look)
             .chain([self.balance_due_us])
-            .chain(self.reserve.poll_timeout())
+            .chain(self.token_sweep_due_us())
             .chain(self.may_elect_uncleanly.then_some(0))
             .min()
     }

@@ -366,6 +366,8 @@ impl Shard {
             self.step_down(slot, out);
         } else {
             self.partitions.wake_watchers(slot, out);
+            self.coordinators
+                .on_new_leader_epoch(&mut self.partitions, slot, out);
         }
         self.take_turn(now, slot, image, out);
     }
@@ -416,6 +418,14 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         let is_at_rest = partition.store.log().staged() == 0 && partition.converting.is_empty();
         if partition.turn.is_none() || !is_at_rest || partition.life != Life::Serving {
+            return;
+        }
+        // A fetch confirms the whole log, so it waits for the sync that `flush.messages` demands.
+        let log = partition.store.log();
+        if matches!(partition.turn, Some(Turn::Follow(..)))
+            && log.replica_end() < log.log_end()
+            && !partition.store.is_offline()
+        {
             return;
         }
         let is_unclean =

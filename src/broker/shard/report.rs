@@ -4,8 +4,8 @@ use super::retention::rules;
 use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{
-    ClusterReport, LogReport, MemberReport, OpenTransaction, PartitionTransactions, Report, Row,
-    TransactionReport, Unsynced,
+    ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
+    PartitionTransactions, Report, Row, Supplement, TransactionReport, Unsynced,
 };
 use crate::txn;
 use crate::types::{Now, ShardId};
@@ -46,9 +46,26 @@ impl Shard {
         }
         report.cluster = self
             .control
-            .controller
-            .as_ref()
-            .map(|_| self.cluster_report());
+            .controller_figures()
+            .map(|figures| self.cluster_report(figures));
+    }
+
+    /// The part of the supplement that concerns its partitions and the cluster.
+    pub(crate) fn supplement(&self) -> Supplement {
+        let partitions = self.partitions.served();
+        let controller = self.control.controller_figures();
+        Supplement {
+            uncleanable: partitions
+                .filter(|partition| partition.store.is_uncleanable())
+                .map(|partition| (partition.topic.clone(), partition.id.index.0))
+                .collect(),
+            quarantine: (self.partitions.id == ShardId(0)).then(|| self.control.sweeper.report()),
+            controller: controller.map(|controller| ControllerCounters {
+                unclean_elections: controller.unclean_elections,
+                metadata_errors: controller.write_errors,
+            }),
+            ..Supplement::default()
+        }
     }
 
     /// The figures of each of its logs.
@@ -78,7 +95,6 @@ impl Shard {
                 },
                 segments: log.segments().count(),
                 is_offline: partition.store.is_offline(),
-                is_uncleanable: partition.store.is_uncleanable(),
                 replicas,
                 insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
                 insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
@@ -167,34 +183,25 @@ impl Shard {
                 Some(_) => RUNNING,
             },
             log_dirs_offline: self.partitions.failed_dirs.len(),
-            quarantine: self.control.sweeper.report(),
         }
     }
 
-    fn cluster_report(&self) -> ClusterReport {
-        let quorum = self.control.quorum();
+    fn cluster_report(&self, controller: super::voter::ControllerFigures) -> ClusterReport {
         let fenced = self
             .partitions
             .image
             .brokers()
             .filter(|broker| broker.fenced)
             .count();
-        let controller = self
-            .control
-            .controller
-            .as_ref()
-            .expect("only the controller reports the cluster");
         let mut report = ClusterReport {
             brokers_active: self.partitions.image.brokers().count() - fenced,
             brokers_fenced: fenced,
             topics: 0,
             partitions: 0,
-            epoch: quorum.epoch,
-            log_end: quorum.log_end,
+            epoch: controller.epoch,
+            log_end: controller.log_end,
             partitions_offline: 0,
             partitions_elsewhere: 0,
-            unclean_elections: controller.unclean_elections,
-            metadata_errors: controller.write_errors,
         };
         for topic in self.partitions.image.topics() {
             report.topics += 1;

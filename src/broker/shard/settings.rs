@@ -145,7 +145,6 @@ impl Shard {
                 .or_insert_with_key(|topic| self.topic_config(image, topic));
             self.configure(slot, config);
         }
-        self.partitions.configure_groups();
         true
     }
 }

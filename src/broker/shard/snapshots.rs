@@ -39,7 +39,7 @@ impl ControlPlane {
         controller.is_snapshotting = true;
         controller.snapshots.begin(now);
         controller.store.end_segment();
-        let state = controller.state.clone();
+        let state = controller.active.state.clone();
         let position = state.position;
         let name = metadata::snapshot_name(position);
         let task = Task::Write {

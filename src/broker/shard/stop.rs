@@ -19,8 +19,8 @@ pub(super) enum Stopping {
     /// Not at all.
     #[default]
     No,
-    /// Logs are being closed.
-    Closing,
+    /// Logs are being closed. This slot was the last one found open.
+    Closing { open_slot: usize },
     /// All is said; the thread may end.
     Ended,
 }
@@ -121,6 +121,22 @@ impl Partitions {
         };
     }
 
+    /// Whether the stop has closed every log. This is asked once for each, so the search resumes where it ended.
+    fn has_closed_all(&mut self) -> bool {
+        let Stopping::Closing { open_slot } = &mut self.stopping else {
+            return false;
+        };
+        let open = (*open_slot..self.slots.len())
+            .chain(0..*open_slot)
+            .find(|slot| {
+                self.slots[*slot].as_ref().is_some_and(|partition| {
+                    partition.life != Life::Closed || !partition.is_quiet()
+                })
+            });
+        *open_slot = open.unwrap_or(0);
+        open.is_none()
+    }
+
     pub(super) fn farewell_said(&mut self, outcome: TaskOutcome, out: &mut Outbox) {
         if let TaskOutcome::Finished(Err(error)) = outcome {
             tracing::error!("the stop is not a clean one: {error}");
@@ -171,7 +187,7 @@ impl Shard {
                 self.control.close_when_idle(&self.partitions, out);
             }
             StopStep::Close => {
-                self.partitions.stopping = Stopping::Closing;
+                self.partitions.stopping = Stopping::Closing { open_slot: 0 };
                 let slots: Vec<u32> = self.partitions.roster.slots().collect();
                 for slot in slots {
                     self.cleaner
@@ -197,7 +213,7 @@ impl Shard {
 
     /// Goes on with what waited for this partition to have nothing in flight.
     pub(super) fn slot_is_quiet(&mut self, slot: u32, out: &mut Outbox) {
-        let stopping = matches!(self.partitions.stopping, Stopping::Closing);
+        let stopping = matches!(self.partitions.stopping, Stopping::Closing { .. });
         let partition = self.partitions.slot(slot);
         if !partition.is_quiet() {
             return;
@@ -227,16 +243,7 @@ impl Shard {
 
     /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
     pub(super) fn report_closed(&mut self, out: &mut Outbox) {
-        let all_closed = self
-            .partitions
-            .slots
-            .iter()
-            .flatten()
-            .all(|partition| matches!(partition.life, Life::Closed) && partition.is_quiet());
-        if !matches!(self.partitions.stopping, Stopping::Closing)
-            || !all_closed
-            || !self.partitions.waiting.is_empty()
-        {
+        if !self.partitions.has_closed_all() || !self.partitions.waiting.is_empty() {
             return;
         }
         let logs = self.partitions.slots.drain(..).flatten().map(|partition| {

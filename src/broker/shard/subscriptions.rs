@@ -4,6 +4,9 @@
 //! Code that moves an offset of a log calls [`Partitions::wake_readers`]. Code that changes anything else in the outcome
 //! of a read (the role, the leader epoch, the store) calls [`Partitions::wake_watchers`].
 //!
+//! A small append is copied, and the copy travels with the change that announces its records, so the response needs no
+//! read of the file.
+//!
 //! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
 //! closed sessions are dropped before a partition's list grows.
 
@@ -11,6 +14,8 @@ use super::commit::Leadership;
 use super::feed::{LogOffsets, PartitionChange, SessionFeed};
 use super::mail::{ReadPart, ReadResult, ReplicaPart, Replicas};
 use super::{Outbox, Partition, Partitions, ReturnTo, fetch};
+use crate::io::{AppendedBytes, Pieces};
+use crate::limits::COPIED_APPEND_BYTES_MAX;
 use crate::log::{Log, ReadEnd};
 use crate::mutation::{Mutation, planted};
 use crate::store::{Found, Want};
@@ -42,6 +47,8 @@ pub(super) struct Subscription {
     offsets: LogOffsets,
     /// Changes since the last read.
     published: u8,
+    /// The last small append, until the session may read it.
+    appended: Option<Arc<AppendedBytes>>,
 }
 
 impl Partitions {
@@ -112,6 +119,7 @@ impl Partitions {
             read_end,
             offsets,
             published: 0,
+            appended: None,
         });
     }
 
@@ -120,6 +128,19 @@ impl Partitions {
         self.subscriptions
             .get(slot as usize)
             .is_some_and(|list| !list.is_empty())
+    }
+
+    /// Gives a partition's subscriptions a copy of the append that a write has completed, before the store takes it.
+    #[inline(never)]
+    pub(super) fn share_append(&mut self, slot: u32, pieces: &Pieces, written: usize) {
+        if pieces.len() <= COPIED_APPEND_BYTES_MAX
+            && let Some(copy) = self.slot(slot).store.copy_append(pieces, written)
+        {
+            let copy = Arc::new(copy);
+            for subscription in &mut self.subscriptions[slot as usize] {
+                subscription.appended = Some(copy.clone());
+            }
+        }
     }
 
     /// Publishes the new records and offsets of a partition that has subscriptions.
@@ -139,7 +160,8 @@ impl Partitions {
         for Subscription { feed, part, .. } in std::mem::take(subscriptions) {
             if let Some(feed) = feed.upgrade()
                 && !planted(Mutation::SessionNotInvalidated)
-                && let Some(request) = feed.publish(part.index, PartitionChange::Stale, URGENT)
+                && let Some(request) =
+                    feed.publish(part.index, PartitionChange::Stale, None, URGENT)
             {
                 fetch::wake(request, out);
             }
@@ -169,6 +191,7 @@ impl Subscription {
         {
             return true;
         }
+        let appended = self.appended.take_if(|_| bytes > 0);
         self.published += 1;
         let ends = self.published == CHANGES_MAX
             || self.part.offset < offsets.log_start
@@ -187,7 +210,7 @@ impl Subscription {
         if feed.params.follows_commits && before.high_watermark != offsets.high_watermark {
             bytes = URGENT;
         }
-        if let Some(request) = feed.publish(self.part.index, change, bytes) {
+        if let Some(request) = feed.publish(self.part.index, change, appended, bytes) {
             fetch::wake(request, out);
         }
         !ends

@@ -1,7 +1,7 @@
 //! The transaction coordinator on the coordinator runtime: its calls, and the markers of prepared transactions.
 
 use super::mail::Answer;
-use super::runtime::{Replies, StateMachine, Step};
+use super::runtime::{Replies, StateMachine, Step, batch_bytes_max};
 use super::{Coordinators, Outbox, Partitions, ReturnTo};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{Context, Record};
@@ -69,7 +69,7 @@ impl Coordinators {
         }
     }
 
-    /// Every partition of a prepared transaction has committed or rejected its marker.
+    /// Every partition of a prepared transaction has answered its marker, or one has fenced the coordinator.
     pub(super) fn markers_written(
         &mut self,
         partitions: &mut Partitions,
@@ -215,6 +215,12 @@ impl StateMachine for Coordinator {
             other => unreachable!("{other:?} is not from a transaction coordinator"),
         }
     }
+
+    /// The leader epoch is the coordinator epoch. Resending the markers with the new one fences those of a coordinator
+    /// in an epoch between, which could otherwise end the producer's next transaction.
+    fn ends_with_leader_epoch(&self) -> bool {
+        true
+    }
 }
 
 fn step(step: txn::Step) -> Step {
@@ -254,6 +260,6 @@ fn config(broker: &BrokerConfig, topic: &TopicConfig) -> txn::Config {
         id_expiration_ms: settings.id_expiration_ms,
         timeout_check_ms: settings.timeout_check_ms,
         expiration_check_ms: settings.expiration_check_ms,
-        batch_bytes_max: topic.max_message_bytes as usize,
+        batch_bytes_max: batch_bytes_max(topic),
     }
 }

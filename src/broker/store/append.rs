@@ -1,8 +1,8 @@
 //! A leader's appends: a batch gets its offsets and joins the write queue.
 
-use super::{Admitted, Queued, Rejected, Store};
+use super::{Admitted, Lane, Queued, Rejected, Store};
 use crate::batch::{Checked, TimestampType};
-use crate::io::Pieces;
+use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
 use crate::mutation::{Mutation, planted};
 use crate::types::{LeaderEpoch, Now, Timestamp};
@@ -28,6 +28,18 @@ impl Store {
         now: Now,
     ) -> Result<Admitted, Rejected> {
         self.append_from(AppendOrigin::Coordinator, checked, pieces, epoch, now)
+    }
+
+    /// A copy of the append in flight, if the write of `written` bytes of `pieces` has completed it.
+    pub(crate) fn copy_append(&self, pieces: &Pieces, written: usize) -> Option<AppendedBytes> {
+        match &self.lane {
+            Lane::Appending { position, rest, .. }
+                if written == pieces.len() && rest.is_empty() =>
+            {
+                Some(AppendedBytes::new(&self.active, *position, pieces))
+            }
+            _ => None,
+        }
     }
 
     /// Inlined, so that the produce path does not branch on the origin.

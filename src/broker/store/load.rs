@@ -26,8 +26,6 @@ pub struct OpenedLog {
     pub recovery_point: Offset,
     /// Bytes that were read to recover.
     pub scanned: u64,
-    /// Opening it may have added an entry to the quarantine.
-    pub has_quarantined: bool,
 }
 
 /// Why a partition cannot be opened. Nothing of it was deleted.
@@ -138,12 +136,13 @@ impl LogToLoad {
             let active = files::create_partition(disk, &self.directory, self.topic)?;
             // Of a directory that is new there is nothing to read.
             if names.is_none() && self.is_likely_new() {
+                let mut log = Log::empty(self.config, Offset(0), self.now);
+                log.has_quarantined = has_quarantined;
                 return Ok(OpenedLog {
-                    log: Log::empty(self.config, Offset(0), self.now),
+                    log,
                     active,
                     recovery_point: Offset(0),
                     scanned: 0,
-                    has_quarantined,
                 });
             }
         }
@@ -159,7 +158,7 @@ impl LogToLoad {
         )?;
         let end = opened.log.log_end();
         opened.log.set_cleaned(self.remembered.cleaned.min(end));
-        opened.has_quarantined |= has_quarantined;
+        opened.log.has_quarantined |= has_quarantined;
         if is_compacted {
             opened.log.expect_emptied();
         }
@@ -278,7 +277,7 @@ fn open_cut(
         && remembered.high_watermark == Offset(0)
         && loaded.log.config().compact
         && !loaded.drop_segments.is_empty();
-    let has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
+    loaded.log.has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
         .or(is_uncertain.then_some(Reason::Damaged))
         .is_some_and(|reason| {
             quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)
@@ -318,7 +317,6 @@ fn open_cut(
         log: loaded.log,
         active,
         scanned: loaded.scanned,
-        has_quarantined,
     })
 }
 

@@ -42,6 +42,7 @@ mod task;
 mod topic_id;
 mod trim;
 mod unsynced;
+mod voter_files;
 
 pub use cleaning::{Compacted, HeldSegment};
 pub use compaction::{
@@ -54,6 +55,7 @@ pub use metadata_copy::MetadataWrite;
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
 pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;
+pub(crate) use voter_files::{VoterAppend, VoterWrite};
 
 use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};
@@ -908,9 +910,10 @@ impl Store {
                     count <= pieces.len(),
                     "the kernel wrote more than it was given"
                 );
-                pieces.advance(count);
-                pieces.append(rest);
-                if !pieces.is_empty() && !planted(Mutation::ShortWriteNotResumed) {
+                let is_short = count < pieces.len() || !rest.is_empty();
+                if is_short && !planted(Mutation::ShortWriteNotResumed) {
+                    pieces.advance(count);
+                    pieces.append(rest);
                     let position = position + count as u64;
                     self.submit_append(batches, bytes, position, pieces, out);
                     return None;

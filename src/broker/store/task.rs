@@ -10,10 +10,11 @@ use super::metadata_copy::MetadataWrite;
 use super::quarantine::{self, Reason, Sweep};
 use super::relocation::{CopyStep, Placed, Relocation, TakePlace};
 use super::topic_id;
+use super::voter_files::VoterWrite;
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
 use crate::io::{self, Disk, File, FileRange, Pieces};
 use crate::log;
-use crate::types::{Offset, Timestamp};
+use crate::types::{Offset, Timestamp, TopicId};
 use std::io::Result;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -24,6 +25,22 @@ use std::sync::Arc;
 /// moved often: what is large in it stands apart.
 #[derive(Debug)]
 pub enum Task {
+    /// Creates a partition's directory with its topic id and an empty first segment. -> `Opened`.
+    #[deprecated(note = "use `Task::Load`")]
+    CreatePartition {
+        /// `<log dir>/<topic>-<partition>`.
+        directory: PathBuf,
+        /// Written to `partition.metadata`.
+        topic: TopicId,
+    },
+    /// Removes all files of these segments, durably. -> `Finished`.
+    #[deprecated(note = "use `Task::DeleteSegments`, then `Task::UnlinkDeleted`")]
+    RemoveSegments {
+        /// The partition's directory.
+        directory: PathBuf,
+        /// Their base offsets.
+        segments: Vec<Offset>,
+    },
     /// Makes or opens a partition's log, or cuts it first. -> `Loaded`.
     Load(Box<LogToLoad>),
     /// Exchanges a log with a quarantine entry, then opens it. -> `Loaded`.
@@ -99,6 +116,8 @@ pub enum Task {
     },
     /// Updates a broker's copy of the metadata log. -> `Finished`.
     WriteMetadataCopy(Box<MetadataWrite>),
+    /// Updates a metadata voter's journal and log. -> `Finished`.
+    WriteVoterFiles(Box<VoterWrite>),
     /// Writes a file that can be made again; not synced. -> `Finished`.
     Note {
         /// The file.
@@ -281,6 +300,7 @@ pub enum TaskOutcome {
 const _: () = assert!(size_of::<io::Operation<Task>>() <= 104);
 const _: () = assert!(size_of::<io::Completion<TaskOutcome>>() <= 96);
 
+#[expect(deprecated, reason = "released tasks are still performed")]
 impl io::Task for Task {
     type Outcome = TaskOutcome;
 
@@ -289,20 +309,25 @@ impl io::Task for Task {
     }
 
     fn is_control(&self) -> bool {
-        matches!(self, Task::Sync { .. } | Task::WriteMetadataCopy(_))
+        matches!(
+            self,
+            Task::Sync { .. } | Task::WriteMetadataCopy(_) | Task::WriteVoterFiles(_)
+        )
     }
 
     fn is_awaited(&self) -> bool {
         match self {
             Task::Load(load) => load.is_likely_new(),
-            Task::SwapAndLoad(_) => false,
-            Task::OpenNext { .. }
+            Task::SwapAndLoad(_) | Task::RemoveSegments { .. } => false,
+            Task::CreatePartition { .. }
+            | Task::OpenNext { .. }
             | Task::OpenSegment { .. }
             | Task::Sync { .. }
             | Task::Flush { .. }
             | Task::Truncate { .. }
             | Task::TakePlace(_)
             | Task::WriteMetadataCopy(_)
+            | Task::WriteVoterFiles(_)
             | Task::Convert(_)
             | Task::Sift(_)
             | Task::ReadBatches(_)
@@ -353,6 +378,13 @@ impl io::Task for Task {
     fn run(self, disk: &dyn Disk) -> TaskOutcome {
         use TaskOutcome::*;
         match self {
+            Task::CreatePartition { directory, topic } => {
+                Opened(files::create_partition(disk, &directory, topic))
+            }
+            Task::RemoveSegments {
+                directory,
+                segments,
+            } => Finished(files::remove_segments(disk, &directory, &segments)),
             Task::Load(load) => Loaded(Box::new(load.run(disk))),
             Task::SwapAndLoad(swap) => Loaded(Box::new(swap.run(disk))),
             Task::OpenNext { directory, base } => Opened(files::open_next(disk, &directory, base)),
@@ -390,6 +422,7 @@ impl io::Task for Task {
                 Written(written.map(|()| content.len() as u64))
             }
             Task::WriteMetadataCopy(write) => Finished(write.run(disk)),
+            Task::WriteVoterFiles(write) => Finished(write.run(disk)),
             Task::Note { path, content } => Finished(files::note(disk, &path, &content)),
             Task::SetAside { directory, renamed } => {
                 Finished(files::set_aside(disk, &directory, &renamed))

@@ -33,9 +33,16 @@ pub fn pin(core: usize) -> bool {
 }
 
 /// Gives the calling thread about a tenth of a core that a shard also wants.
-pub(super) fn lower_priority() {
+pub fn lower_priority() {
     // SAFETY: takes no pointer. On Linux it affects only the calling thread, and raising the value cannot fail.
     unsafe { libc::nice(10) };
+}
+
+/// Makes the calling thread, and those that it starts, give way at once to any other. It cannot be undone.
+pub fn yield_to_all() {
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the pointer is valid for the call. After a failure the thread keeps its priority, which is harmless.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &parameters) };
 }
 
 #[cfg(test)]

@@ -31,10 +31,11 @@ impl Disk for Files {
             OpenMode::Create => OFlag::O_RDWR | OFlag::O_CREAT,
             OpenMode::CreateNew => OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL,
         };
-        Ok(File::new(
-            open_descriptor(path, flags)?.into_raw_fd(),
-            reaper(),
-        ))
+        let descriptor = open_descriptor(path, flags)?;
+        // Even under `relatime`, each read that follows an append would write the inode. Only the file's owner may
+        // set the flag, and it is no error to lack it.
+        let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
+        Ok(File::new(descriptor.into_raw_fd(), reaper()))
     }
 
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
@@ -320,6 +321,17 @@ pub(super) fn close_descriptor(number: RawFd) {
 mod tests {
     use super::*;
     use crate::sys::tests::Directory;
+
+    #[test]
+    fn a_read_leaves_the_access_time_alone() {
+        let directory = Directory::new();
+        let path = directory.path("a");
+        let file = Files.open(&path, OpenMode::CreateNew).unwrap();
+        Files.write_at(&file, 0, b"abc").unwrap();
+        futimens(borrow(&file), &TimeSpec::new(1, 0), &TimeSpec::UTIME_OMIT).unwrap();
+        Files.read_at(&file, 0, &mut [0; 3]).unwrap();
+        assert_eq!(nix::sys::stat::fstat(borrow(&file)).unwrap().st_atime, 1);
+    }
 
     #[test]
     fn what_was_written_is_read_again() {

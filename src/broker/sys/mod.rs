@@ -30,6 +30,7 @@ mod error;
 mod files;
 mod inflight;
 mod kernel;
+pub(crate) mod memory;
 mod pipes;
 mod prefetch;
 mod pressure;

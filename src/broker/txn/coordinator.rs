@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// transaction with an unreachable partition must not hold every retry.
 pub(super) const HOLD_US: u64 = 250_000;
 
-/// The pause before markers are resent after a rejection or a failed append.
+/// The pause before markers are resent after a failed append.
 pub(super) const RESEND_BACKOFF_US: u64 = 1_000_000;
 
 /// How many transactional ids one timeout examines, so that requests are served in between.
@@ -160,7 +160,8 @@ impl Coordinator {
         step
     }
 
-    /// Completes a transaction after every partition has answered its marker.
+    /// Completes a transaction after every partition has answered its marker. A fenced coordinator leaves it prepared
+    /// for its successor.
     pub(crate) fn on_markers_written(
         &mut self,
         context: Context,
@@ -176,16 +177,9 @@ impl Coordinator {
         {
             return step;
         }
-        match result {
-            // A partition with a newer producer epoch will never accept this marker.
-            Ok(()) | Err(ErrorCode::INVALID_PRODUCER_EPOCH) => {
-                self.complete(context, id, &mut step)
-            }
-            Err(_) => {
-                let due_us = context.now.monotonic_us + RESEND_BACKOFF_US;
-                self.timers
-                    .insert((due_us, Timer::ResendMarkers, id.clone()));
-            }
+        // A partition with a newer producer epoch will never accept this marker.
+        if matches!(result, Ok(()) | Err(ErrorCode::INVALID_PRODUCER_EPOCH)) {
+            self.complete(context, id, &mut step);
         }
         step
     }

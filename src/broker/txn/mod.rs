@@ -32,11 +32,11 @@ pub use call::*;
 pub(crate) use coordinator::{Config, Context, Coordinator, Markers, Step};
 pub use state::{Outcome, Producer, State};
 
-use crate::metadata::{Image, coordinating_partition};
+use crate::metadata::{Image, TRANSACTIONS_TOPIC_NAME, coordinating_partition};
 use crate::types::PartitionId;
 
 /// The topic that holds the coordinators' state.
-pub const TOPIC_NAME: &str = "__transaction_state";
+pub const TOPIC_NAME: &str = TRANSACTIONS_TOPIC_NAME;
 
 /// The partition whose leader coordinates a transactional id, if the topic exists.
 pub fn coordinator_partition(image: &Image, transactional_id: &str) -> Option<PartitionId> {

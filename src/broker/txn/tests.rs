@@ -274,19 +274,17 @@ fn unload_answers_held_calls_and_reload_backs_off() {
 }
 
 #[test]
-fn markers_are_resent_after_a_failover_or_a_rejection() {
+fn fenced_coordinator_leaves_the_markers_to_its_successor() {
     for version in 0..=2 {
         let mut harness = Harness::ongoing(version, 0);
         harness.call(end(version, 0, Commit));
         let sent = harness.markers.clone();
-        harness.fail_over();
-        assert_eq!(harness.markers, sent);
         harness.answer_markers(Err(ErrorCode::TRANSACTION_COORDINATOR_FENCED));
         harness.advance(PAST_TIMEOUT_US);
-        assert_eq!(
-            (harness.state(), &harness.markers),
-            (State::Prepare(Commit), &sent)
-        );
+        assert_eq!(harness.state(), State::Prepare(Commit));
+        assert_eq!(harness.markers, []);
+        harness.fail_over();
+        assert_eq!(harness.markers, sent);
         harness.answer_markers(Ok(()));
         assert_eq!(harness.state(), State::Complete(Commit));
     }

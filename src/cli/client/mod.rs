@@ -25,6 +25,7 @@ use millstream::types::NodeId;
 use millstream::wire::{
     ApiKey, Body, DescribeClusterRequest, DescribeClusterResponse, MetadataResponse,
 };
+use millstream_client::admin::Admin;
 use millstream_client::blocking::Connection;
 use millstream_client::{Config, Error};
 use properties::CommandConfig;
@@ -69,6 +70,11 @@ impl Connect {
     /// A property of `--command-config`.
     pub(super) fn property(&self, name: &str) -> Option<String> {
         self.command_config.as_ref()?.properties.get(name).cloned()
+    }
+
+    /// The client package's admin client for this cluster.
+    pub(super) fn admin(&self) -> Result<Admin, Failure> {
+        Ok(Admin::new(self.config()?, self.bootstrap.clone()))
     }
 
     fn config(&self) -> Result<Config, Failure> {

@@ -1,6 +1,8 @@
 //! `millstream cluster`: the brokers, what they can do, and how their replicas are.
 
 mod apis;
+mod check;
+mod dev;
 mod features;
 mod lag;
 mod log_dirs;
@@ -11,6 +13,7 @@ mod quorum;
 mod recover;
 mod replicas;
 mod throttle;
+mod voters;
 
 use super::client::{Client, Connect};
 use super::failure::Failure;
@@ -19,7 +22,7 @@ use clap::{Args, Subcommand};
 use millstream::wire::DescribeClusterResponse;
 use serde_json::{Value, json};
 
-/// Shows cluster health, reassigns replicas and recovers a controller's metadata.
+/// Shows cluster health, reassigns replicas, manages the metadata quorum and runs a local trial cluster.
 ///
 /// Without a subcommand, shows the brokers, their replication lag, and under-replicated and offline partitions.
 #[derive(Args)]
@@ -38,11 +41,16 @@ enum Command {
     /// Shows the supported and finalized feature levels.
     Features,
     LogDirs(log_dirs::LogDirs),
-    /// Shows the voters and observers of the metadata quorum, and their offsets.
-    Quorum,
+    /// Shows the voters and observers of the metadata quorum with their lag, or changes the voters.
+    Quorum {
+        #[command(subcommand)]
+        change: Option<voters::Change>,
+    },
+    Check(check::Check),
     Replicas(replicas::Replicas),
     Move(moving::MoveReplicas),
     Recover(recover::Recover),
+    Dev(dev::Dev),
 }
 
 impl Cluster {
@@ -55,10 +63,15 @@ impl Cluster {
             Command::ApiVersions(versions) => versions.run(&self.connect),
             Command::Features => features::run(&self.connect),
             Command::LogDirs(directories) => directories.run(&self.connect),
-            Command::Quorum => quorum::run(&self.connect),
+            Command::Quorum { change: None } => quorum::run(&self.connect),
+            Command::Quorum {
+                change: Some(change),
+            } => change.run(&self.connect),
+            Command::Check(check) => check.run(&self.connect),
             Command::Replicas(replicas) => replicas.run(&self.connect),
             Command::Recover(recover) => recover.run(&self.connect),
             Command::Move(replicas) => replicas.run(&self.connect),
+            Command::Dev(dev) => dev.run(&self.connect),
         }
     }
 }

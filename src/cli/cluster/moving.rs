@@ -192,7 +192,7 @@ pub(super) struct OnTheMove {
     pub(super) adding: Vec<i32>,
 }
 
-fn under_way(client: &mut Client) -> Result<SortedMap<Part, OnTheMove>, Failure> {
+pub(super) fn under_way(client: &mut Client) -> Result<SortedMap<Part, OnTheMove>, Failure> {
     let request = ListPartitionReassignmentsRequest {
         timeout_ms: client.timeout_ms(),
         topics: None,

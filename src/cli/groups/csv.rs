@@ -227,18 +227,12 @@ fn number(field: &str) -> Option<i64> {
 
 /// One line, without its end.
 pub(super) fn line(group: Option<&str>, (topic, index): &Part, offset: Offset) -> String {
-    let names = group.into_iter().chain([topic.as_str()]);
-    let mut fields: Vec<String> = names.map(quoted).collect();
-    fields.extend([index.to_string(), offset.to_string()]);
-    fields.join(",")
-}
-
-/// Quoted where it has to be.
-fn quoted(field: &str) -> String {
-    match field.contains([',', '"', '\r', '\n']) {
-        true => format!("\"{}\"", field.replace('"', "\"\"")),
-        false => field.to_owned(),
-    }
+    let (index, offset) = (index.to_string(), offset.to_string());
+    let fields = group.into_iter().chain([topic.as_str(), &index, &offset]);
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    writer.write_record(fields).expect("writes to memory");
+    let line = writer.into_inner().expect("writes to memory");
+    String::from_utf8_lossy(line.trim_ascii_end()).into_owned()
 }
 
 #[cfg(test)]

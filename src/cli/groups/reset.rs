@@ -417,59 +417,12 @@ fn datetime(text: &str) -> Result<Timestamp, String> {
 
 /// A duration in ISO 8601, days to seconds, or as [`time::duration_ms`] reads it.
 fn duration_ms(text: &str) -> Result<i64, String> {
-    let read = match text.strip_prefix(['P', 'p']) {
-        Some(iso) => iso_ms(iso),
-        None => time::duration_ms(text),
+    let read = if text.starts_with(['P', 'p']) {
+        time::iso_duration_ms(text)
+    } else {
+        time::duration_ms(text)
     };
     read.ok_or_else(|| "not a duration such as P1DT2H30M or 1d2h30m".into())
-}
-
-/// What stands behind the P: `1DT2H30M1.5S`.
-fn iso_ms(text: &str) -> Option<i64> {
-    let upper = text.to_ascii_uppercase();
-    let (days, clock) = match upper.split_once('T') {
-        // With a T something follows it.
-        Some((_, "")) => return None,
-        Some((days, clock)) => (days, clock),
-        None => (upper.as_str(), ""),
-    };
-    let mut sum: i64 = 0;
-    let mut found = false;
-    for (mut rest, mut units) in [
-        (days, &[('D', 86_400_000)][..]),
-        (clock, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)][..]),
-    ] {
-        while !rest.is_empty() {
-            let end = rest.find(|symbol: char| symbol.is_ascii_alphabetic())?;
-            let unit = rest[end..].chars().next()?;
-            // Each unit once, the larger ones first.
-            let at = units.iter().position(|(name, _)| *name == unit)?;
-            let ms = scaled(&rest[..end], units[at].1, unit == 'S')?;
-            sum = sum.checked_add(ms)?;
-            units = &units[at + 1..];
-            rest = &rest[end + 1..];
-            found = true;
-        }
-    }
-    found.then_some(sum)
-}
-
-/// A number of a unit in ms, perhaps with a fraction.
-fn scaled(number: &str, unit_ms: i64, may_have_fraction: bool) -> Option<i64> {
-    let plain = |text: &str| {
-        let is_plain = !text.is_empty() && text.bytes().all(|symbol| symbol.is_ascii_digit());
-        is_plain.then(|| text.parse::<i64>().ok()).flatten()
-    };
-    match number.split_once('.') {
-        None => plain(number)?.checked_mul(unit_ms),
-        Some((whole, fraction)) if may_have_fraction => {
-            plain(fraction)?;
-            let thousandths: String = fraction.chars().chain("00".chars()).take(3).collect();
-            let whole = plain(whole)?.checked_mul(unit_ms)?;
-            whole.checked_add(plain(&thousandths)?)
-        }
-        Some(_) => None,
-    }
 }
 
 #[cfg(test)]

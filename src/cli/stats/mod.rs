@@ -2,6 +2,7 @@
 //! and shows what came in between: rates, and quantiles of the times of each API and stage.
 
 mod page;
+mod slow;
 mod view;
 
 pub(crate) use view::size;
@@ -23,6 +24,7 @@ use millstream::wire::{
 use serde_json::Value;
 use std::fs::File;
 use std::io::{IsTerminal, LineWriter};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -70,6 +72,11 @@ pub(super) struct Stats {
     /// Tags are named like the rows.
     #[arg(long, value_name = "FILE")]
     hdr: Option<PathBuf>,
+
+    /// Print the ten slowest requests of each of the last 15 minutes, and exit. TOTAL leaves out WAIT, the time for
+    /// which a fetch waits for records or a join for its group. Needs Describe on the cluster.
+    #[arg(long, conflicts_with_all = ["at", "interval", "count", "topics", "hdr"])]
+    slow: bool,
 }
 
 /// Whose figures are wanted.
@@ -82,6 +89,9 @@ pub(crate) struct Wanted {
 
 impl Stats {
     pub(super) fn run(self) -> Result<(), Failure> {
+        if self.slow {
+            return slow::run(&self.connect, self.node);
+        }
         let wanted = match &self.at {
             Some(address) => Wanted::at(address, &self.connect)?,
             None => find(&mut Client::new(&self.connect), self.node.map(NodeId))?,
@@ -234,7 +244,8 @@ impl Wanted {
     /// Fetches a page of JSON, of the broker that is meant and no other.
     pub(crate) fn page(&self, path: &str, timeout: Duration) -> Result<Value, Failure> {
         let address = &self.address;
-        let document = page::get(address, &self.access, path, timeout)?;
+        let document = page::get(address, &self.access, path, timeout)
+            .map_err(|failure| self.explain(failure))?;
         let cluster_id = document["cluster_id"].as_str();
         let node = document["node"].as_i64();
         let (Some(found_cluster), Some(found_node)) = (cluster_id, node) else {
@@ -253,6 +264,20 @@ impl Wanted {
                 )
             }
             _ => Ok(document),
+        }
+    }
+
+    /// A loopback address that a broker reported leads to this machine, which need not be the broker's.
+    fn explain(&self, failure: Failure) -> Failure {
+        let host = &self.address.host;
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        match &self.identity {
+            Some((_, node)) if is_loopback && failure.is_connection() => failure.advise(format!(
+                "broker {node} serves its metrics only on its own machine: run this command there, or set its \
+                 millstream.metrics.listener to an address that this machine reaches"
+            )),
+            _ => failure,
         }
     }
 

@@ -2,7 +2,7 @@
 
 mod interrupted;
 mod load;
-mod nodes;
+pub mod nodes;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, PRODUCE, produce_request};

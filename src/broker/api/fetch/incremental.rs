@@ -67,6 +67,8 @@ impl Fetch {
         for part in &mut self.parts {
             // Records may have been throttled, or compacted while the request waited for more.
             part.session.is_stale = part.session.has_records;
+            // A fetch that waits for `min_bytes` holds the copies of one round only.
+            part.appended = None;
         }
         self.take_changes(context, false);
         self.read_stale(context, false);
@@ -77,9 +79,9 @@ impl Fetch {
 
     fn take_changes(&mut self, context: &mut Context<'_>, is_first: bool) {
         let feed = session(context).feed().clone();
-        for (entry, change) in feed.take() {
+        for published in feed.take() {
             let known = self.parts.len();
-            let Some(at) = self.include(context, entry) else {
+            let Some(at) = self.include(context, published.entry) else {
                 continue;
             };
             let part = &mut self.parts[at];
@@ -88,9 +90,12 @@ impl Fetch {
                 self.is_late |= !is_first && at == known;
                 continue;
             }
+            if published.appended.is_some() {
+                part.appended = published.appended;
+            }
             // Only partitions that were read without an error are idle.
             let idle = || ReadResult::refused(ErrorCode::NONE);
-            match change {
+            match published.change {
                 PartitionChange::Offsets(_) if part.session.is_stale || part.has_failed() => {}
                 PartitionChange::Offsets(offsets) => {
                     offsets.apply_to(part.result.get_or_insert_with(idle))
@@ -136,6 +141,7 @@ impl Fetch {
             replica: (LeaderEpoch(wanted.last_epoch), Offset(wanted.log_start)),
             key,
             result: None,
+            appended: None,
             is_held_back: false,
             session: SessionPart {
                 entry: id,

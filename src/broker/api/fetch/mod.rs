@@ -23,7 +23,7 @@ use super::leaders::Leaders;
 use super::{
     Context, Event, Head, Pending, Progress, WatchAsk, by_owner, isolation, partition_of, throttle,
 };
-use crate::io::{FileRange, Pieces};
+use crate::io::{AppendedBytes, FileRange, Pieces};
 use crate::limits;
 use crate::log::Isolation;
 use crate::metadata::Image;
@@ -49,6 +49,9 @@ const LEADERS_FROM: i16 = 16;
 
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
+
+/// Roughly what a response takes for a partition, besides its records.
+const PARTITION_HEADER_BYTES: usize = 48;
 
 /// A fetch that waits.
 pub struct Fetch {
@@ -111,6 +114,8 @@ struct FetchPart {
     replica: (LeaderEpoch, Offset),
     target: Result<ReadPart, ErrorCode>,
     result: Option<ReadResult>,
+    /// A copy of the partition's newest records. It stands in for the file if it has all that is to be sent.
+    appended: Option<Arc<AppendedBytes>>,
     /// There may be records, which are not sent before there is room for them in the throttle.
     is_held_back: bool,
     session: SessionPart,
@@ -174,6 +179,7 @@ pub(super) fn begin(
             replica: (LeaderEpoch(wanted.last_epoch), Offset(wanted.log_start)),
             key,
             result: None,
+            appended: None,
             is_held_back: false,
             session: SessionPart::default(),
         });
@@ -281,7 +287,7 @@ impl Terms {
 
 /// What the request names, in its order. Of a partition that it names twice, the last counts.
 fn wanted(image: &Image, head: &Head, request: &FetchRequest<'_>) -> Few<(Key, Wanted)> {
-    let mut wanted = Few::new();
+    let mut wanted = Few::with_capacity(request.topics.iter().map(|it| it.partitions.len()).sum());
     for topic in &request.topics {
         let name = name_of(image, head, &topic.topic, topic.topic_id);
         for partition in &topic.partitions {
@@ -736,6 +742,7 @@ impl Fetch {
         let mut left = self.bytes_max;
         let mut is_first = true;
         let mut ranges: Few<FileRange> = Few::new();
+        let mut copied_bytes = 0;
         let mut leaders = Leaders::default();
         let mut topics: Few<FetchTopicResponse<'_>> = Few::new();
         for part in &self.parts {
@@ -776,7 +783,19 @@ impl Fetch {
                     continue;
                 }
             }
-            ranges.extend(range);
+            let copy = part.appended.as_ref().zip(range.as_ref());
+            let records = match copy.and_then(|(appended, range)| appended.get(range)) {
+                Some(bytes) => {
+                    copied_bytes += bytes.len();
+                    Records::from(bytes)
+                }
+                None => {
+                    if let Some(range) = range {
+                        ranges.push(range);
+                    }
+                    Records::Hole(length as usize)
+                }
+            };
             let partition = part.target.as_ref().ok().map(|it| it.partition);
             let partition = partition.filter(|_| self.head.version >= LEADERS_FROM);
             let leader = partition.and_then(|it| leaders.find(context, it, part.error()));
@@ -803,7 +822,7 @@ impl Fetch {
                     }
                 }),
                 preferred_read_replica: part.read_from().map_or(-1, |it| it.0),
-                records: Records::Hole(length as usize),
+                records,
                 ..Default::default()
             };
             match topics.last_mut() {
@@ -831,7 +850,11 @@ impl Fetch {
             node_endpoints: endpoints.collect(),
             ..Default::default()
         };
-        let frame = match self.head.encode_from(context.pool, &response) {
+        let expected_bytes = copied_bytes + self.parts.len() * PARTITION_HEADER_BYTES;
+        let frame = match self
+            .head
+            .encode_from(context.pool, expected_bytes, &response)
+        {
             Ok(frame) => frame,
             Err(why) => return Progress::Disconnect(why),
         };

@@ -53,6 +53,7 @@ pub(in crate::api) fn begin(context: &mut Context<'_>, frame: &Pieces) -> Option
         }),
         replica: (LeaderEpoch::UNKNOWN, Offset::UNKNOWN),
         result: None,
+        appended: None,
         is_held_back: false,
         session: SessionPart::default(),
     };
@@ -117,7 +118,9 @@ impl Fetch {
             return Some(Reply::from(bytes.freeze()));
         };
         let behind = bytes.split_off(records_at);
-        let mut parts = Parts::from_iter([Part::Bytes(bytes.freeze()), Part::File(range)]);
+        let mut parts = Parts::new();
+        parts.push(Part::Bytes(bytes.freeze()));
+        parts.push(Part::File(range));
         if !behind.is_empty() {
             parts.push(Part::Bytes(behind.freeze()));
         }

@@ -450,3 +450,17 @@ fn cut(
         (set.partition, part)
     })
 }
+
+impl Produce {
+    /// The first partition whose result is missing, or else the first of all.
+    #[cold]
+    pub(crate) fn awaited_partition(&self) -> Option<PartitionId> {
+        let topics = self.topics.iter();
+        let topics = topics.flat_map(|topic| std::iter::repeat_n(topic.id, topic.partitions));
+        let (topic, partition) = topics
+            .zip(&self.partitions)
+            .min_by_key(|(_, partition)| partition.produced.is_some())?;
+        let index = crate::types::PartitionIndex(partition.index);
+        Some(PartitionId { topic, index })
+    }
+}

@@ -125,3 +125,15 @@ impl SingleProduce {
         })
     }
 }
+
+impl SingleProduce {
+    /// The partition, unless its topic has been deleted.
+    #[cold]
+    pub(crate) fn partition(&self, image: &crate::metadata::Image) -> Option<PartitionId> {
+        let topic = match self.answer.topic() {
+            SingleTopic::Id(id) => image.topic_by_id(id),
+            SingleTopic::Name(name) => image.topic(std::str::from_utf8(name).ok()?),
+        };
+        partition_of(topic?, self.partition).ok()
+    }
+}

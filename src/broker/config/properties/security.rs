@@ -67,6 +67,15 @@ pub(super) const TABLE: &[Property] = &[
         .doc("Millstream: the user name that goes with millstream.metrics.password."),
     password("millstream.metrics.password")
         .doc("Millstream: the password that the metrics listener demands by HTTP Basic authentication."),
+    // -- the console
+    string("millstream.console.mode").default("read-only").one_of(&["off", "read-only", "read-write"])
+        .doc("Millstream: whether the metrics listener serves the browser console, and whether the console can change topics, produce and reset offsets."),
+    password("millstream.console.password")
+        .doc("Millstream: the console's password on a cluster without SASL. Without it, the console is available only on loopback."),
+    string("millstream.console.listener.name")
+        .doc("Millstream: the listener that the console connects to. By default the first SASL listener, else the first SSL listener, else the first."),
+    list("millstream.console.hosts").default("")
+        .doc("Millstream: host names under which the console is opened, besides localhost, IP addresses and this broker's listeners."),
     // -- SASL
     class("sasl.client.callback.handler.class")
         .doc("Kafka's SASL client callback handler; a custom class is refused."),

@@ -564,7 +564,7 @@ fn listeners_that_cannot_be_served_are_refused_by_name() {
 }
 
 #[test]
-fn other_voters_are_refused_rather_than_waited_for() {
+fn inconsistent_quorum_settings_are_refused() {
     assert_eq!(
         config("controller.quorum.voters=1@localhost:9093").node_id,
         NodeId(1)
@@ -585,13 +585,21 @@ fn other_voters_are_refused_rather_than_waited_for() {
             "C://:2 is for controllers",
         ),
         (
-            "controller.quorum.voters=1@a:1,2@b:1",
+            "controller.quorum.voters=2@b:1",
             "2@b:1 is another node than 1",
+        ),
+        (
+            "controller.quorum.voters=2@a:1,3@b:1",
+            "does not name this controller, node 1",
+        ),
+        (
+            "controller.quorum.voters=1@a:1,2@a:1",
+            "2@a:1 repeats the id or the address",
         ),
         ("controller.quorum.voters=a:1", "'a:1' is not id@host:port"),
         (
             "controller.quorum.bootstrap.servers=a:1,b:1",
-            "names another node",
+            "a voter needs a listener",
         ),
         (
             "listeners=PLAINTEXT://:1,C://:2\ncontroller.listener.names=C\ncontroller.quorum.bootstrap.servers=h:3",
@@ -935,6 +943,10 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "listeners",
             "log.append.mode",
             "log.dir",
+            "millstream.console.hosts",
+            "millstream.console.listener.name",
+            "millstream.console.mode",
+            "millstream.console.password",
             "millstream.ignore.unsupported",
             "millstream.login.timeout.ms",
             "millstream.metrics.listener",

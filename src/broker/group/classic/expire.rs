@@ -4,6 +4,7 @@ use super::{Classic, State};
 use crate::group::context::GroupContext;
 use crate::group::timers::{MemberNumber, Timer};
 use crate::types::ReturnTo;
+use millstream_client::diagnostics::RebalanceCause;
 use std::sync::Arc;
 
 /// A call that waits in a group that is given up.
@@ -35,6 +36,7 @@ impl Classic {
             if member.is_none_or(|member| member.waits()) {
                 return;
             }
+            self.record_cause(RebalanceCause::SessionTimeout, number, None, context);
             self.dismiss(number, context);
         }
         match self.state {
@@ -57,6 +59,7 @@ impl Classic {
             return;
         }
         for number in unsynced {
+            self.record_cause(RebalanceCause::MaxPollInterval, number, None, context);
             self.dismiss(number, context);
         }
         self.prepare_rebalance(context);

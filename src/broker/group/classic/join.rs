@@ -1,7 +1,7 @@
 //! JoinGroup.
 
 use super::rebalance::answer;
-use super::{Classic, Initial, Member, State};
+use super::{Classic, Initial, Member, State, subscribed_topics};
 use crate::group::call::{Join, Joined, Protocol, Reply, Synced};
 use crate::group::context::GroupContext;
 use crate::group::timers::MemberNumber;
@@ -9,6 +9,7 @@ use crate::limits::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_MAX};
 use crate::types::{ReturnTo, Uuid};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
+use millstream_client::diagnostics::RebalanceCause;
 use std::sync::Arc;
 
 /// The id of a member that has none yet: what it goes by, and a version 4 UUID.
@@ -131,10 +132,26 @@ impl Classic {
                 context.reply(caller, Reply::Joined(joined));
             }
             State::Preparing { .. } | State::Completing { .. } | State::Stable { .. } => {
+                let cause = self.rejoin_cause(&join, number);
+                self.record_cause(cause, number, join.reason.as_deref(), context);
                 self.hold_join(caller, join, number, context);
                 self.rebalance(context);
             }
             State::Empty => unreachable!("a member of a group without members"),
+        }
+    }
+
+    fn rejoin_cause(&self, join: &Join, number: MemberNumber) -> RebalanceCause {
+        let topics = |protocols: &[Protocol]| {
+            let mut topics = subscribed_topics(&protocols.first()?.metadata)?;
+            topics.sort_unstable();
+            Some(topics)
+        };
+        let member = self.roster.get(number).filter(|_| self.is_of_consumers());
+        if member.is_some_and(|member| topics(&member.protocols) != topics(&join.protocols)) {
+            RebalanceCause::SubscriptionChange
+        } else {
+            RebalanceCause::Rejoin
         }
     }
 
@@ -204,6 +221,12 @@ impl Classic {
             is_new: true,
         };
         self.roster.add(number, member);
+        self.record_cause(
+            RebalanceCause::Join,
+            number,
+            join.reason.as_deref(),
+            context,
+        );
         context.start_session(number, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.rebalance(context);
     }
@@ -269,7 +292,15 @@ impl Classic {
                 context.reply(caller, Reply::Joined(joined));
             }
             // The leader knows it by the id that it had, and would assign to that.
-            State::Stable { .. } | State::Completing { .. } => self.prepare_rebalance(context),
+            State::Stable { .. } | State::Completing { .. } => {
+                self.record_cause(
+                    RebalanceCause::Join,
+                    number,
+                    join.reason.as_deref(),
+                    context,
+                );
+                self.prepare_rebalance(context);
+            }
             State::Preparing { .. } => self.complete_join_if_all_came(context),
             State::Empty => unreachable!("a member of a group without members"),
         }

@@ -5,6 +5,7 @@ use crate::group::call::{Leave, Leaving, Left, LeftMember};
 use crate::group::context::GroupContext;
 use crate::group::timers::{MemberNumber, Timer};
 use crate::wire::ErrorCode;
+use millstream_client::diagnostics::RebalanceCause;
 
 impl Classic {
     /// LeaveGroup.
@@ -14,6 +15,8 @@ impl Classic {
         for leaving in leave.members {
             let error = match self.who_leaves(&leaving) {
                 Ok(number) => {
+                    let reason = leaving.reason.as_deref();
+                    self.record_cause(RebalanceCause::Leave, number, reason, context);
                     context.cancel(Timer::Session(number));
                     self.roster.remove_pending(number);
                     self.dismiss(number, context);

@@ -3,11 +3,13 @@
 use super::{Classic, Initial, Member, State};
 use crate::group::call::{Joined, JoinedMember, Reply, Synced};
 use crate::group::context::GroupContext;
+use crate::group::history::Trigger;
 use crate::group::timers::{MemberNumber, Timer};
 use crate::limits::REBALANCE_RETRY_MS_MIN;
 use crate::sorted::SortedMap;
 use crate::types::ReturnTo;
 use crate::wire::ErrorCode;
+use millstream_client::diagnostics::RebalanceCause;
 
 impl Classic {
     /// Something has changed that the members are to agree on: begins a rebalance, or ends the one under
@@ -19,6 +21,36 @@ impl Classic {
                 self.prepare_rebalance(context);
             }
         }
+    }
+
+    /// Records that a member causes a rebalance. Joins that are part of a running one are left out.
+    pub(super) fn record_cause(
+        &self,
+        cause: RebalanceCause,
+        number: MemberNumber,
+        reason: Option<&str>,
+        context: &mut GroupContext<'_>,
+    ) {
+        let is_join = matches!(cause, RebalanceCause::Join | RebalanceCause::Rejoin);
+        if is_join && matches!(self.state, State::Preparing { .. }) {
+            return;
+        }
+        let Some(member) = self.roster.get(number) else {
+            return;
+        };
+        let trigger = Trigger {
+            cause,
+            member_id: &member.id,
+            client_id: &member.client_id,
+            client_host: &member.client_host,
+            timeout_ms: match cause {
+                RebalanceCause::SessionTimeout => member.session_timeout_ms,
+                _ => member.rebalance_timeout_ms,
+            },
+            reason,
+        };
+        let event = trigger.event(context.now, context.id, "classic", self.generation);
+        context.history.record(event);
     }
 
     /// Begins a rebalance.
@@ -87,6 +119,7 @@ impl Classic {
             .map(|(number, _)| number)
             .collect();
         for number in late {
+            self.record_cause(RebalanceCause::MaxPollInterval, number, None, context);
             self.dismiss(number, context);
         }
         if self.roster.is_empty() {

@@ -24,6 +24,7 @@
 //! | `re2` | the syntax of those expressions |
 //! | `leave` | leaving, and being removed |
 //! | `due` | timers |
+//! | `causes` | why the group epoch was raised, for the history |
 //! | `pace` | how soon a member is to be heard of again |
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | a classic group becomes a consumer group, and back |
@@ -39,6 +40,7 @@
 //!   (whether topics have changed, a look-up of regular expressions under way) may be forgotten.
 //! - A call changes nothing but by the records that it writes.
 
+mod causes;
 mod classic;
 mod describe;
 mod due;

@@ -30,6 +30,7 @@ use crate::security::TopicFilter;
 use crate::sorted::SortedSet;
 use crate::types::{Now, ReturnTo, Uuid};
 use crate::wire::ErrorCode;
+use millstream_client::diagnostics::{Rebalance, RebalanceCause};
 use std::sync::Arc;
 
 /// A group that a heartbeat is for.
@@ -78,6 +79,7 @@ impl Coordinator {
             Start::Here(number) => (consumer(&self.groups[number].kind)?, &[][..], Vec::new()),
             Start::New(group, begun, prefix) => (&**group, &begun[..], prefix.clone()),
         };
+        let before = group.before_call(&id);
         let mut outcome = group.beat(Plan::of(group), beat, &id, &mut view)?;
         if let Some(lookup) = &mut outcome.lookup {
             lookup.filter = filter;
@@ -100,6 +102,12 @@ impl Coordinator {
         }
         self.follow(context, number, &id, times.session_ms, &outcome);
         let group = consumer(&self.groups[&number].kind)?;
+        if !outcome.entries.is_empty()
+            && let Some(event) =
+                group.caused_by_call(context.now, (&beat.group, &id), &before, None)
+        {
+            self.history.record(event);
+        }
         let wait = group.wait(&id, context.now.wall, &times);
         let interval_ms = pace::interval_ms(wait, &times, context.members);
         Ok(outcome.reply(beat, &id, interval_ms))
@@ -147,7 +155,10 @@ impl Coordinator {
             self.settle(draft);
         } else {
             let gone = SortedSet::from([id.clone()]);
+            let cause = RebalanceCause::Leave;
+            let event = group.caused_by(context.now, (&beat.group, &id), cause, None);
             self.remove_members(context, number, &gone, draft)?;
+            self.record_rebalances(event);
         }
         Ok(ConsumerBeat {
             member: Some(id),
@@ -231,6 +242,33 @@ impl Coordinator {
         Ok(())
     }
 
+    fn record_rebalances(&mut self, events: impl IntoIterator<Item = Rebalance>) {
+        for event in events {
+            self.history.record(event);
+        }
+    }
+
+    /// The event of a member that a timer removes.
+    fn timeout_event(
+        &self,
+        context: &Context<'_>,
+        number: GroupNumber,
+        id: &str,
+        timer: Timer,
+    ) -> Option<Rebalance> {
+        let name = &*self.groups[&number].id;
+        let group = consumer(&self.groups[&number].kind).ok()?;
+        let event = |cause| group.caused_by(context.now, (name, id), cause, None);
+        if !matches!(timer, Timer::Session(_)) {
+            return event(RebalanceCause::MaxPollInterval);
+        }
+        let of_group = || Times::of(name, context.image, &self.config).session_ms;
+        Some(Rebalance {
+            timeout_ms: group.classic_session_ms(id).unwrap_or_else(of_group),
+            ..event(RebalanceCause::SessionTimeout)?
+        })
+    }
+
     /// Puts a classic group in the place of a consumer group that `written` takes back.
     fn become_classic(
         &mut self,
@@ -272,9 +310,11 @@ impl Coordinator {
         match group.due(timer) {
             Due::Nothing => {}
             Due::Removal(id) => {
+                let event = self.timeout_event(context, number, &id, timer);
                 let gone = SortedSet::from([id]);
-                if self.remove_members(context, number, &gone, draft).is_err() {
-                    self.run_timer(context.now, number, timer, REMOVAL_RETRY_MS);
+                match self.remove_members(context, number, &gone, draft) {
+                    Ok(()) => self.record_rebalances(event),
+                    Err(_) => self.run_timer(context.now, number, timer, REMOVAL_RETRY_MS),
                 }
             }
             Due::Lookup => self.go_on_with_lookup(context, number, draft),
@@ -343,6 +383,7 @@ impl Coordinator {
         if join.requires_member_id && !is_known && join.instance.is_none() {
             return Ok(Joined::refused(ErrorCode::MEMBER_ID_REQUIRED, &id));
         }
+        let before = consumer.before_call(&id);
         let taken = consumer.join_classic(join, &id, is_known, &mut view)?;
         let joined = Joined {
             error: ErrorCode::NONE,
@@ -371,6 +412,10 @@ impl Coordinator {
         }
         self.settle(draft);
         self.follow(context, number, &id, join.session_timeout_ms, &outcome);
+        let (member, reason) = ((&*join.group, &*id), join.reason.as_deref());
+        let group = self::consumer(&self.groups[&number].kind)?;
+        let event = group.caused_by_call(context.now, member, &before, reason);
+        self.record_rebalances(event);
         if let Some(member) = self.member_number(number, &id) {
             let now = context.now;
             self.timers.cancel(number, Timer::Rejoin(member));
@@ -442,11 +487,19 @@ impl Coordinator {
         draft: &mut Draft,
     ) -> Left {
         let mut gone = SortedSet::new();
+        let mut events = Vec::new();
         let mut members = Vec::with_capacity(leave.members.len());
         if let Ok(group) = consumer(&self.groups[&number].kind) {
             for leaving in leave.members {
                 let error = match group.classic_leaver(&leaving) {
                     Ok(id) => {
+                        let (cause, reason) = (RebalanceCause::Leave, leaving.reason.as_deref());
+                        events.extend(group.caused_by(
+                            context.now,
+                            (&leave.group, &id),
+                            cause,
+                            reason,
+                        ));
                         gone.insert(id);
                         ErrorCode::NONE
                     }
@@ -463,6 +516,9 @@ impl Coordinator {
             true => Ok(()),
             false => self.remove_members(context, number, &gone, draft),
         };
+        if removed.is_ok() {
+            self.record_rebalances(events);
+        }
         match removed {
             Ok(()) => Left {
                 error: ErrorCode::NONE,

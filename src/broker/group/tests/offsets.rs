@@ -349,7 +349,7 @@ fn offsets_of_open_transactions_survive_the_load() {
         );
     }
     bench.call(commit("", -1, &[("t", 0, 9)]));
-    assert_eq!(fetch(&mut bench, true), (9, ErrorCode::NONE));
+    assert_eq!(fetch(&mut bench, true).1, ErrorCode::UNSTABLE_OFFSET_COMMIT);
     bench.coordinator.replay_marker(ProducerId(4), true);
     assert_eq!(fetch(&mut bench, true), (9, ErrorCode::NONE));
 }

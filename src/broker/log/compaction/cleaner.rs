@@ -207,7 +207,7 @@ impl Cleaner {
         let waits_to_go = is_unused || kept.iter().any(|record| record.value.is_none());
         let horizon = header.delete_horizon();
         let new_horizon = (horizon.is_none() && waits_to_go).then(|| self.horizon());
-        // An old message is written anew in format 2, whatever stays of it.
+        // A legacy message is converted to format 2, even if it keeps all its records.
         if keeps_all && !is_legacy && new_horizon.is_none() {
             return Ok(Fate::Kept);
         }

@@ -306,6 +306,29 @@ fn a_slice_ends_at_the_bound_but_holds_one_batch() {
 }
 
 #[test]
+#[expect(deprecated, reason = "a released method")]
+fn the_high_watermark_of_a_sole_replica_follows_its_end() {
+    let mut store = Store::new(LogConfig {
+        flush_messages: 5,
+        ..config()
+    });
+    store.is_alone = false;
+    let append = |store: &mut Store| {
+        store.append(&batch(2, 100, NOW.0)).unwrap();
+        store.log.high_watermark()
+    };
+    assert_eq!(append(&mut store), Offset(0));
+    store.log.set_sole_replica(true);
+    assert_eq!(store.log.high_watermark(), Offset(2));
+    assert_eq!(append(&mut store), Offset(4));
+    assert_eq!(append(&mut store), Offset(4), "a flush is due");
+    store.log.set_flushed(Offset(6));
+    assert_eq!(store.log.high_watermark(), Offset(6));
+    store.log.set_sole_replica(false);
+    assert_eq!(append(&mut store), Offset(6));
+}
+
+#[test]
 fn a_watermark_below_the_end_bounds_readers_but_not_replicas() {
     let mut store = Store::new(config());
     store.is_alone = false;

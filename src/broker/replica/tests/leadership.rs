@@ -420,3 +420,37 @@ fn the_lag_of_an_idle_follower_counts_from_the_last_request_of_its_session() {
     let change = leader.change_wanted(at_ms(101_001)).unwrap();
     assert_eq!(ids(&change), [(0, 100), (1, 101)]);
 }
+
+#[test]
+fn an_added_replica_is_missed_once_its_reassignment_is_complete() {
+    let mut moving = partition(&[0, 1]);
+    (moving.isr, moving.adding) = (vec![NodeId(0)], vec![NodeId(1)]);
+    let mut leader = lead(&moving, 3, 3);
+    leader.fetched(at_ms(1), fetch(1, 3)).unwrap();
+    leader.change_wanted(at_ms(1)).unwrap();
+    // The response precedes the image of the same partition epoch.
+    leader.change_answered(at_ms(2), 0, changed(1, &[0, 1]));
+    let mut complete = partition(&[0, 1]);
+    complete.partition_epoch = 1;
+    leader.install(at_ms(3), &complete, &brokers());
+    leader.appended(at_ms(4), Offset(4));
+    leader.change_wanted(at_ms(2_000)).unwrap();
+    leader.change_answered(at_ms(2_001), 1, changed(2, &[0]));
+    assert!(leader.is_under_replicated());
+}
+
+/// Its log may have been lost and created anew in the same broker epoch.
+#[test]
+fn a_follower_that_the_controller_removed_rejoins_only_after_a_fetch() {
+    let mut assigned = partition(&[0, 1]);
+    let mut leader = lead(&assigned, 3, 3);
+    leader.fetched(at_ms(1), fetch(1, 3)).unwrap();
+    (assigned.isr, assigned.partition_epoch) = (vec![NodeId(0)], 2);
+    leader.install(at_ms(2), &assigned, &brokers());
+    assert_eq!(leader.change_wanted(at_ms(2)), None);
+    leader.fetched(at_ms(3), fetch(1, 0)).unwrap();
+    assert_eq!(leader.change_wanted(at_ms(3)), None);
+    leader.fetched(at_ms(4), fetch(1, 3)).unwrap();
+    let change = leader.change_wanted(at_ms(4)).unwrap();
+    assert_eq!(ids(&change), [(0, 100), (1, 101)]);
+}

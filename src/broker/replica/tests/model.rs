@@ -58,6 +58,8 @@ struct Link {
 struct Session {
     epoch: i32,
     partitions: SortedMap<PartitionId, (FetchPartition, Option<(Offset, Offset)>)>,
+    /// The partitions that the next request reports even if it does not name them.
+    stale: Vec<PartitionId>,
 }
 
 struct Node {
@@ -392,6 +394,10 @@ impl World {
                 && leadership.leader_epoch() == epoch
             {
                 leadership.install(self.now, partition, &metadata.brokers);
+                // As a shard invalidates its subscriptions.
+                for session in node.sessions.values_mut() {
+                    session.stale.push(id);
+                }
                 return;
             }
             if let Some((leader, _)) = node.follows[index].take() {
@@ -546,6 +552,7 @@ impl World {
             let session = Session {
                 epoch: 0,
                 partitions: SortedMap::new(),
+                stale: Vec::new(),
             };
             node.sessions.insert((client, session_id), session);
         }
@@ -564,9 +571,10 @@ impl World {
             assert!(!named.contains(&id) && session.partitions.remove(&id).is_some());
         }
         let mut answers = Vec::new();
+        let stale = std::mem::take(&mut session.stale);
         for (id, (asked, told)) in session.partitions.iter_mut() {
-            // The leader hears of a follower only what the request names.
-            let proof = named.contains(id).then_some(FollowerFetch {
+            let is_reported = named.contains(id) || stale.contains(id);
+            let proof = is_reported.then_some(FollowerFetch {
                 follower: client,
                 broker_epoch,
                 offset: asked.offset,

@@ -4,7 +4,7 @@ mod leaders;
 
 use super::worker::{Event, Times};
 use crate::config::{BrokerConfig, ListenerRole};
-use crate::console::{self, LogDirRoom, Watched};
+use crate::console::{LogDirRoom, Node, Watched};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::Disk;
 use crate::metrics::{FETCH_OF_FOLLOWER, Report, TransactionReport};
@@ -14,28 +14,33 @@ use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{ApiKey, ErrorCode};
 use crossbeam_channel::{Sender, bounded};
 use leaders::Leaders;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// How long shards may take to answer, all together: less than a scraper waits.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Starts the console, if the configuration has a listener for it.
-pub(super) fn start_console(
+/// The node for the HTTP listener.
+pub(super) fn node(
     config: &BrokerConfig,
     cluster_id: Arc<str>,
     senders: Vec<Sender<(ShardId, Event)>>,
     wakers: Arc<Vec<Waker>>,
-) {
-    let Some(address) = &config.metrics_listener else {
-        return;
-    };
+    listeners: Vec<SocketAddr>,
+    has_started: Arc<AtomicBool>,
+) -> Node {
     let watched = watched(config, cluster_id, senders.clone(), wakers.clone());
     let leaders = Leaders {
         listener: config
             .listener_with_role(ListenerRole::InterBroker)
             .cloned(),
+        supplement: {
+            let (senders, wakers) = (senders.clone(), wakers.clone());
+            Box::new(move |shard| ask_one(&senders, &wakers, shard, Event::Supplement))
+        },
         transactions: {
             let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
             Box::new(move || {
@@ -48,12 +53,7 @@ pub(super) fn start_console(
         },
         image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::Image)),
     };
-    console::start_with(
-        address,
-        watched,
-        Some(Box::new(leaders)),
-        console::Protection::of(config),
-    );
+    Node::new(watched).serving(config, Box::new(leaders), listeners, has_started)
 }
 
 /// What the console has to know of this broker.

@@ -80,6 +80,9 @@ impl Worker {
             frames: &mut self.frames,
         };
         act(&mut live.connection, &mut context);
+        if self.metrics.needs_attribution {
+            live.attribute(now, &mut self.metrics);
+        }
         if live.connection.is_finished() {
             self.finish(now, id, out);
             return;
@@ -107,6 +110,7 @@ impl Worker {
     fn finish(&mut self, now: Now, id: u64, out: &mut Outbox) {
         let mut live = self.connections.remove(id).expect("it has just been used");
         self.metrics.counters.connections_closed += 1;
+        self.diagnostics.connection_closed(now, &live);
         if let Some(timer) = live.timer {
             self.timers.remove(&(timer, id));
         }

@@ -2,13 +2,22 @@
 
 use super::{Times, Worker};
 use crate::api::Pending;
-use crate::metrics::{LogReport, Replicated, Report, Traffic};
+use crate::metrics::{LogReport, Replicated, Report, Supplement, Traffic};
 use crate::shard::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, TimePart};
 use crate::sorted::SortedMap;
 use crate::types::{Desk, InSyncChanges, Now};
 use crossbeam_channel::Sender;
 
 impl Worker {
+    /// The shard's figures that [`Worker::report`] lacks.
+    pub(crate) fn supplement(&self) -> Supplement {
+        Supplement {
+            authentications: self.metrics.authentications,
+            shard_traffic: self.metrics.shard_traffic,
+            ..self.shard.supplement()
+        }
+    }
+
     /// The shard's figures, for the console.
     pub fn report(&mut self, now: Now) -> Report {
         let image = self.shard.image();

@@ -18,13 +18,19 @@ impl Worker {
     pub fn start(&mut self, now: Now, out: &mut Outbox) {
         self.shard.take_roles(now, out);
         let (joining, config) = (self.joining.take(), self.config.clone());
-        if joining.is_none() && !self.shard.has_controller() {
+        let is_controller = self.shard.has_controller() || self.shard.has_voter();
+        if self.shard.has_voter() {
+            // The quorum has to work before any broker can register.
+            self.shard
+                .acceptor_mut()
+                .open_from(config.listeners.len(), out);
+        } else if joining.is_none() && !is_controller {
             self.shard.acceptor_mut().open(out);
         }
         self.with_cluster(now, out, |cluster, shard, context| {
             match joining.map(|boxed| *boxed) {
                 Some((joining, stored)) => cluster.join_from(&config, joining, stored, context),
-                None if shard.has_controller() => cluster.observe(shard),
+                None if is_controller => cluster.observe(shard),
                 None => {}
             }
             cluster.take_news(shard, context);
@@ -35,6 +41,12 @@ impl Worker {
     /// Whether the node has started and accepts connections. Known to shard 0.
     pub fn is_ready(&self) -> bool {
         self.shard.is_accepting()
+    }
+
+    /// The node's metadata voter, if it has one. Known to shard 0.
+    #[cfg(feature = "mutations")]
+    pub fn voter_probe(&self) -> Option<crate::quorum::VoterProbe<'_>> {
+        self.shard.voter().map(crate::quorum::VoterProbe::new)
     }
 
     /// Why the broker stops by itself, if it does. Known to shard 0.
@@ -66,6 +78,13 @@ impl Worker {
         act(&mut self.cluster, &mut self.shard, &mut context);
         match self.cluster.phase() {
             _ if self.stop_asked => {}
+            _ if self.shard.is_voter_resigning() => self.stop(out),
+            Some(Phase::Leaving) if self.shard.lacks_quorum() => {
+                tracing::info!(
+                    "stopping without a controlled shutdown: the metadata quorum has no majority"
+                );
+                self.stop(out);
+            }
             _ if !self.shard.is_accepting() && self.cluster.is_ready() => {
                 self.shard.acceptor_mut().open(out);
                 self.shard.resume_controller();
@@ -89,10 +108,13 @@ impl Worker {
         });
     }
 
-    /// Has all shards begin the clean stop.
+    /// Has all shards begin the clean stop, once this node no longer leads the metadata quorum.
     pub(super) fn stop(&mut self, out: &mut Outbox) {
-        self.stop_asked = true;
         self.leave_until_us = None;
+        if self.failure().is_none() && !self.shard.resign_voter() {
+            return;
+        }
+        self.stop_asked = true;
         if let Some(epoch) = self.cluster.shutdown_epoch() {
             self.shard.set_broker_epoch(epoch);
         }
@@ -108,6 +130,7 @@ impl Worker {
         }
         self.draining = Some(now.monotonic_us + DRAIN_US_MAX);
         self.shard.acceptor_mut().close(out);
+        self.shard.close_voter(now, out);
         // Long polls are answered with what there is.
         for ticket in numbers(&self.pending) {
             self.resume(now, ticket, api::Event::Timeout, out);

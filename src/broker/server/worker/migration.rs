@@ -82,7 +82,7 @@ impl Worker {
         live.migrates_to = None;
         live.is_answered = false;
         self.connections.put(id, live);
-        self.metrics.counters.connections_migrated += 1;
+        self.metrics.shard_traffic.connections_migrated += 1;
         let is_draining = self.draining.is_some();
         self.with_connection(now, id, out, |connection, context| {
             if is_draining {

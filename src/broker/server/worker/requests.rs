@@ -2,7 +2,7 @@
 
 use super::{Lent, Request, Worker};
 use crate::api::{self, Asks, Pending, Progress, WatchAsk};
-use crate::metrics::Meter;
+use crate::metrics::{Arrival, Meter};
 use crate::net::{Disconnect, Frame, Reply, SlotId};
 use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
 use crate::types::{Desk, Few, Now, ShardId};
@@ -19,7 +19,7 @@ impl Worker {
         let Some(live) = self.connections.get_mut(id) else {
             return;
         };
-        // What came behind a refused request is dropped with it.
+        // Requests pipelined after a rejected one are dropped, as are those of a closed connection.
         if !live.connection.awaits(slot) {
             return;
         }
@@ -29,7 +29,10 @@ impl Worker {
         let mut context = context_of!(self, now, live, asks);
         let (api, progress) = api::begin(&mut context, pieces);
         let meter = match api {
-            Some((key, version)) => self.metrics.begun(key.0, version, came_us, now),
+            Some((key, version)) => {
+                live.session.activity.requested(key.0);
+                self.metrics.begun(key.0, version, came_us, now)
+            }
             None => Meter::default(),
         };
         let waits = matches!(progress, Progress::Wait(_));
@@ -50,16 +53,20 @@ impl Worker {
             self.metrics.held_back(meter, until_us - now.monotonic_us);
         }
         self.send_asks(now, ticket, &mut asks, out);
+        let arrival = Arrival::new(came_us, now);
         let Progress::Wait(pending) = progress else {
-            return self.go_on(now, (ticket, id, slot), lent, progress, out);
+            if self.metrics.slow.may_be_slow(arrival, now) {
+                self.record_slow(now, (id, slot), arrival, None);
+            }
+            return self.go_on(now, (ticket, id, slot, arrival), lent, progress, out);
         };
         match self.answered_at_once(ticket, out) {
             // Most fetches are answered at once, and need not be kept.
             Some(answer) => {
                 let event = api::Event::Answer(answer);
-                self.tell(now, (ticket, id, slot), pending, lent, event, out);
+                self.tell(now, (ticket, id, slot, arrival), pending, lent, event, out);
             }
-            None => self.wait((ticket, id, slot), pending, lent),
+            None => self.wait((ticket, id, slot, arrival), pending, lent),
         }
     }
 
@@ -94,13 +101,14 @@ impl Worker {
         let Request {
             connection: id,
             slot,
+            arrival,
             pending,
             lent,
         } = request;
         if let Some(deadline) = pending.deadline_us() {
             self.deadlines.remove(&(deadline, ticket));
         }
-        self.tell(now, (ticket, id, slot), pending, lent, event, out);
+        self.tell(now, (ticket, id, slot, arrival), pending, lent, event, out);
     }
 
     /// Gives a request the event that it waited for, and goes on with it. Inlined: a call would move the request
@@ -109,7 +117,7 @@ impl Worker {
     fn tell(
         &mut self,
         now: Now,
-        (ticket, id, slot): (u64, u64, SlotId),
+        (ticket, id, slot, arrival): (u64, u64, SlotId, Arrival),
         pending: Pending,
         mut lent: Option<Lent>,
         event: api::Event,
@@ -117,6 +125,9 @@ impl Worker {
     ) {
         if let (Some(lent), api::Event::Answer(_)) = (&mut lent, &event) {
             lent.answers -= 1;
+        }
+        if self.metrics.slow.may_be_slow(arrival, now) {
+            self.record_slow(now, (id, slot), arrival, Some(&pending));
         }
         let mut asks = Asks::default();
         let live = self
@@ -141,7 +152,7 @@ impl Worker {
         if !asks.is_empty() {
             self.send_asks(now, ticket, &mut asks, out);
         }
-        self.go_on(now, (ticket, id, slot), lent, progress, out);
+        self.go_on(now, (ticket, id, slot, arrival), lent, progress, out);
     }
 
     /// The answer to the ask that this request has just made, if this shard gave it at once.
@@ -176,7 +187,7 @@ impl Worker {
     fn go_on(
         &mut self,
         now: Now,
-        (ticket, id, slot): (u64, u64, SlotId),
+        (ticket, id, slot, arrival): (u64, u64, SlotId, Arrival),
         lent: Option<Lent>,
         progress: Progress,
         out: &mut Outbox,
@@ -192,7 +203,7 @@ impl Worker {
             }
         };
         match progress {
-            Progress::Wait(pending) => self.wait((ticket, id, slot), pending, lent),
+            Progress::Wait(pending) => self.wait((ticket, id, slot, arrival), pending, lent),
             Progress::Reply(mut reply) => {
                 self.load_estimate.answered(reply.len());
                 if let Some(refusal) = reply.refusal.take() {
@@ -218,7 +229,7 @@ impl Worker {
     /// Keeps a request until its answers or its deadline come.
     fn wait(
         &mut self,
-        (ticket, id, slot): (u64, u64, SlotId),
+        (ticket, id, slot, arrival): (u64, u64, SlotId, Arrival),
         pending: Pending,
         lent: Option<Lent>,
     ) {
@@ -228,6 +239,7 @@ impl Worker {
         let request = Request {
             connection: id,
             slot,
+            arrival,
             pending,
             lent,
         };

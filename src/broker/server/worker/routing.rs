@@ -4,7 +4,9 @@ use super::Worker;
 use crate::api;
 use crate::cluster::Proposal;
 use crate::io::{Completion, Outcome, Token};
-use crate::shard::{AdminAsk, Answer, Ask, InspectAsk, Mail, Outbox, ReturnTo, StopStep};
+use crate::shard::{
+    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, StopStep,
+};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, Now, ShardId};
 
@@ -18,7 +20,7 @@ impl Worker {
     #[inline]
     pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
         self.keep_routed(out);
-        self.post.flush(&mut self.metrics.counters, send);
+        self.post.flush(&mut self.metrics.shard_traffic, send);
     }
 
     /// Handles a batch that another shard has flushed.
@@ -130,7 +132,7 @@ impl Worker {
             } => self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
-            Mail::Moved { ticket } => self.resume(now, ticket, api::Event::Moved, out),
+            Mail::Moved { ticket } => self.woken.push_back(ticket),
             mail => self.shard.handle_mail(now, mail, out),
         }
     }
@@ -142,7 +144,7 @@ impl Worker {
             Ask::Forward { .. }
             | Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
-            | Ask::Inspect(InspectAsk::CommittedMetadata)
+            | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId) => true,
             Ask::Admin(_) => !self.shard.has_controller(),
             _ => false,
@@ -157,6 +159,11 @@ impl Worker {
     #[cold]
     #[inline(never)]
     fn ask_cluster(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        // It needs the connections, and shares this cold path to keep the check out of `handle_ask`.
+        if let Ask::Inspect(InspectAsk::Diagnostics(sections, group)) = &ask {
+            let part = self.diagnose(now, *sections, group.as_deref());
+            return out.answer(from, Answer::Inspected(Inspected::Diagnostics(part)));
+        }
         self.with_cluster(now, out, |cluster, shard, context| match ask {
             Ask::ChangeInSyncSet { id, change } => {
                 cluster.propose(Proposal { from, id, change }, shard, context)

@@ -54,7 +54,7 @@ impl Worker {
         if let (Some(live), Outcome::Done(TaskOutcome::TlsHandshake(step))) =
             (self.connections.get_mut(id), &outcome)
         {
-            let counters = &mut self.metrics.counters.authentications;
+            let counters = &mut self.metrics.authentications;
             let is_login = !self
                 .config
                 .listener(live.session.listener)

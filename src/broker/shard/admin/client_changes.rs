@@ -5,7 +5,8 @@ use super::{AdminAnswer, AdminAsk, audit};
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, QuotaOwner, Refusal};
 use crate::security::Requester;
-use crate::shard::controller::{Controller, Record, Then};
+use crate::shard::active::ActiveController;
+use crate::shard::controller::{Record, Then};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, ReturnTo};
 use crate::wire::ErrorCode;
@@ -70,7 +71,7 @@ impl MutationBuckets {
     }
 }
 
-impl Controller {
+impl ActiveController {
     pub(in crate::shard) fn decide_for_client(
         &mut self,
         now: Now,

@@ -190,7 +190,7 @@ impl Shard {
         let swap = self.partitions.recopies.swaps.remove(&id);
         let partition = self.partitions.slot(slot);
         let before = &partition.store;
-        if opened.has_quarantined {
+        if opened.log.has_quarantined {
             super::QuarantineEvent::Admitted.send(out);
         }
         let mut log = opened.log;

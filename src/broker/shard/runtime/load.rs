@@ -1,6 +1,10 @@
 //! Loads a coordinator from its log, one range at a time. Ranges are read and decompressed off the shard.
 //!
-//! Calls and markers are refused meanwhile, so the log does not grow. The cleaner swaps no segments either.
+//! Calls and markers are refused meanwhile, and the cleaner swaps no segments. A load ends when it has replayed every
+//! record, the staged ones included: a coordinator never serves a part of its state.
+//!
+//! A failed read is retried for as long as this broker leads. After several failures in a row the load is *stalled*:
+//! the partition counts as having no coordinator, and another in-sync replica is asked to lead it.
 
 use super::{Coordinators, StateMachine};
 use crate::batch::{self, Header};
@@ -13,12 +17,26 @@ use crate::store::{Task, TaskOutcome, Want};
 use crate::types::{Now, Offset, PartitionId};
 use crate::wire::{ControlRecord, ErrorCode, control_type};
 
+/// The backoff after a load's first failed read, which doubles up to the maximum.
+const BACKOFF_US_MIN: u64 = 50_000;
+const BACKOFF_US_MAX: u64 = 10_000_000;
+/// The consecutive failures that stall a load: they take about 1.5 seconds.
+const FAILURES_TO_STALL: u32 = 6;
+/// How often a load checks whether the staged records are written.
+const STAGED_POLL_US: u64 = 5_000;
+
 /// The progress of a load.
 #[derive(Default)]
 pub(in crate::shard) struct Load {
     /// Tells it from earlier loads of the same partition, which may have been given up with a read in flight.
     number: u64,
     next: Offset,
+    /// The log end offset when the last lookup began.
+    log_end: Offset,
+    /// Failed reads since the last successful one.
+    failures: u32,
+    /// When it takes its next step, if it is paused.
+    pub(super) resume_us: Option<u64>,
     records: u64,
     /// Records that were passed over.
     skipped: u64,
@@ -46,6 +64,18 @@ impl Coordinators {
         self.ready_loads.push((id, number));
     }
 
+    /// Ends the pause of the slot's load. Returns whether it has one.
+    pub(super) fn resume_load(&mut self, partitions: &mut Partitions, slot: u32) -> bool {
+        let id = partitions.slot(slot).id;
+        let Some(load) = &mut partitions.runtime(slot).loading else {
+            return false;
+        };
+        load.resume_us = None;
+        self.ready_loads.push((id, load.number));
+        self.update_timer(partitions, slot);
+        true
+    }
+
     /// Takes the next step of each load.
     pub(in crate::shard) fn go_on_loading_groups(
         &mut self,
@@ -63,13 +93,19 @@ impl Coordinators {
                 continue;
             };
             let log = partitions.slot(slot).store.log();
-            let (log_start, log_end) = (log.log_start(), log.log_end());
+            let (log_start, log_end, staged) = (log.log_start(), log.log_end(), log.staged());
             let Some(load) = &mut partitions.runtime(slot).loading else {
                 continue;
             };
             load.next = load.next.max(log_start);
+            load.log_end = log_end;
             if load.next >= log_end {
-                self.finish_load(partitions, now, slot, out);
+                if staged == 0 {
+                    self.finish_load(partitions, now, slot, out);
+                } else {
+                    load.resume_us = Some(now.monotonic_us + STAGED_POLL_US);
+                    self.update_timer(partitions, slot);
+                }
                 continue;
             }
             let want = Want {
@@ -81,7 +117,7 @@ impl Coordinators {
             partitions.look_up(slot, LookUp::new(To::Groups(id, number), want), out);
         }
         while let Some((load, result)) = partitions.internal_reads.pop() {
-            self.on_range_found(partitions, load, result, out);
+            self.on_range_found(partitions, now, load, result, out);
         }
     }
 
@@ -89,6 +125,7 @@ impl Coordinators {
     fn on_range_found(
         &mut self,
         partitions: &mut Partitions,
+        now: Now,
         load: (PartitionId, u64),
         result: ReadResult,
         out: &mut Outbox,
@@ -103,13 +140,12 @@ impl Coordinators {
             }
             None if result.error == ErrorCode::NONE => {
                 // Nothing but batches that have lost their records: that is the end.
-                let log_end = partitions.slot(slot).store.log().log_end();
                 if let Some(load) = &mut partitions.runtime(slot).loading {
-                    load.next = log_end;
+                    (load.next, load.failures) = (load.log_end, 0);
                 }
                 self.ready_loads.push(load);
             }
-            None => partitions.abandon_load(load.0, &format!("{:?}", result.error)),
+            None => self.retry_load(partitions, now, slot, result.error.name()),
         }
     }
 
@@ -117,6 +153,7 @@ impl Coordinators {
     pub(in crate::shard) fn group_batches_read(
         &mut self,
         partitions: &mut Partitions,
+        now: Now,
         of: (PartitionId, u64),
         outcome: TaskOutcome,
         out: &mut Outbox,
@@ -132,7 +169,7 @@ impl Coordinators {
             Ok(batches) => batches,
             Err(error) => {
                 partitions.read_failed(id, &error, out);
-                return partitions.abandon_load(id, &error.to_string());
+                return self.retry_load(partitions, now, slot, &error.to_string());
             }
         };
         let directory = partitions.slot(slot).store.directory().to_owned();
@@ -150,9 +187,29 @@ impl Coordinators {
             }
         }
         if load.next == before {
-            return partitions.abandon_load(id, "there is no batch where one should be");
+            let cause = "there is no batch where one should be";
+            return self.retry_load(partitions, now, slot, cause);
         }
+        load.failures = 0;
         self.ready_loads.push(of);
+    }
+
+    /// A read has failed: the load continues at the same offset after a backoff.
+    fn retry_load(&mut self, partitions: &mut Partitions, now: Now, slot: u32, cause: &str) {
+        let directory = partitions.slot(slot).store.directory().to_owned();
+        let Some(load) = &mut partitions.runtime(slot).loading else {
+            return;
+        };
+        let backoff_us = (BACKOFF_US_MIN << load.failures.min(16)).min(BACKOFF_US_MAX);
+        load.resume_us = Some(now.monotonic_us + backoff_us);
+        load.failures = load.failures.saturating_add(1);
+        if load.is_stalled() {
+            let (directory, offset) = (directory.display(), load.next.0);
+            tracing::error!(%directory, offset, "failed to load the coordinator, retrying: {cause}");
+            // Every time, because another replica may have joined the ISR since.
+            partitions.hand_over(slot);
+        }
+        self.update_timer(partitions, slot);
     }
 
     fn finish_load(&mut self, partitions: &mut Partitions, now: Now, slot: u32, out: &mut Outbox) {
@@ -190,18 +247,13 @@ impl Partitions {
         let loading = partition.groups.as_ref()?.loading.as_ref()?;
         (loading.number == number).then_some(slot)
     }
-
-    /// The log is unreadable: calls get NOT_COORDINATOR.
-    fn abandon_load(&mut self, id: PartitionId, why: &str) {
-        if let Ok((_, partition)) = self.serving(id) {
-            let directory = partition.store.directory().display();
-            tracing::error!(%directory, "failed to load the coordinator: {why}");
-            partition.groups = None;
-        }
-    }
 }
 
 impl Load {
+    pub(super) fn is_stalled(&self) -> bool {
+        self.failures >= FAILURES_TO_STALL
+    }
+
     /// Takes in the records of one batch, in order; those of a transaction when it is committed.
     fn take(
         &mut self,

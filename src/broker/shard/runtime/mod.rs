@@ -67,6 +67,11 @@ pub(super) trait StateMachine: Any + Send {
         true
     }
 
+    /// Whether it is unloaded at the end of each leader epoch, even if this broker stays the leader.
+    fn ends_with_leader_epoch(&self) -> bool {
+        false
+    }
+
     /// The last step or marker ends at this offset.
     fn on_append(&mut self, _last: Offset) {}
 
@@ -135,7 +140,8 @@ impl Runtime {
     pub(super) fn machine<M: StateMachine>(&self) -> Result<&M, ErrorCode> {
         let machine: &dyn Any = &*self.machine;
         let machine = machine.downcast_ref().ok_or(ErrorCode::NOT_COORDINATOR)?;
-        match self.loading {
+        match &self.loading {
+            Some(load) if load.is_stalled() => Err(ErrorCode::NOT_COORDINATOR),
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None => Ok(machine),
         }
@@ -171,8 +177,7 @@ pub(super) struct Coordinators {
 }
 
 impl Coordinators {
-    /// Starts the partition's coordinator, if its topic has any. A running one stays through a new leader epoch,
-    /// because its log has not changed.
+    /// Starts the partition's coordinator, if its topic has any and none is running.
     pub(super) fn coordinate(&mut self, partitions: &mut Partitions, slot: u32) {
         let partition = partitions.slots[slot as usize]
             .as_mut()
@@ -185,6 +190,19 @@ impl Coordinators {
         };
         partition.groups = Some(Box::new(Runtime::new(machine)));
         self.start_load(partitions, slot);
+    }
+
+    /// This broker leads the partition in a new leader epoch. A coordinator may stay, because its log has not changed.
+    pub(super) fn on_new_leader_epoch(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let runtime = partitions.slot(slot).groups.as_ref();
+        if runtime.is_some_and(|runtime| runtime.machine.ends_with_leader_epoch()) {
+            self.give_groups_up(partitions, slot, out);
+        }
     }
 
     /// Lets the slot's machine, which must be an `M`, decide, and carries the step out.
@@ -290,11 +308,11 @@ impl Coordinators {
         slot: u32,
         out: &mut Outbox,
     ) {
-        if partitions.slot(slot).groups.is_some() {
+        if partitions.slot(slot).store.is_offline() {
+            self.give_groups_up(partitions, slot, out);
+        } else if partitions.slot(slot).groups.is_some() {
             self.unload(partitions, slot, out);
-            if !partitions.slot(slot).store.is_offline() {
-                self.start_load(partitions, slot);
-            }
+            self.start_load(partitions, slot);
         }
     }
 
@@ -341,6 +359,9 @@ impl Coordinators {
         let runtime = partitions.runtime(slot);
         runtime.markers.clear();
         runtime.guards.clear();
+        if let Some(load) = &mut runtime.loading {
+            load.resume_us = None;
+        }
         send(runtime.machine.unload(), out);
         self.cancel_markers(partitions, slot);
         self.fail_unverified(partitions.slot(slot).id, out);
@@ -356,13 +377,15 @@ impl Coordinators {
             .replies
             .front()
             .and_then(|deferred| deferred.until_us);
-        let due_us = runtime
-            .machine
-            .poll_timeout()
-            .into_iter()
-            .chain(late_us)
-            .min();
-        let due_us = due_us.filter(|_| runtime.loading.is_none());
+        let due_us = match &runtime.loading {
+            Some(load) => load.resume_us,
+            None => runtime
+                .machine
+                .poll_timeout()
+                .into_iter()
+                .chain(late_us)
+                .min(),
+        };
         let previous_us = std::mem::replace(&mut runtime.due_us, due_us);
         if previous_us != due_us {
             if let Some(previous_us) = previous_us {
@@ -383,6 +406,9 @@ impl Coordinators {
         while let Some((due_us, slot)) = self.group_timers.first().copied()
             && due_us <= now.monotonic_us
         {
+            if self.resume_load(partitions, slot) {
+                continue;
+            }
             // The records of late replies stay in the log, and may still be committed.
             let runtime = partitions.runtime(slot);
             let is_late = |deferred: &mut DeferredReplies| {
@@ -471,15 +497,15 @@ impl Partitions {
         }
     }
 
-    /// Whether a transaction marker may be appended. The log must not grow while a coordinator loads it.
+    /// Whether a transaction marker may be appended. A growing log would prolong a load, unless that is stalled.
     pub(super) fn coordinator_accepts_marker(&mut self, slot: u32) -> bool {
         self.slot(slot)
             .groups
             .as_ref()
-            .is_none_or(|runtime| runtime.loading.is_none())
+            .is_none_or(|runtime| runtime.loading.as_ref().is_none_or(Load::is_stalled))
     }
 
-    /// Passes a marker that was just staged to the partition's coordinator, if it has one.
+    /// Passes a marker that was just staged to the partition's coordinator. A load finds it in the log instead.
     pub(super) fn coordinator_marker_staged(
         &mut self,
         slot: u32,
@@ -487,19 +513,21 @@ impl Partitions {
         is_commit: bool,
         offset: Offset,
     ) {
-        if let Some(runtime) = &mut self.slot(slot).groups {
+        if let Some(runtime) = &mut self.slot(slot).groups
+            && runtime.loading.is_none()
+        {
             runtime.guards.retain(|(guarded, _)| *guarded != producer);
             runtime.machine.replay_marker(producer, is_commit);
             runtime.on_append(offset);
         }
     }
 
-    /// Passes changed settings to the coordinators.
-    pub(super) fn configure_groups(&mut self) {
-        for partition in self.slots.iter_mut().flatten() {
-            if let Some(runtime) = &mut partition.groups {
-                runtime.machine.configure(&self.config, &partition.config);
-            }
+    /// Passes the broker's and the topic's settings to the partition's coordinator, if it has one.
+    pub(super) fn configure_coordinator(&mut self, slot: u32) {
+        if let Some(partition) = &mut self.slots[slot as usize]
+            && let Some(runtime) = &mut partition.groups
+        {
+            runtime.machine.configure(&self.config, &partition.config);
         }
     }
 
@@ -514,7 +542,7 @@ impl Partitions {
     fn append_step(&mut self, now: Now, slot: u32, step: &Step) -> Option<Offset> {
         let partition = self.slots[slot as usize].as_ref()?;
         let codec = partition.groups.as_ref()?.machine.codec(&self.config);
-        let bytes_max = partition.config.max_message_bytes as usize;
+        let bytes_max = batch_bytes_max(&partition.config);
         let new_batch = || {
             let batch = Builder::new(Offset(0), LeaderEpoch::UNKNOWN).codec(codec);
             match step.transaction {
@@ -562,6 +590,11 @@ impl Partitions {
         self.note_drive(slot);
         appended.ok().map(|admitted| admitted.last)
     }
+}
+
+/// The largest batch that a coordinator may write: the log refuses one that exceeds a segment.
+pub(super) fn batch_bytes_max(topic: &TopicConfig) -> usize {
+    (topic.max_message_bytes as usize).min(topic.segment_bytes as usize)
 }
 
 fn send(replies: Replies, out: &mut Outbox) {

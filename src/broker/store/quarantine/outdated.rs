@@ -155,7 +155,7 @@ impl SwapAndLoad {
             }
         }
         let mut opened = load.run(disk)?;
-        opened.has_quarantined = true;
+        opened.log.has_quarantined = true;
         Ok(opened)
     }
 }

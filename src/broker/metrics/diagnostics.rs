@@ -1,0 +1,16 @@
+//! One shard's part of the answer to DescribeDiagnostics.
+
+use super::{Growth, Rejoin};
+use crate::types::ShardId;
+use millstream_client::diagnostics::Diagnostics;
+
+/// One shard's diagnostics, before they are merged and filtered by ACLs.
+#[derive(Debug)]
+pub struct ShardDiagnostics {
+    pub(crate) shard: ShardId,
+    pub(crate) document: Diagnostics,
+    /// Seen by connections, which need not be on their coordinator's shard.
+    pub(crate) rejoins: Vec<Rejoin>,
+    /// Each log's directory, its growth, and its bytes per second if they are known.
+    pub(crate) growths: Vec<(usize, Growth, Option<f64>)>,
+}

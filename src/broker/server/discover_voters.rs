@@ -1,0 +1,158 @@
+//! What a voter asks the other controllers before it touches its directories: whether they are Millstream's, and, if
+//! it is unformatted, which cluster they are.
+//!
+//! Unformatted voters have to agree on a cluster id before any of them can serve. While one waits, it greets every
+//! connection to its controller port with its node id. When all configured controllers greet, the one with the lowest
+//! id draws the cluster id and starts, and the others learn it from that one.
+
+use super::boot::StartError;
+use super::outbound::Outbound;
+use super::{discover, serve};
+use crate::cluster::check_voter_apis;
+use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec, VoterConfig};
+use crate::limits;
+use crate::sys;
+use crate::types::{NodeId, Uuid};
+use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, decode_response, encode_request};
+use std::io::{self, Read, Write};
+use std::net::{Ipv6Addr, TcpListener, TcpStream, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// Followed by the node id in four bytes.
+const GREETING: &[u8] = b"millstream: waiting for the other voters\n";
+/// How long one controller may take to connect, to greet or to name its APIs.
+const ATTEMPT: Duration = Duration::from_millis(300);
+const PAUSE: Duration = Duration::from_millis(20);
+/// When waiting is first logged, and how often after that, in microseconds.
+const WARN_AFTER_US: u64 = 3_000_000;
+const WARN_AGAIN_US: u64 = 60_000_000;
+
+pub(super) fn find_cluster_id(
+    config: &BrokerConfig,
+    voter: &VoterConfig,
+    stored: Option<String>,
+) -> Result<String, StartError> {
+    let listener = config
+        .listener_with_role(ListenerRole::Controller)
+        .expect("a voter has a listener for its quorum");
+    if let Some(cluster_id) = stored {
+        return voter
+            .servers
+            .iter()
+            .try_for_each(|server| check_apis(server, listener))
+            .map(|()| cluster_id);
+    }
+    let socket = bind(config, voter)?;
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        thread::Builder::new()
+            .spawn_scoped(scope, || greet(&socket, config.node_id, &is_done))
+            .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
+        let cluster_id = agree(config.node_id, &voter.servers, listener);
+        is_done.store(true, Ordering::Relaxed);
+        cluster_id
+    })
+}
+
+fn agree(node: NodeId, servers: &[Address], listener: &ListenerSpec) -> Result<String, StartError> {
+    let (mut warn_us, mut pause) = (sys::monotonic_us() + WARN_AFTER_US, PAUSE);
+    loop {
+        let (mut waiting, mut failures) = (Vec::new(), Vec::new());
+        for server in servers {
+            match read_greeting(server) {
+                Ok(Some(id)) => waiting.push(id),
+                Ok(None) => {
+                    check_apis(server, listener)?;
+                    match discover::ask(server, listener) {
+                        Ok(cluster_id) => return Ok(cluster_id),
+                        Err(error) => failures.push(format!("{server}: {error}")),
+                    }
+                }
+                Err(error) => failures.push(format!("{server}: {error}")),
+            }
+        }
+        if failures.is_empty() && waiting.iter().min() == Some(&node) {
+            if waiting.iter().filter(|id| **id == node).count() > 1 {
+                return Err(StartError(format!(
+                    "two of the configured controllers have node.id={node}: give each an id of its own"
+                )));
+            }
+            return Ok(Uuid::from_random(sys::random_bytes()).to_string());
+        }
+        if sys::monotonic_us() >= warn_us {
+            warn_us = sys::monotonic_us() + WARN_AGAIN_US;
+            tracing::warn!(
+                "waiting for the other controllers, because this node's directories are new: {}",
+                failures.join("; ")
+            );
+        }
+        thread::sleep(pause);
+        pause = (pause + PAUSE).min(ATTEMPT);
+    }
+}
+
+fn bind(config: &BrokerConfig, voter: &VoterConfig) -> Result<TcpListener, StartError> {
+    let listener = config
+        .controller_listeners
+        .iter()
+        .find(|listener| listener.name == voter.listener)
+        .expect("a voter has that listener");
+    let address = serve::resolve(listener)?;
+    let dual_stack = listener
+        .host
+        .is_empty()
+        .then(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port())).ok());
+    let socket = dual_stack
+        .flatten()
+        .map_or_else(|| TcpListener::bind(address), Ok);
+    socket
+        .and_then(|socket| socket.set_nonblocking(true).map(|()| socket))
+        .map_err(|error| serve::listen_error(address, &error))
+}
+
+fn greet(socket: &TcpListener, node: NodeId, is_done: &AtomicBool) {
+    while !is_done.load(Ordering::Relaxed) {
+        match socket.accept() {
+            // A peer that is gone asks again.
+            Ok((mut stream, _)) => {
+                drop(stream.write_all(&[GREETING, &node.0.to_be_bytes()].concat()))
+            }
+            Err(_) => thread::sleep(PAUSE),
+        }
+    }
+}
+
+/// The id of the node that waits at an address; `None` if something there is silent, as a serving controller is.
+fn read_greeting(server: &Address) -> io::Result<Option<NodeId>> {
+    let mut stream = Err(io::Error::other("the name has no address"));
+    for address in (server.host.as_str(), server.port).to_socket_addrs()? {
+        stream = stream.or_else(|_| TcpStream::connect_timeout(&address, 4 * ATTEMPT));
+    }
+    let mut stream = stream?;
+    stream.set_read_timeout(Some(ATTEMPT))?;
+    let mut bytes = [0; GREETING.len() + 4];
+    match stream.read_exact(&mut bytes) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+        Err(error) => Err(error),
+        Ok(()) => Ok(bytes
+            .strip_prefix(GREETING)
+            .and_then(|id| Some(NodeId(i32::from_be_bytes(id.try_into().ok()?))))),
+    }
+}
+
+/// Refuses a controller of Apache Kafka. One that cannot be asked now is checked when the voter connects to it.
+fn check_apis(server: &Address, listener: &ListenerSpec) -> Result<(), StartError> {
+    let deadline_us = sys::monotonic_us() + ATTEMPT.as_micros() as u64;
+    let request = encode_request(0, 0, Some("millstream"), &ApiVersionsRequest::default())
+        .expect("version 0 has no field");
+    let response = Outbound::open(server, listener, "millstream", deadline_us)
+        .and_then(|mut connection| connection.call(&request.bytes, limits::DESCRIPTION_BYTES_MAX));
+    let response = response.unwrap_or_default();
+    match decode_response::<ApiVersionsResponse<'_>>([&response[..]], 0) {
+        Ok((_, response)) => check_voter_apis(&response)
+            .map_err(|why| StartError(format!("cannot form a quorum with {server}: {why}"))),
+        Err(_) => Ok(()),
+    }
+}

@@ -1,0 +1,625 @@
+//! Runs a metadata voter on shard 0: submits its writes, serves its committed log to brokers, and starts and ends the
+//! active controller as the node wins and loses elections.
+
+use super::active::refused;
+use super::leadership::{Leadership, not_controller};
+use super::published::Published;
+use super::{
+    AdminAsk, Answer, ControlPlane, ControlTask, LogAsk, LogReader, Outbox, Partitions, Random,
+    ReaderProgress, ReplicaNews, ReturnTo, Shard, Waiting,
+};
+use crate::config::BrokerConfig;
+use crate::controller::Rules;
+use crate::log::{self, Epochs, FileKind};
+use crate::metadata::{self, Image, LogPosition, QuorumState, Refusal, State};
+use crate::quorum::{
+    DiskWrite, Event, JOURNAL_NAME, JournalWrite, Member, Reassembly, ReplicaView, Seed, Status,
+    Voter, VoterChange,
+};
+use crate::sorted::SortedMap;
+use crate::store::{Content, Task, TaskOutcome, VoterAppend, VoterWrite, files};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp};
+use crate::wire::QuorumRequest;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A request to the voter.
+#[derive(Debug)]
+pub enum QuorumAsk {
+    /// From another controller. -> [`QuorumAnswer::Status`].
+    Exchange(Status, QuorumRequest<'static>),
+    /// The sender has committed a batch of that epoch, if one is given. -> [`QuorumAnswer::View`].
+    View(Option<LeaderEpoch>),
+    /// A fetch from the leader of that epoch. -> [`Answer::MetadataLog`], or a view if this node is not that leader.
+    Log(LeaderEpoch, LogAsk, Option<LogReader>),
+    /// -> [`Answer::MetadataSnapshot`].
+    Snapshot(LogPosition, usize),
+    /// -> [`Answer::Admin`].
+    Admin(AdminAsk),
+    /// With its deadline in microseconds. -> [`QuorumAnswer::VoterChanged`].
+    ChangeVoter(VoterChange, u64),
+}
+
+/// The voter's response.
+#[derive(Debug)]
+pub enum QuorumAnswer {
+    Status(Option<Status>),
+    View(QuorumView),
+    VoterChanged(Result<(), Refusal>),
+}
+
+/// The quorum as this node knows it.
+#[derive(Debug)]
+pub struct QuorumView {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) leader: Option<Member>,
+    /// Whether this node leads, and has committed the first batch of its epoch.
+    pub(crate) is_serving: bool,
+    pub(crate) high_watermark: Offset,
+    pub(crate) replicas: Vec<ReplicaView>,
+    /// The brokers that fetch the log from this node.
+    pub(crate) readers: Vec<ReaderProgress>,
+}
+
+/// What the active controller adds to the metrics.
+pub(super) struct ControllerFigures {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) log_end: Offset,
+    pub(super) unclean_elections: u64,
+    pub(super) write_errors: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Running,
+    /// The node is about to stop. The deadline of the handover, in microseconds, is set when that begins.
+    Resigning(Option<u64>),
+    Resigned,
+    /// No message is handled any more; writes are being completed.
+    Closing,
+    Closed,
+}
+
+pub(crate) struct VoterHost {
+    pub(super) voter: Voter,
+    /// The committed image, by which the controller listeners authenticate and authorize.
+    image: Arc<Image>,
+    /// The index of the first controller listener.
+    first_listener: usize,
+    published: Published,
+    leadership: Option<Leadership>,
+    rules: Rules,
+    random: Random,
+    reassembly: Reassembly,
+    /// Brokers whose process has ended, by the epoch of their registration. Every voter watches, so that a new leader
+    /// fences the broker of its predecessor at once.
+    ended: SortedMap<NodeId, i64>,
+    /// A controller has started since the connections last looked.
+    has_new_peer: bool,
+    phase: Phase,
+    due_us: Option<u64>,
+    unclean_elections: u64,
+    write_errors: u64,
+}
+
+impl VoterHost {
+    pub(crate) fn new(
+        seed: Seed,
+        config: &BrokerConfig,
+        cluster_id: &str,
+        random: u64,
+    ) -> VoterHost {
+        let voter = Voter::new(
+            seed,
+            Now {
+                monotonic_us: 0,
+                wall: Timestamp(0),
+            },
+        );
+        VoterHost {
+            image: Arc::new(voter.state().image.clone()),
+            first_listener: config.listeners.len(),
+            published: Published::new(voter.state().position),
+            voter,
+            leadership: None,
+            rules: Rules {
+                cluster_id: cluster_id.to_owned(),
+                node: config.node_id,
+                unclean_leader_election: config.replication.elects_uncleanly,
+            },
+            random: Random::new(random),
+            reassembly: Reassembly::default(),
+            ended: SortedMap::new(),
+            has_new_peer: false,
+            phase: Phase::Running,
+            due_us: Some(0),
+            unclean_elections: 0,
+            write_errors: 0,
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    fn is_open(&self) -> bool {
+        !matches!(self.phase, Phase::Closing | Phase::Closed)
+    }
+
+    pub(super) fn process_ended(&mut self, id: NodeId, epoch: i64) {
+        self.ended.insert(id, epoch);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.active.process_ended(id, epoch);
+            self.due_us = Some(0);
+        }
+    }
+
+    fn serving_epoch(&self) -> Option<LeaderEpoch> {
+        let epoch = self.leadership.as_ref()?.epoch;
+        (self.voter.state().position.epoch == epoch).then_some(epoch)
+    }
+
+    /// A broker has shown metadata that this leader lacks. Returns whether it has kept its majority since the first such
+    /// report: then it was not merely deposed, but the whole quorum was restored from a backup.
+    fn stays_outdated(&mut self, now: Now) -> bool {
+        let grace_us = 5 * self.voter.election_timeout_us();
+        self.leadership.as_mut().is_some_and(|leadership| {
+            now.monotonic_us
+                > *leadership.outdated_since_us.get_or_insert(now.monotonic_us) + grace_us
+        })
+    }
+
+    fn view(&mut self, now: Now, committed_epoch: Option<LeaderEpoch>) -> QuorumAnswer {
+        let is_serving = self.serving_epoch().is_some_and(|epoch| {
+            committed_epoch.is_none_or(|committed| committed <= epoch) || self.stays_outdated(now)
+        });
+        QuorumAnswer::View(QuorumView {
+            epoch: self.voter.epoch(),
+            leader: self
+                .voter
+                .leader()
+                .filter(|leader| is_serving || leader.node != self.rules.node)
+                .cloned(),
+            is_serving,
+            high_watermark: self.voter.state().position.end,
+            replicas: self.voter.replicas(now),
+            readers: self.published.readers(),
+        })
+    }
+
+    /// Handles a request.
+    ///
+    /// # Errors
+    /// Why the node has to stop.
+    fn ask(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        ask: QuorumAsk,
+        out: &mut Outbox,
+    ) -> Result<(), String> {
+        let answer = match ask {
+            QuorumAsk::Exchange(status, request) => {
+                if self.is_open() {
+                    self.has_new_peer |= self.voter.on_status(now, None, status.clone());
+                    if let Some(bundle) = self.reassembly.add(status.member.id, &request) {
+                        self.voter.on_bundle(now, &status, &bundle);
+                    }
+                }
+                QuorumAnswer::Status(self.voter.status())
+            }
+            QuorumAsk::View(committed_epoch) => self.view(now, committed_epoch),
+            QuorumAsk::Log(epoch, ..) if self.serving_epoch() != Some(epoch) => {
+                self.view(now, None)
+            }
+            QuorumAsk::Log(_, ask, reader) => {
+                let served = self.published.serve_log(
+                    now,
+                    from,
+                    ask,
+                    reader,
+                    (self.voter.state(), &Epochs::default()),
+                    out,
+                );
+                return served.or_else(|why| {
+                    if self.stays_outdated(now) {
+                        Err(why)
+                    } else {
+                        Ok(())
+                    }
+                });
+            }
+            QuorumAsk::Snapshot(id, position) => {
+                let part = self
+                    .published
+                    .snapshot_part(id, position, self.voter.state());
+                out.answer(from, Answer::MetadataSnapshot(part));
+                return Ok(());
+            }
+            QuorumAsk::Admin(ask) => {
+                match &mut self.leadership {
+                    Some(leadership) => leadership.enqueue(from, ask),
+                    None => out.answer(from, Answer::Admin(refused(&ask, &not_controller()))),
+                }
+                return Ok(());
+            }
+            QuorumAsk::ChangeVoter(change, deadline_us) => {
+                match (&mut self.leadership, self.voter.check_change(now, change)) {
+                    (None, _) => QuorumAnswer::VoterChanged(Err(not_controller())),
+                    (Some(_), Err(why)) => QuorumAnswer::VoterChanged(Err(why)),
+                    (Some(leadership), Ok(())) => {
+                        leadership.change_voter(from, change, deadline_us);
+                        return Ok(());
+                    }
+                }
+            }
+        };
+        out.answer(from, Answer::Quorum(Box::new(answer)));
+        Ok(())
+    }
+
+    /// Does all that follows from an event.
+    fn advance(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        let phase = self.phase;
+        if self.is_open() {
+            self.publish(partitions, now, out);
+            self.hand_over(now);
+            if let Some(leadership) = &mut self.leadership {
+                leadership.decide(now, &mut self.voter, &partitions.config, out);
+                leadership.register_controllers(now, &mut self.voter);
+            }
+            self.publish(partitions, now, out);
+            if self
+                .published
+                .poll_timeout()
+                .is_some_and(|due_us| due_us <= now.monotonic_us)
+            {
+                self.published.give_up_waiting(now, out);
+            }
+        }
+        let mut write = if phase == Phase::Closed {
+            None
+        } else {
+            self.voter.poll_write(now)
+        };
+        if phase == Phase::Closing && self.voter.is_settled() {
+            (self.phase, write) = (Phase::Closed, self.voter.last_write());
+        }
+        if let Some(write) = write {
+            let task = Task::WriteVoterFiles(Box::new(file_operations(
+                &partitions.config.metadata_log_dir,
+                write,
+            )));
+            partitions.submit_task(Waiting::Control(ControlTask::VoterWrite), task, out);
+        }
+        if self.voter.has_messages() || self.has_new_peer || self.phase != phase {
+            partitions.replica_news.push(ReplicaNews::LeaderRequests);
+        }
+        let leadership = self
+            .leadership
+            .as_ref()
+            .filter(|_| self.voter.can_propose());
+        let timers = [
+            Some(self.voter.poll_timeout()),
+            self.published.poll_timeout(),
+            leadership.and_then(|leadership| leadership.active.poll_timeout()),
+        ];
+        self.due_us = timers
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| self.is_open());
+    }
+
+    /// Follows Raft: the role first, so that a successor's commits release nothing that was held here.
+    fn publish(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        self.voter.process_ready(now);
+        let epoch = self.voter.leader_epoch();
+        if self
+            .leadership
+            .as_ref()
+            .is_some_and(|leadership| Some(leadership.epoch) != epoch)
+        {
+            self.resign(out);
+        }
+        let events = self.voter.take_events();
+        if !events.is_empty() {
+            self.image = Arc::new(self.voter.state().image.clone());
+            self.ended.retain(|id, epoch| {
+                self.image
+                    .broker(*id)
+                    .is_some_and(|broker| broker.epoch == *epoch && !broker.fenced)
+            });
+            partitions.replica_news.push(ReplicaNews::Brokers);
+        }
+        for event in events {
+            match event {
+                Event::Committed(end, batch) => self.published.add(end, batch, out),
+                Event::Restored(position) => self.published = Published::new(position),
+            }
+        }
+        match (&mut self.leadership, epoch) {
+            (Some(leadership), _) => {
+                self.unclean_elections += leadership.on_commit(self.voter.state().position.end, out)
+            }
+            (None, Some(epoch)) => {
+                let mut leadership = Leadership::new(
+                    epoch,
+                    &self.voter,
+                    self.rules.clone(),
+                    &partitions.config,
+                    self.random.draw(),
+                    now,
+                );
+                for (id, broker_epoch) in &self.ended {
+                    leadership.active.process_ended(*id, *broker_epoch);
+                }
+                self.leadership = Some(leadership);
+            }
+            (None, None) => {}
+        }
+    }
+
+    fn resign(&mut self, out: &mut Outbox) {
+        if let Some(leadership) = self.leadership.take() {
+            tracing::info!(
+                "no longer the active controller of epoch {}",
+                leadership.epoch
+            );
+            leadership.resign(out);
+            self.published.release_fetches(out);
+        }
+    }
+
+    /// Before a shutdown, transfers the leadership and stays until the successor is elected, which may take this vote.
+    fn hand_over(&mut self, now: Now) {
+        let has_successor = self
+            .voter
+            .leader()
+            .is_some_and(|leader| leader.node != self.rules.node);
+        self.phase = match self.phase {
+            Phase::Resigning(None) if self.voter.transfer_leadership(now) => {
+                Phase::Resigning(Some(now.monotonic_us + self.voter.election_timeout_us()))
+            }
+            Phase::Resigning(Some(deadline_us))
+                if !has_successor && now.monotonic_us < deadline_us =>
+            {
+                self.phase
+            }
+            Phase::Resigning(_) => Phase::Resigned,
+            phase => phase,
+        };
+    }
+}
+
+#[derive(Debug)]
+struct SnapshotOf(State);
+
+impl Content for SnapshotOf {
+    fn bytes(self: Box<Self>) -> Vec<u8> {
+        self.0.snapshot()
+    }
+}
+
+fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
+    let mut operations = VoterWrite {
+        directory: metadata_log_dir.join(metadata::DIRECTORY),
+        snapshot: write.snapshot.map(|state| {
+            (
+                metadata::snapshot_name(state.position),
+                Box::new(SnapshotOf(state)) as Box<dyn Content>,
+            )
+        }),
+        quorum_state: write
+            .quorum_state
+            .map(|state| (QuorumState::NAME, state.format())),
+        is_quorum_state_early: write.is_first_checkpoint,
+        ..VoterWrite::default()
+    };
+    match write.journal {
+        Some(JournalWrite::Replace(frame)) => operations.replace = Some((JOURNAL_NAME, frame)),
+        Some(JournalWrite::Recover(length)) => operations.recover = Some((JOURNAL_NAME, length)),
+        Some(JournalWrite::Append(position, bytes)) => operations.appends.push(VoterAppend {
+            name: JOURNAL_NAME.into(),
+            position,
+            bytes,
+            sync: true,
+        }),
+        None => {}
+    }
+    if let Some(segment) = write.segment {
+        let name = log::file_name(segment.snapshot.end, FileKind::Log);
+        let fixed = [JOURNAL_NAME, QuorumState::NAME, files::PARTITION_METADATA].map(str::to_owned);
+        operations.keep = segment.is_new.then(|| {
+            [
+                &fixed[..],
+                &[name.clone(), metadata::snapshot_name(segment.snapshot)],
+            ]
+            .concat()
+        });
+        operations.appends.push(VoterAppend {
+            name,
+            position: segment.position,
+            bytes: segment.batches,
+            sync: segment.sync,
+        });
+    }
+    operations
+}
+
+impl ControlPlane {
+    /// Lends the voter, and then does all that follows.
+    pub(super) fn with_voter(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut VoterHost, &mut Outbox),
+    ) {
+        let Some(host) = &mut self.voter else {
+            return;
+        };
+        act(host, out);
+        host.advance(partitions, now, out);
+        if let Some(why) = host.voter.failure().map(str::to_owned) {
+            self.fail(why);
+        }
+    }
+
+    pub(super) fn ask_voter(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        from: ReturnTo,
+        ask: QuorumAsk,
+        out: &mut Outbox,
+    ) {
+        let mut result = Ok(());
+        self.with_voter(partitions, now, out, |host, out| {
+            result = host.ask(now, from, ask, out)
+        });
+        if let Err(why) = result {
+            self.fail(why);
+        }
+    }
+
+    pub(super) fn voter_written(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
+        let (TaskOutcome::Finished(result), Some(host)) = (outcome, &mut self.voter) else {
+            unreachable!("the voter has submitted a write")
+        };
+        host.write_errors += u64::from(result.is_err());
+        match result {
+            Ok(()) if host.phase == Phase::Closed => return,
+            Ok(()) => host.voter.on_written(),
+            Err(error) if super::is_for_want_of_room(&error) && host.phase != Phase::Closed => {
+                host.voter.on_write_failed(now, &error.to_string())
+            }
+            Err(error) => {
+                (host.phase, host.due_us) = (Phase::Closed, None);
+                host.resign(out);
+                partitions.metadata_disk_failed(&error.to_string(), out);
+                return self.fail(format!("the metadata log has failed: {error}"));
+            }
+        }
+        self.with_voter(partitions, now, out, |_, _| {});
+    }
+
+    /// The figures of the active controller, if this node is that.
+    pub(super) fn controller_figures(&self) -> Option<ControllerFigures> {
+        if let Some(controller) = &self.controller {
+            let (unclean_elections, write_errors) =
+                (controller.unclean_elections, controller.write_errors);
+            return Some(ControllerFigures {
+                epoch: controller.epoch,
+                log_end: controller.store.log().log_end(),
+                unclean_elections,
+                write_errors,
+            });
+        }
+        let host = self.voter.as_ref()?;
+        Some(ControllerFigures {
+            epoch: host.serving_epoch()?,
+            log_end: host.voter.state().position.end,
+            unclean_elections: host.unclean_elections,
+            write_errors: host.write_errors,
+        })
+    }
+}
+
+impl Shard {
+    pub(crate) fn host_voter(&mut self, host: VoterHost) {
+        self.control.voter = Some(Box::new(host));
+    }
+
+    pub(crate) fn has_voter(&self) -> bool {
+        self.control.voter.is_some()
+    }
+
+    #[cfg(feature = "mutations")]
+    pub(crate) fn voter(&self) -> Option<&Voter> {
+        self.control.voter.as_ref().map(|host| &host.voter)
+    }
+
+    /// The image that the requests of a listener see. A voter's controller listeners serve before its broker has one.
+    #[inline(always)]
+    pub(crate) fn image_for(&self, listener: usize) -> &Arc<Image> {
+        match &self.control.voter {
+            Some(host) if listener >= host.first_listener => &host.image,
+            _ => &self.partitions.image,
+        }
+    }
+
+    /// The voter for the connections to its peers, with the cluster's id, while it takes part in the quorum.
+    pub(crate) fn voter_mut(&mut self) -> Option<(&mut Voter, &str)> {
+        let host = self
+            .control
+            .voter
+            .as_deref_mut()
+            .filter(|host| host.is_open())?;
+        Some((&mut host.voter, &host.rules.cluster_id))
+    }
+
+    /// Does what follows from a change that was made through [`Shard::voter_mut`].
+    pub(crate) fn advance_voter(&mut self, now: Now, out: &mut Outbox) {
+        self.control
+            .with_voter(&mut self.partitions, now, out, |_, _| {});
+    }
+
+    /// Whether a controller has started since the last call.
+    pub(crate) fn take_new_voter_peer(&mut self) -> bool {
+        self.control
+            .voter
+            .as_mut()
+            .is_some_and(|host| std::mem::take(&mut host.has_new_peer))
+    }
+
+    /// A connection to a broker has been established.
+    pub(crate) fn process_reached(&mut self, id: NodeId) {
+        if let Some(host) = &mut self.control.voter {
+            host.ended.remove(&id);
+        }
+    }
+
+    /// Whether this node is a voter that knows a majority of the voters to be down.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.control
+            .voter
+            .as_ref()
+            .is_some_and(|host| host.voter.lacks_majority())
+    }
+
+    pub(crate) fn is_voter_resigning(&self) -> bool {
+        self.control
+            .voter
+            .as_ref()
+            .is_some_and(|host| host.phase != Phase::Running)
+    }
+
+    /// Starts the handover of the quorum's leadership. Returns whether the node may stop now.
+    pub(crate) fn resign_voter(&mut self) -> bool {
+        let Some(host) = &mut self.control.voter else {
+            return true;
+        };
+        if host.phase == Phase::Running {
+            (host.phase, host.due_us) = (Phase::Resigning(None), Some(0));
+        }
+        !matches!(host.phase, Phase::Resigning(_))
+    }
+
+    /// The node's connections are about to end, so it takes no further part in the quorum.
+    pub(crate) fn close_voter(&mut self, now: Now, out: &mut Outbox) {
+        self.control
+            .with_voter(&mut self.partitions, now, out, |host, out| {
+                if host.is_open() {
+                    host.resign(out);
+                    host.phase = Phase::Closing;
+                }
+            });
+    }
+}

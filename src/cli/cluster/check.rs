@@ -1,0 +1,288 @@
+//! `cluster check --stop N`: whether nodes can be stopped without making anything unavailable.
+
+use super::moving;
+use super::quorum::{Quorum, majority};
+use crate::client::{Client, Connect, Direct, Part, TopicState};
+use crate::failure::Failure;
+use crate::output::{Out, list, plural};
+use clap::Args;
+use millstream::config::Address;
+use millstream::wire::{DescribeClusterBroker, DescribeClusterResponse, ErrorCode};
+use serde_json::{Value, json};
+use std::thread;
+use std::time::Duration;
+
+/// A broker that takes longer to accept a connection and answer ApiVersions counts as down.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Partitions named in a line of text; JSON has all.
+const NAMED_MAX: usize = 5;
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// Checks whether nodes can be stopped now. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
+///
+/// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, or the
+/// metadata quorum would lose its majority. Only topics that the user may describe are checked.
+#[derive(Args)]
+pub(super) struct Check {
+    /// The node ids of brokers or controllers that would be down at the same time.
+    #[arg(long, required = true, value_name = "ID,...", value_delimiter = ',')]
+    stop: Vec<i32>,
+}
+
+/// A partition with a replica on a node that is to stop.
+struct Partition {
+    part: Part,
+    replicas: Vec<i32>,
+    /// The ISR without the nodes that are down or to be stopped.
+    remaining: Vec<i32>,
+    min_in_sync: usize,
+    is_moving: bool,
+}
+
+/// What stopping would do to a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Harm {
+    Offline,
+    UnderMinIsr,
+    Reassignment,
+}
+
+struct Reason {
+    message: String,
+    document: Value,
+}
+
+impl Check {
+    pub(super) fn run(mut self, connect: &Connect) -> Result<(), Failure> {
+        self.stop.sort_unstable();
+        self.stop.dedup();
+        let reasons = self.reasons(&mut Client::new(connect))?;
+        let nodes = format!(
+            "{} {}",
+            plural(self.stop.len() as u64, "node"),
+            list(&self.stop)
+        );
+        let mut out = Out::new(connect.json);
+        let mut print = || {
+            if out.json {
+                let documents: Vec<&Value> = reasons.iter().map(|it| &it.document).collect();
+                let safe = reasons.is_empty();
+                out.document(&json!({"stop": self.stop, "safe": safe, "reasons": documents}))?;
+            } else if reasons.is_empty() {
+                out.line(format!("{nodes} can be stopped"))?;
+            } else {
+                reasons.iter().try_for_each(|it| out.line(&it.message))?;
+            }
+            out.flush()
+        };
+        let printed = print();
+        // The verdict comes first, because a closed pipe alone would exit with 0.
+        if !reasons.is_empty() {
+            return Err(Failure::not_safe(format!(
+                "{nodes} cannot be stopped safely now"
+            )));
+        }
+        printed
+    }
+
+    fn reasons(&self, client: &mut Client) -> Result<Vec<Reason>, Failure> {
+        let quorum = Quorum::describe(client)?;
+        let reply = client.describe_cluster()?;
+        let brokers = reply.body::<DescribeClusterResponse>()?.brokers;
+        let replicas = quorum.voters.iter().chain(&quorum.observers);
+        let mut nodes: Vec<i32> = replicas.map(|replica| replica.replica_id).collect();
+        nodes.extend(brokers.iter().map(|broker| broker.broker_id));
+        nodes.sort_unstable();
+        nodes.dedup();
+        if let Some(id) = self.stop.iter().find(|id| !nodes.contains(id)) {
+            return Err(Failure::missing(format!("there is no node {id}"))
+                .advise(format!("the nodes are {}", list(&nodes))));
+        }
+
+        let mut reasons = Vec::new();
+        if self.stop.iter().any(|id| quorum.voter(*id).is_some()) {
+            let voters: Vec<i32> = quorum.voters.iter().map(|it| it.replica_id).collect();
+            let remaining = Quorum::caught_up_voters(client, &self.stop)?;
+            reasons.extend(quorum_reason(&voters, &remaining, &self.stop));
+        }
+        let live = live_brokers(client.options(), &brokers);
+        let partitions = self.partitions(client, &live)?;
+        for harm in [Harm::Offline, Harm::UnderMinIsr, Harm::Reassignment] {
+            let harmed = partitions.iter().filter(|it| it.harm() == Some(harm));
+            reasons.extend(harm.reason(&harmed.collect::<Vec<_>>()));
+        }
+        Ok(reasons)
+    }
+
+    /// The partitions that count on a node that is to stop: it is in their ISR, or is running and catching up.
+    fn partitions(&self, client: &mut Client, live: &[i32]) -> Result<Vec<Partition>, Failure> {
+        let mut topics = client.topics(None, false)?;
+        for topic in &mut topics {
+            if !matches!(
+                topic.error,
+                ErrorCode::NONE | ErrorCode::LEADER_NOT_AVAILABLE
+            ) {
+                let subject = format!("topic '{}'", topic.name);
+                return Err(Failure::refused(&subject, topic.error, None));
+            }
+            topic.partitions.retain(|partition| {
+                self.stop.iter().any(|id| {
+                    let has_replica =
+                        partition.replicas.contains(id) && !partition.offline.contains(id);
+                    has_replica && (partition.in_sync.contains(id) || live.contains(id))
+                })
+            });
+        }
+        topics.retain(|topic| !topic.partitions.is_empty());
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let settings = client.topic_settings(&names, &[MIN_ISR])?;
+        let min_isr = |topic: &TopicState| {
+            let value = settings.get(&topic.name).and_then(|it| it.get(MIN_ISR));
+            value.and_then(|value| value.parse::<usize>().ok()).ok_or_else(|| {
+                Failure::new(format!("cannot read {MIN_ISR} of '{}'", topic.name))
+                    .advise("the check needs DescribeConfigs on every topic; if the topic was just deleted, try again")
+            })
+        };
+        let moves = moving::under_way(client)?;
+        let mut partitions = Vec::new();
+        for topic in &topics {
+            let min_isr = min_isr(topic)?;
+            partitions.extend(topic.partitions.iter().map(|partition| {
+                let mut remaining = partition.in_sync.clone();
+                remaining.retain(|id| live.contains(id) && !self.stop.contains(id));
+                let part = topic.part(partition.index);
+                Partition {
+                    is_moving: moves.contains_key(&part),
+                    part,
+                    replicas: partition.replicas.clone(),
+                    remaining,
+                    // As the leader applies it.
+                    min_in_sync: min_isr.min(partition.replicas.len()),
+                }
+            }));
+        }
+        Ok(partitions)
+    }
+}
+
+/// The unfenced brokers that respond. One that has crashed stays in its ISRs until its session expires.
+fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec<i32> {
+    let mut connect = connect.clone();
+    connect.timeout = connect.timeout.min(PROBE_TIMEOUT);
+    let probe = |broker: &DescribeClusterBroker<'_>| {
+        let address = Address {
+            host: broker.host.to_string(),
+            port: u16::try_from(broker.port).ok()?,
+        };
+        Direct::open(&connect, &address.to_string()).ok()?;
+        Some(broker.broker_id)
+    };
+    thread::scope(|scope| {
+        let unfenced = brokers.iter().filter(|broker| !broker.is_fenced);
+        let probes: Vec<_> = unfenced
+            .map(|broker| scope.spawn(move || probe(broker)))
+            .collect();
+        probes
+            .into_iter()
+            .filter_map(|probe| probe.join().ok()?)
+            .collect()
+    })
+}
+
+fn quorum_reason(voters: &[i32], remaining: &[i32], stop: &[i32]) -> Option<Reason> {
+    let needed = majority(voters.len());
+    if remaining.len() >= needed {
+        return None;
+    }
+    let mut behind = voters.to_vec();
+    behind.retain(|id| !remaining.contains(id) && !stop.contains(id));
+    let mut message = format!(
+        "the metadata quorum would lose its majority: it needs {needed} of {} {}, and {} would be left",
+        voters.len(),
+        plural(voters.len() as u64, "voter"),
+        remaining.len(),
+    );
+    if !behind.is_empty() {
+        message += &format!("; down or lagging: {}", list(&behind));
+    }
+    let document = json!({
+        "kind": "quorum",
+        "message": message,
+        "voters": voters,
+        "remaining": remaining,
+        "majority": needed,
+    });
+    Some(Reason { message, document })
+}
+
+impl Partition {
+    fn harm(&self) -> Option<Harm> {
+        if self.remaining.is_empty() {
+            Some(Harm::Offline)
+        } else if self.remaining.len() < self.min_in_sync {
+            Some(Harm::UnderMinIsr)
+        } else {
+            self.is_moving.then_some(Harm::Reassignment)
+        }
+    }
+
+    fn document(&self) -> Value {
+        json!({
+            "topic": self.part.0,
+            "partition": self.part.1,
+            "replicas": self.replicas,
+            "remaining": self.remaining,
+            "min_in_sync": self.min_in_sync,
+        })
+    }
+}
+
+impl Harm {
+    fn reason(self, partitions: &[&Partition]) -> Option<Reason> {
+        if partitions.is_empty() {
+            return None;
+        }
+        let (kind, consequence) = match self {
+            Harm::Offline => ("offline", "would be offline"),
+            Harm::UnderMinIsr => ("under_min_in_sync", "would be below min.insync.replicas"),
+            Harm::Reassignment => ("reassignment", "would be interrupted in a reassignment"),
+        };
+        let count = partitions.len();
+        let named = partitions.iter().take(NAMED_MAX);
+        let named: Vec<String> = named
+            .map(|it| format!("{}-{}", it.part.0, it.part.1))
+            .collect();
+        let noun = plural(count as u64, "partition");
+        let mut message = format!("{count} {noun} {consequence}: {}", named.join(", "));
+        if count > NAMED_MAX {
+            message += &format!(" and {} more", count - NAMED_MAX);
+        }
+        let lacks_spare = |it: &&Partition| it.replicas.len() <= it.min_in_sync;
+        if partitions.iter().any(lacks_spare) {
+            message += "; a topic needs more replicas than its min.insync.replicas to spare one";
+        }
+        let partitions: Vec<Value> = partitions.iter().map(|it| it.document()).collect();
+        let document = json!({"kind": kind, "message": message, "partitions": partitions});
+        Some(Reason { message, document })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quorum_needs_a_majority_of_all_voters() {
+        let message = |voters: &[i32], remaining: &[i32]| {
+            quorum_reason(voters, remaining, &[1]).map(|reason| reason.message)
+        };
+        assert_eq!(message(&[1, 2, 3], &[2, 3]), None);
+        assert_eq!(message(&[1, 2, 3, 4, 5], &[2, 3, 5]), None);
+        assert!(message(&[1, 2], &[2]).is_some());
+        assert_eq!(
+            message(&[1, 2, 3, 4], &[2, 4]).unwrap(),
+            "the metadata quorum would lose its majority: it needs 3 of 4 voters, and 2 would be left; \
+             down or lagging: 3"
+        );
+    }
+}

@@ -1,0 +1,179 @@
+//! The directory of a trial cluster: `node-N/server.properties` and `node-N/data` for each node.
+
+use crate::failure::{Failure, warn};
+use crate::serve;
+use millstream::config::Address;
+use millstream::sys::random_bytes;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+pub(super) const FILE: &str = "server.properties";
+
+const NODES_DEFAULT: u16 = 3;
+/// The preferred first ports for clients, controllers and consoles.
+const PORTS_DEFAULT: [u16; 3] = [9092, 19092, 9644];
+
+/// A temporary directory is removed when this is dropped.
+pub(super) struct Directory {
+    pub(super) path: PathBuf,
+    pub(super) is_temporary: bool,
+}
+
+/// A node as its file describes it.
+pub(super) struct Node {
+    pub(super) id: u16,
+    pub(super) directory: PathBuf,
+    pub(super) address: Address,
+    pub(super) console: Option<Address>,
+}
+
+impl Directory {
+    pub(super) fn create(given: Option<&Path>) -> Result<Directory, Failure> {
+        let path = given.map_or_else(
+            || {
+                let suffix = u32::from_ne_bytes(random_bytes());
+                std::env::temp_dir().join(format!("millstream-dev-{suffix:08x}"))
+            },
+            Path::to_owned,
+        );
+        let mut builder = DirBuilder::new();
+        let created = builder.mode(0o700).recursive(given.is_some()).create(&path);
+        created.map_err(|error| file_failure(&path, &error))?;
+        Ok(Directory {
+            path,
+            is_temporary: given.is_none(),
+        })
+    }
+
+    /// Reads the nodes' files, and writes them first if there are none.
+    pub(super) fn nodes(
+        &self,
+        count: Option<u16>,
+        first_port: Option<u16>,
+        overrides: &[(String, String)],
+    ) -> Result<Vec<Node>, Failure> {
+        let has_file = |id: &u16| self.node(*id).join(FILE).exists();
+        if !has_file(&1) {
+            self.write(&ports(count.unwrap_or(NODES_DEFAULT), first_port)?)?;
+        }
+        let nodes = (1..=u16::MAX)
+            .take_while(has_file)
+            .map(|id| self.read(id, overrides));
+        let nodes = nodes.collect::<Result<Vec<Node>, Failure>>()?;
+        let port = nodes.first().map_or(0, |node| node.address.port);
+        if count.is_some_and(|count| usize::from(count) != nodes.len())
+            || first_port.is_some_and(|first| first != 0 && first != port)
+        {
+            return Err(Failure::new(format!(
+                "{} holds a cluster with --nodes {} --port {port}",
+                self.path.display(),
+                nodes.len()
+            ))
+            .advise("omit these options, or choose another --dir"));
+        }
+        Ok(nodes)
+    }
+
+    fn node(&self, id: u16) -> PathBuf {
+        self.path.join(format!("node-{id}"))
+    }
+
+    fn write(&self, [clients, controllers, consoles]: &[Vec<u16>; 3]) -> Result<(), Failure> {
+        let voters = (1..)
+            .zip(controllers)
+            .map(|(id, port)| format!("{id}@127.0.0.1:{port}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let replicas = clients.len().min(3);
+        let min_isr = replicas.min(2);
+        // The first node's file marks the layout as complete.
+        for index in (0..clients.len()).rev() {
+            let id = index as u16 + 1;
+            let (client, controller, console) =
+                (clients[index], controllers[index], consoles[index]);
+            let text = format!(
+                "# Written by `millstream cluster dev`, which runs the node in this file's directory.\n\
+                 node.id={id}\n\
+                 process.roles=broker,controller\n\
+                 log.dirs=data\n\
+                 listeners=PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}\n\
+                 controller.listener.names=CONTROLLER\n\
+                 controller.quorum.voters={voters}\n\
+                 millstream.metrics.listener=127.0.0.1:{console}\n\
+                 default.replication.factor={replicas}\n\
+                 min.insync.replicas={min_isr}\n\
+                 num.shards=1\n"
+            );
+            let directory = self.node(id);
+            fs::create_dir_all(&directory)
+                .and_then(|()| fs::write(directory.join(FILE), text))
+                .map_err(|error| file_failure(&directory, &error))?;
+        }
+        Ok(())
+    }
+
+    fn read(&self, id: u16, overrides: &[(String, String)]) -> Result<Node, Failure> {
+        let directory = self.node(id);
+        let config = serve::configuration(Some(&directory.join(FILE)), overrides)?;
+        let listener = config.advertised_listeners.first();
+        let listener =
+            listener.ok_or_else(|| Failure::new(format!("node {id} is not a broker")))?;
+        Ok(Node {
+            id,
+            directory,
+            address: Address {
+                host: listener.host.clone(),
+                port: listener.port,
+            },
+            console: config.metrics_listener.clone(),
+        })
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if self.is_temporary
+            && let Err(error) = fs::remove_dir_all(&self.path)
+        {
+            warn(file_failure(&self.path, &error));
+        }
+    }
+}
+
+/// Each node's port for clients, for controllers and for its console.
+fn ports(nodes: u16, first: Option<u16>) -> Result<[Vec<u16>; 3], Failure> {
+    // Held until all are chosen, so that none is chosen twice.
+    let mut held = Vec::new();
+    let mut reserve = |port: u16| -> Result<u16, Failure> {
+        let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
+        let (port, listener) = bound.map_err(|error| {
+            Failure::new(format!("port {port}: {error}"))
+                .advise("choose another --port, or 0 for free ports")
+        })?;
+        held.push(listener);
+        Ok(port)
+    };
+    let mut ports: [Vec<u16>; 3] = Default::default();
+    for (kind, chosen) in (0u16..).zip(&mut ports) {
+        for node in 0..nodes {
+            chosen.push(match first {
+                None => reserve(PORTS_DEFAULT[usize::from(kind)] + node).or_else(|_| reserve(0))?,
+                Some(0) => reserve(0)?,
+                Some(first) => {
+                    let port = first.checked_add(kind * nodes + node);
+                    reserve(port.ok_or_else(|| {
+                        format!("--port {first} leaves no room for {} ports", 3 * nodes)
+                    })?)?
+                }
+            });
+        }
+    }
+    Ok(ports)
+}
+
+fn file_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,279 @@
+//! `cluster dev`: a cluster of combined nodes on loopback, each a child process, for a trial.
+
+mod layout;
+mod process;
+
+use crate::client::{Connect, Deadline};
+use crate::failure::Failure;
+use crate::key_value;
+use crate::output::{Out, Table, or_none};
+use clap::Args;
+use layout::{Directory, Node};
+use nix::sys::signal::{SigSet, Signal};
+use process::Process;
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(25);
+/// Long enough to watch the failover.
+const RESTART_DELAY: Duration = Duration::from_secs(10);
+/// Wrappers such as timeout(1) deliver one signal twice within this time.
+const SIGNAL_ECHO: Duration = Duration::from_millis(300);
+/// Properties that must differ from node to node, or that would put data outside the directory.
+const PER_NODE: [&str; 9] = [
+    "node.id",
+    "broker.id",
+    "listeners",
+    "advertised.listeners",
+    "controller.quorum.voters",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "millstream.metrics.listener",
+];
+
+/// Runs a local cluster of three nodes for a trial, until Ctrl-C.
+///
+/// Each node is a process that is both broker and controller, and listens on 127.0.0.1. Their logs go to stderr. Kill a
+/// node to watch a failover: it is restarted after 10 s.
+#[derive(Args)]
+pub(super) struct Dev {
+    /// The number of nodes [default: 3].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=5))]
+    nodes: Option<u16>,
+
+    /// The first of three consecutive ports per node: all client ports, then the controllers', then the consoles'. 0 picks
+    /// free ports [default: 9092, 19092 and 9644 upwards, or free ports where those are in use].
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+
+    /// Keep the nodes' configuration and data here, and resume a cluster that is already here [default: a temporary
+    /// directory that is removed at the end].
+    #[arg(long, value_name = "PATH")]
+    dir: Option<PathBuf>,
+
+    /// Set a property on every node; repeatable.
+    #[arg(long = "override", value_name = "key=value", value_parser = shared_property)]
+    overrides: Vec<(String, String)>,
+
+    /// The nodes' log level, as for serve.
+    #[arg(long, value_name = "LEVELS")]
+    log: Option<String>,
+
+    /// Become a node of the command with this process id.
+    #[arg(long, hide = true)]
+    child_of: Option<i32>,
+}
+
+enum State {
+    Running(Process),
+    RestartsAt(Deadline),
+}
+
+/// The nodes and their processes.
+struct Supervisor {
+    nodes: Vec<(Node, State)>,
+    /// For `serve`.
+    options: Vec<String>,
+    signals: Receiver<()>,
+}
+
+impl Dev {
+    pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
+        let overrides = self.overrides.iter();
+        let overrides = overrides.map(|(key, value)| format!("--override={key}={value}"));
+        let log = self.log.iter().map(|levels| format!("--log={levels}"));
+        let options: Vec<String> = overrides.chain(log).collect();
+        if let Some(parent) = self.child_of {
+            return process::exec_node(parent, &options).map_err(start_failure);
+        }
+        let signals = stop_signals().map_err(start_failure)?;
+        // Declared before the processes, so that it is removed after they have ended.
+        let directory = Directory::create(self.dir.as_deref())?;
+        let mut nodes = Vec::new();
+        for node in directory.nodes(self.nodes, self.port, &self.overrides)? {
+            let process = Process::start(&node, &options).map_err(start_failure)?;
+            nodes.push((node, State::Running(process)));
+        }
+        let mut supervisor = Supervisor {
+            nodes,
+            options,
+            signals,
+        };
+        let served = supervisor.serve(&directory, connect.json);
+        let stopped = supervisor.stop();
+        served.and(stopped)
+    }
+}
+
+impl Supervisor {
+    /// Returns at a signal, or when a node fails to start.
+    fn serve(&mut self, directory: &Directory, json: bool) -> Result<(), Failure> {
+        while !self.all_are_ready()? {
+            if self.signals.recv_timeout(POLL).is_ok() {
+                return Ok(());
+            }
+        }
+        self.announce(directory, json)?;
+        while self.signals.recv_timeout(POLL).is_err() {
+            self.restart_ended_nodes()?;
+        }
+        Ok(())
+    }
+
+    fn running(&mut self) -> impl Iterator<Item = (&Node, &mut Process)> {
+        self.nodes
+            .iter_mut()
+            .filter_map(|(node, state)| match state {
+                State::Running(process) => Some((&*node, process)),
+                State::RestartsAt(_) => None,
+            })
+    }
+
+    fn all_are_ready(&mut self) -> Result<bool, Failure> {
+        let mut all = true;
+        for (node, process) in self.running() {
+            if let Some(status) = process.exit_status() {
+                let what = format!("node {} failed to start ({status})", node.id);
+                return Err(Failure::new(what).advise("its log above says why"));
+            }
+            all &= process.is_ready();
+        }
+        Ok(all)
+    }
+
+    fn announce(&mut self, directory: &Directory, json: bool) -> Result<(), Failure> {
+        let mut table = Table::new(&[">NODE", ">PID", "ADDRESS", "CONSOLE"]);
+        let (mut addresses, mut documents) = (Vec::new(), Vec::<Value>::new());
+        for (node, process) in self.running() {
+            let (pid, address) = (process.pid(), node.address.to_string());
+            let console = node.console.as_ref().map(|it| format!("http://{it}"));
+            documents
+                .push(json!({"id": node.id, "pid": pid, "address": address, "console": console}));
+            table.row([
+                node.id.to_string(),
+                pid.to_string(),
+                address.clone(),
+                or_none(console),
+            ]);
+            addresses.push(address);
+        }
+        let (bootstrap, path) = (addresses.join(","), directory.path.display().to_string());
+        let mut out = Out::new(json);
+        if json {
+            out.object(&json!({"bootstrap": bootstrap, "directory": path, "nodes": documents}))?;
+            return out.flush();
+        }
+        let fate = if directory.is_temporary {
+            "removes"
+        } else {
+            "keeps"
+        };
+        out.line("")?;
+        out.table(&table)?;
+        out.line("")?;
+        out.line(format!("export MILLSTREAM_BOOTSTRAP_SERVER={bootstrap}"))?;
+        out.line("")?;
+        out.line(format!(
+            "The cluster is ready. Ctrl-C stops it and {fate} {path}"
+        ))?;
+        out.flush()
+    }
+
+    fn restart_ended_nodes(&mut self) -> Result<(), Failure> {
+        for (node, state) in &mut self.nodes {
+            match state {
+                State::Running(process) => {
+                    if let Some(status) = process.exit_status() {
+                        *state = State::RestartsAt(Deadline::after(RESTART_DELAY));
+                        let (id, seconds) = (node.id, RESTART_DELAY.as_secs());
+                        report(&format!(
+                            "node {id} ended ({status}); restarting it in {seconds} s"
+                        ));
+                    }
+                }
+                State::RestartsAt(deadline) if deadline.left().is_none() => {
+                    let process = Process::start(node, &self.options).map_err(start_failure)?;
+                    report(&format!("node {} is process {}", node.id, process.pid()));
+                    *state = State::Running(process);
+                }
+                State::RestartsAt(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Shuts the nodes down cleanly, unless another signal comes first.
+    fn stop(mut self) -> Result<(), Failure> {
+        report("stopping; another Ctrl-C kills the nodes");
+        // A node that is still starting may be waiting for its peers, deaf to SIGTERM. Dropping it kills it.
+        self.nodes.retain_mut(|(_, state)| match state {
+            State::Running(process) => process.is_ready(),
+            State::RestartsAt(_) => false,
+        });
+        self.running().for_each(|(_, process)| process.terminate());
+        let echo = Deadline::after(SIGNAL_ECHO);
+        while self
+            .running()
+            .any(|(_, process)| process.exit_status().is_none())
+        {
+            if self.signals.recv_timeout(POLL).is_ok() && echo.left().is_none() {
+                return Err(Failure::new("killed the nodes before they had shut down"));
+            }
+        }
+        for (node, process) in self.running() {
+            if let Some(status) = process.exit_status().filter(|status| !status.success()) {
+                return Err(Failure::new(format!(
+                    "node {} did not stop cleanly ({status})",
+                    node.id
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Turns SIGINT, SIGTERM and SIGHUP into messages. Call it before any other thread starts.
+fn stop_signals() -> io::Result<Receiver<()>> {
+    let mut signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    if !ignores_hangup() {
+        signals.add(Signal::SIGHUP);
+    }
+    signals.thread_block()?;
+    let (sender, receiver) = channel();
+    thread::Builder::new()
+        .name("signals".into())
+        .spawn(move || while signals.wait().is_ok() && sender.send(()).is_ok() {})?;
+    Ok(receiver)
+}
+
+/// Whether the process runs under nohup(1). Linux queues a blocked signal even if it is ignored.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (Signal::SIGHUP as u32 - 1)) != 0)
+}
+
+/// Unlike `eprintln!`, survives a closed terminal, so that the cleanup still runs.
+fn report(message: &str) {
+    let _ = io::stderr().write_all(format!("millstream: {message}\n").as_bytes());
+}
+
+fn start_failure(error: io::Error) -> Failure {
+    Failure::new(format!("cannot start a node: {error}"))
+}
+
+fn shared_property(text: &str) -> Result<(String, String), String> {
+    let (key, value) = key_value(text)?;
+    if PER_NODE.contains(&key.as_str()) {
+        return Err(format!(
+            "{key} is set for each node: use --port and --dir, or edit the files in --dir"
+        ));
+    }
+    Ok((key, value))
+}

@@ -1,0 +1,229 @@
+//! Brokers, disks, unhealthy partitions, the quorum, and the brokers' latencies.
+
+use super::{Context, Output, Result, exact, finish};
+use crate::history::{History, Rate, Throughput};
+use crate::kafka::topics::{LogDir, Partition, setting};
+use crate::kafka::{View, address, check};
+use crate::limits::PAGE_ROWS;
+use crate::lock;
+use millstream::wire::{
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumPartition,
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic, QuorumReplica,
+};
+use millstream_client::NEWEST;
+use millstream_client::clock::wall_ms;
+use millstream_client::diagnostics::{Diagnostics, Sections};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const MIN_ISR: &str = "min.insync.replicas";
+
+pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
+    let view = context.view(None)?;
+    let request = DescribeClusterRequest {
+        include_fenced_brokers: true,
+        ..Default::default()
+    };
+    let reply = view
+        .client
+        .query_own(|admin| admin.call(None, &request, NEWEST))?;
+    let mut cluster: DescribeClusterResponse = reply.body()?;
+    check(
+        "describe the cluster",
+        cluster.error_code,
+        cluster.error_message.as_deref(),
+    )?;
+    cluster.brokers.sort_by_key(|broker| broker.broker_id);
+    let log_dirs = view.log_dirs(None);
+    let diagnostics = view.diagnostics(view.brokers.keys().copied(), Sections::LOG_DIRS, None);
+    let health = health(&view);
+
+    // Leaders, replicas, and replicas outside the ISR.
+    let mut counts: BTreeMap<i32, [usize; 3]> = BTreeMap::new();
+    for partition in view.topics.values().flat_map(|topic| &topic.partitions) {
+        for node in &partition.replicas {
+            let [leaders, replicas, out_of_sync] = counts.entry(*node).or_default();
+            *leaders += usize::from(partition.leader == Some(*node));
+            *replicas += 1;
+            *out_of_sync += usize::from(!partition.isr.contains(node));
+        }
+    }
+    let history = lock(&context.viewer.history);
+    let brokers = cluster.brokers.iter().map(|broker| {
+        let node = broker.broker_id;
+        let [leaders, replicas, out_of_sync] = counts.get(&node).copied().unwrap_or_default();
+        let diagnostics = diagnostics.get(&node);
+        let shards = diagnostics.map(|broker| &broker.shards);
+        let dirs = log_dirs.get(&node).into_iter().flatten();
+        json!({
+            "id": node,
+            "address": address(&broker.host, broker.port),
+            "rack": broker.rack,
+            "state": match (broker.is_fenced, view.is_unreachable(node)) {
+                (true, _) => "fenced",
+                (false, true) => "unreachable",
+                (false, false) => "up",
+            },
+            "version": diagnostics.map(|broker| &broker.version),
+            "connections": shards.map(|shards| shards.iter().map(|shard| shard.connections).sum::<u64>()),
+            "leaders": leaders,
+            "replicas": replicas,
+            "out_of_sync": out_of_sync,
+            "disks": dirs.map(|dir| disk(dir, diagnostics)).collect::<Value>(),
+        })
+    });
+    let brokers: Value = brokers.collect();
+    // Diagnostics are the proof that the viewer may describe the cluster.
+    let may_describe = diagnostics.contains_key(&view.client.own_node());
+    let document = json!({
+        "id": cluster.cluster_id,
+        "now_ms": wall_ms(),
+        "brokers": brokers,
+        "topics": view.topics.len(),
+        "partitions": view.topics.values().map(|topic| topic.partitions.len()).sum::<usize>(),
+        "health": health,
+        "throughput": may_describe.then(|| throughput(context, &history)),
+    });
+    finish(&view, document)
+}
+
+fn health(view: &View<'_>) -> Value {
+    let mut troubled: Vec<(&str, &Partition)> = Vec::new();
+    for (name, topic) in &view.topics {
+        let partitions = topic.partitions.iter();
+        let partitions = partitions.filter(|it| it.leader.is_none() || it.is_under_replicated());
+        troubled.extend(partitions.map(|partition| (name.as_str(), partition)));
+    }
+    let mut names: Vec<&str> = troubled.iter().map(|(name, _)| *name).collect();
+    names.dedup();
+    let settings = view.settings(&names, Some(&[MIN_ISR])).unwrap_or_default();
+    let is_below_min = |(name, partition): &(&str, &Partition)| {
+        let minimum = setting(&settings, name, MIN_ISR).and_then(|value| value.parse().ok());
+        partition.isr.len() < partition.replicas.len().min(minimum.unwrap_or(1))
+    };
+    troubled.sort_by_cached_key(|entry| (entry.1.leader.is_some(), !is_below_min(entry)));
+    let worst = troubled.iter().take(PAGE_ROWS).map(|entry| {
+        let mut row = json!(entry.1);
+        row["topic"] = entry.0.into();
+        row["below_min_isr"] = is_below_min(entry).into();
+        row
+    });
+    json!({
+        "offline": troubled.iter().filter(|(_, partition)| partition.leader.is_none()).count(),
+        "under_replicated": troubled.iter().filter(|(_, partition)| partition.is_under_replicated()).count(),
+        "below_min_isr": troubled.iter().filter(|entry| is_below_min(entry)).count(),
+        "total": troubled.len(),
+        "worst": worst.collect::<Value>(),
+    })
+}
+
+/// Only Millstream brokers have a forecast.
+fn disk(dir: &LogDir, diagnostics: Option<&Diagnostics>) -> Value {
+    let mut forecasts = diagnostics.into_iter().flat_map(|broker| &broker.log_dirs);
+    let forecast = forecasts.find(|known| known.path == dir.path);
+    json!({
+        "path": dir.path,
+        "online": dir.is_online,
+        "total_bytes": dir.total_bytes,
+        "free_bytes": dir.free_bytes,
+        "log_bytes": dir.sizes.iter().map(|(_, _, bytes)| bytes).sum::<i64>(),
+        "bytes_per_day": forecast.and_then(|forecast| forecast.bytes_per_day),
+        "full_at_ms": forecast.and_then(|forecast| forecast.full_at_ms),
+    })
+}
+
+fn throughput(context: &Context, history: &History) -> Value {
+    let own_node = context.viewer.client.own_node();
+    let own = lock(&context.server.own_throughput);
+    let unsampled = Throughput::default();
+    let mut brokers: BTreeMap<i32, &Throughput> = [(own_node, &unsampled)].into();
+    brokers.extend(
+        history
+            .brokers
+            .iter()
+            .map(|(node, sampled)| (*node, sampled)),
+    );
+    let brokers = brokers.into_iter().map(|(node, sampled)| {
+        let points = |rate: fn(&Throughput) -> &Rate| {
+            let earlier = (node == own_node).then(|| &rate(&own).series);
+            rate(sampled).series.points(earlier)
+        };
+        json!({
+            "broker": node,
+            "records_in": points(|throughput| &throughput.records_in),
+            "bytes_in": points(|throughput| &throughput.bytes_in),
+            "bytes_out": points(|throughput| &throughput.bytes_out),
+        })
+    });
+    brokers.collect()
+}
+
+/// A call of its own, because it waits for a controller that may be down.
+pub fn quorum(context: &Context, _: &[u8]) -> Result<Output> {
+    let request = DescribeQuorumRequest {
+        topics: vec![DescribeQuorumTopic {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
+        }],
+    };
+    let client = &context.viewer.client;
+    let reply = client.query_own(|admin| admin.call(None, &request, NEWEST))?;
+    let response: DescribeQuorumResponse = reply.body()?;
+    let operation = "describe the quorum";
+    check(
+        operation,
+        response.error_code,
+        response.error_message.as_deref(),
+    )?;
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let log = partitions.next().ok_or_else(|| {
+        millstream_client::Error::Protocol("the controller did not describe its quorum".into())
+    })?;
+    check(operation, log.error_code, log.error_message.as_deref())?;
+    let replica = |replica: &QuorumReplica, role: &str| {
+        let end = Some(replica.log_end_offset).filter(|offset| *offset >= 0);
+        json!({
+            "id": replica.replica_id,
+            "role": if replica.replica_id == log.leader_id { "leader" } else { role },
+            "log_end": exact(end),
+            "lag": end.map(|end| log.high_watermark.saturating_sub(end).max(0)),
+            "last_fetch_ms": Some(replica.last_fetch_timestamp).filter(|ms| *ms >= 0),
+        })
+    };
+    let voters = log
+        .current_voters
+        .iter()
+        .map(|voter| replica(voter, "voter"));
+    let observers = log
+        .observers
+        .iter()
+        .map(|observer| replica(observer, "observer"));
+    let document = json!({
+        "now_ms": wall_ms(),
+        "leader": log.leader_id,
+        "epoch": log.leader_epoch,
+        "replicas": voters.chain(observers).collect::<Value>(),
+    });
+    Ok(document.into())
+}
+
+/// The brokers' counters since their start. The page subtracts them.
+pub fn latency(context: &Context, _: &[u8]) -> Result<Output> {
+    #[derive(serde::Serialize)]
+    struct Document {
+        brokers: Vec<Diagnostics>,
+        warnings: Vec<String>,
+    }
+
+    let view = context.view(Some(&[]))?;
+    let sections = Sections::LATENCY | Sections::SLOW_REQUESTS;
+    let brokers = view.diagnostics(view.brokers.keys().copied(), sections, None);
+    let document = Document {
+        brokers: brokers.into_values().collect(),
+        warnings: view.warnings(),
+    };
+    Ok(Output {
+        kind: "application/json",
+        body: serde_json::to_vec(&document).expect("it has no map with other keys than strings"),
+    })
+}

@@ -1,0 +1,179 @@
+//! Records as a file: JSON lines that `millstream produce --input json` reads, or CSV for spreadsheets.
+
+use super::records::{RangeText, bounds, clamp};
+use super::{Context, Failure, Output, Result, parse};
+use crate::kafka::scan::{Field, Record, Scan};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+const RECORDS_MAX: usize = 10_000;
+
+#[derive(Deserialize)]
+struct Request {
+    topic: String,
+    ranges: Vec<RangeText>,
+    format: Format,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Format {
+    Json,
+    Csv,
+}
+
+/// Writes every record of the ranges in full, or fails.
+pub fn export(context: &Context, body: &[u8]) -> Result<Output> {
+    let Request {
+        topic,
+        ranges,
+        format,
+    } = parse(body)?;
+    let view = context.view(Some(&[&topic]))?;
+    let scan = Scan {
+        topic: &topic,
+        is_backward: false,
+        is_committed_only: false,
+        pattern: None,
+        records_max: RECORDS_MAX,
+        field_bytes_max: usize::MAX,
+        headers_max: usize::MAX,
+    };
+    let mut outcome = scan.run(&view, clamp(&ranges, &bounds(&view, &topic, None, false)?)?)?;
+    if outcome.has_failed {
+        return Err(Failure::invalid(view.warnings().join(" ")));
+    }
+    if !outcome.rest.is_empty() {
+        let message = "These records are too many or too large to export here. Use millstream consume --json.";
+        return Err(Failure::invalid(message));
+    }
+    outcome
+        .records
+        .sort_by_key(|record| (record.partition, record.offset));
+    Ok(match format {
+        Format::Json => Output {
+            kind: "application/x-ndjson",
+            body: json_lines(&topic, &outcome.records),
+        },
+        Format::Csv => Output {
+            kind: "text/csv; charset=utf-8",
+            body: csv(&outcome.records).expect("memory takes every row"),
+        },
+    })
+}
+
+fn json_lines(topic: &str, records: &[Record]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for record in records {
+        let mut object = json!({
+            "topic": topic,
+            "partition": record.partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp,
+            "timestamp_type": if record.batch.is_log_append_time() { "append" } else { "create" },
+        });
+        put(&mut object, "key", record.key.as_ref());
+        put(&mut object, "value", record.value.as_ref());
+        object["headers"] = headers(record);
+        lines.extend(object.to_string().into_bytes());
+        lines.push(b'\n');
+    }
+    lines
+}
+
+fn headers(record: &Record) -> Value {
+    let headers = record.headers.iter().map(|(name, value)| {
+        let mut header = json!({});
+        put(&mut header, "key", Some(name));
+        put(&mut header, "value", value.as_ref());
+        header
+    });
+    headers.collect()
+}
+
+/// Text goes under `name`, other bytes under `name_base64`.
+fn put(object: &mut Value, name: &str, field: Option<&Field>) {
+    match encode(field) {
+        (_, "null") => object[name] = Value::Null,
+        (text, "text") => object[name] = text.into(),
+        (text, encoding) => object[format!("{name}_{encoding}")] = text.into(),
+    }
+}
+
+/// A field as text, and the name of its encoding.
+fn encode(field: Option<&Field>) -> (String, &'static str) {
+    match field.map(|field| (std::str::from_utf8(&field.bytes), field)) {
+        None => (String::new(), "null"),
+        Some((Ok(text), _)) => (text.to_owned(), "text"),
+        Some((Err(_), field)) => (STANDARD.encode(&field.bytes), "base64"),
+    }
+}
+
+fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
+    // With the byte order mark, Excel reads UTF-8. Quotes keep a field whole where the separator is a semicolon.
+    let mut bytes = "\u{feff}".as_bytes().to_vec();
+    let mut writer = csv::WriterBuilder::new()
+        .quote_style(csv::QuoteStyle::Always)
+        .from_writer(&mut bytes);
+    writer.write_record(
+        "partition offset timestamp key key_encoding value value_encoding headers".split(' '),
+    )?;
+    for record in records {
+        let (key, key_encoding) = encode(record.key.as_ref());
+        let (value, value_encoding) = encode(record.value.as_ref());
+        let time = jiff::Timestamp::from_millisecond(record.timestamp).ok();
+        let time = time.filter(|_| record.timestamp >= 0);
+        writer.write_record([
+            record.partition.to_string(),
+            record.offset.to_string(),
+            time.map_or_else(|| record.timestamp.to_string(), |time| format!("{time:.3}")),
+            as_text(key),
+            key_encoding.into(),
+            as_text(value),
+            value_encoding.into(),
+            headers(record).to_string(),
+        ])?;
+    }
+    writer.flush()?;
+    drop(writer);
+    Ok(bytes)
+}
+
+/// Puts an apostrophe before what a spreadsheet would run as a formula or round as a number, and before another one.
+fn as_text(cell: String) -> String {
+    let is_formula = cell
+        .trim_start()
+        .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let is_number = cell.trim().parse::<f64>().is_ok()
+        && (cell.len() > 15 || cell.len() > 1 && cell.starts_with('0'));
+    if is_formula || is_number || cell.starts_with(['\t', '\r', '\n', '\'']) {
+        format!("'{cell}")
+    } else {
+        cell
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formulas_and_long_numbers_stay_text() {
+        for cell in [
+            "=1+1",
+            " @SUM(A1)",
+            "-2",
+            "\t1",
+            "9007199254740993",
+            "007",
+            "'quoted",
+        ] {
+            assert_eq!(as_text(cell.into()), format!("'{cell}"));
+        }
+        for cell in ["", "0", "42", "a=b", "{\"a\":1}"] {
+            assert_eq!(as_text(cell.into()), cell);
+        }
+    }
+}

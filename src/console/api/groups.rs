@@ -1,0 +1,169 @@
+//! The list of consumer groups, and one group's members, lag and rebalances.
+
+use super::{Context, Output, Paging, Result, exact, finish, parse};
+use crate::kafka::groups::{Member, lag, total_lag};
+use crate::kafka::refusal;
+use crate::kafka::topics::PerPartition;
+use crate::lock;
+use millstream::wire::ErrorCode;
+use millstream_client::clock::wall_ms;
+use millstream_client::diagnostics::Sections;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::slice;
+
+#[derive(Deserialize)]
+struct ListRequest {
+    #[serde(default)]
+    paging: Paging,
+    /// Only groups with offsets of this topic, and only their lag in it.
+    topic: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct GroupRequest {
+    group: String,
+    #[serde(default)]
+    paging: Paging,
+}
+
+pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
+    let ListRequest { paging, topic } = parse(body)?;
+    let mut view = context.view(Some(&[]))?;
+    let mut groups = view.groups();
+    groups.retain(|group| paging.matches(&group.id));
+    if paging.sort == "state" {
+        groups.sort_by(|a, b| a.state.cmp(&b.state));
+    }
+    let needs_all_offsets = paging.sort == "lag" || topic.is_some();
+    let mut committed = if needs_all_offsets {
+        view.committed(&groups)
+    } else {
+        view.committed(&paging.select(groups.clone()).rows)
+    };
+    if let Some(topic) = &topic {
+        committed.retain(|_, offsets| {
+            offsets.0.retain(|name, _| name == topic);
+            !offsets.0.is_empty()
+        });
+        groups.retain(|group| committed.contains_key(&group.id));
+    }
+    let ends = view.high_watermarks(&committed)?;
+    let lag = |id: &str| total_lag(committed.get(id)?, &ends);
+    if paging.sort == "lag" {
+        groups.sort_by_cached_key(|group| lag(&group.id));
+    }
+    let selection = paging.select(groups);
+    let described = view.describe_groups(&selection.rows);
+    let history = lock(&context.viewer.history);
+    let document = selection.document(|group| {
+        let topics: Vec<&String> = committed
+            .get(&group.id)
+            .into_iter()
+            .flat_map(|offsets| offsets.0.keys())
+            .collect();
+        let lags = history.lag_records.get(&group.id);
+        let lags = lags.filter(|_| topic.is_none() && committed.contains_key(&group.id));
+        let mut row = json!(group);
+        row["members"] = described
+            .get(&group.id)
+            .map(|group| group.members.len())
+            .into();
+        row["topics"] = json!(topics[..topics.len().min(3)]);
+        row["topic_count"] = topics.len().into();
+        row["lag"] = lag(&group.id).into();
+        row["lags"] = lags.map_or(json!([]), |lags| lags.points(None));
+        row
+    });
+    finish(&view, document)
+}
+
+pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
+    let GroupRequest { group: id, paging } = parse(body)?;
+    let mut view = context.view(Some(&[]))?;
+    let group = view.group(&id)?;
+    let described = view.describe_groups(slice::from_ref(&group)).remove(&id);
+    let mut committed = view.committed(slice::from_ref(&group));
+    // Whoever may describe the cluster is listed every group, also those that are denied.
+    if described.is_none() && committed.is_empty() && view.warnings().is_empty() {
+        return Err(refusal(
+            format!("describe group {id}"),
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            None,
+        )
+        .into());
+    }
+    let members = described.as_ref().map_or(&[][..], |group| &group.members);
+    let mut owners: BTreeMap<(&str, i32), &Member> = BTreeMap::new();
+    for member in members {
+        for (topic, partitions) in &member.assignment {
+            owners.extend(
+                partitions
+                    .iter()
+                    .map(|index| ((topic.as_str(), *index), member)),
+            );
+        }
+    }
+    // Assigned partitions are shown before their first commit too.
+    let shown = committed.entry(id.clone()).or_default();
+    let offsets = PerPartition(shown.0.clone());
+    for &(topic, index) in owners.keys() {
+        shown.insert(topic, index, -1);
+    }
+    let ends = view.high_watermarks(&committed)?;
+    let lag_of =
+        |topic: &str, index| Some(lag(offsets.get(topic, index)?, ends.get(topic, index)?));
+    let rows = committed
+        .values()
+        .flat_map(PerPartition::iter)
+        .map(|(topic, index, _)| (topic, index));
+    let mut rows: Vec<(&str, i32)> = rows.filter(|(topic, _)| paging.matches(topic)).collect();
+    if paging.sort == "lag" {
+        rows.sort_by_cached_key(|&(topic, index)| lag_of(topic, index));
+    }
+    let selection = paging.select(rows);
+    let lagging = selection
+        .rows
+        .iter()
+        .filter(|&&(topic, index)| lag_of(topic, index) > Some(0));
+    let lagging =
+        lagging.filter_map(|&(topic, index)| Some((topic, index, offsets.get(topic, index)?)));
+    let timestamps = view.timestamps(&lagging.collect::<Vec<_>>());
+    let diagnostics = view.diagnostics([group.coordinator], Sections::REBALANCES, Some(&id));
+    let now_ms = wall_ms();
+
+    let mut document = json!(group);
+    document["table"] = selection.document(|&(topic, index)| {
+        let records = lag_of(topic, index);
+        let age_ms = timestamps.get(topic, index).map(|ms| (now_ms - ms).max(0));
+        let owner = owners.get(&(topic, index));
+        json!({
+            "topic": topic,
+            "partition": index,
+            "committed": exact(offsets.get(topic, index)),
+            "end": exact(ends.get(topic, index)),
+            "lag": records,
+            "lag_ms": if records == Some(0) { Some(0) } else { age_ms },
+            "client_id": owner.map(|member| &member.client_id),
+            "host": owner.map(|member| &member.host),
+        })
+    });
+    document["now_ms"] = now_ms.into();
+    document["assignor"] = json!(described.as_ref().map(|group| &group.assignor));
+    document["members"] = json!(members);
+    document["topics"] = offsets.0.keys().map(String::as_str).collect();
+    document["lag"] = total_lag(&offsets, &ends).into();
+    document["rebalances"] = json!(
+        diagnostics
+            .get(&group.coordinator)
+            .map(|broker| &broker.rebalances)
+    );
+    let mut history = lock(&context.viewer.history);
+    document["lags"] = history
+        .lag_records
+        .get(&id)
+        .map_or(Value::Array(Vec::new()), |lags| lags.points(None));
+    document["lag_seconds"] = history.watch(&id).points(None);
+    finish(&view, document)
+}

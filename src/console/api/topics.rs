@@ -1,0 +1,145 @@
+//! The list of topics, and one topic's partitions and settings.
+
+use super::{Context, Output, Paging, Result, exact, finish, parse};
+use crate::kafka::topics::{PerPartition, Place, Topic, setting};
+use crate::lock;
+use millstream_client::clock::wall_ms;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+const SUMMARY_SETTINGS: &[&str] = &[
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "min.insync.replicas",
+];
+
+#[derive(Deserialize)]
+struct ListRequest {
+    #[serde(default)]
+    paging: Paging,
+    #[serde(default)]
+    internal: bool,
+}
+
+#[derive(Deserialize)]
+struct TopicRequest {
+    topic: String,
+    #[serde(default)]
+    paging: Paging,
+}
+
+pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
+    let ListRequest { paging, internal } = parse(body)?;
+    let view = context.view(None)?;
+    let topics = view
+        .topics
+        .iter()
+        .map(|(name, topic)| (name.as_str(), topic));
+    let mut topics: Vec<(&str, &Topic)> = topics
+        .filter(|(name, topic)| (internal || !topic.is_internal) && paging.matches(name))
+        .collect();
+    let rate = |name: &str| {
+        lock(&context.viewer.history)
+            .topics
+            .get(name)?
+            .series
+            .last()
+    };
+    let all_sizes = (paging.sort == "size").then(|| view.sizes(None));
+    match (&*paging.sort, &all_sizes) {
+        (_, Some(sizes)) => topics.sort_by_cached_key(|(name, topic)| sizes.sum(name, topic)),
+        ("partitions", _) => topics.sort_by_key(|(_, topic)| topic.partitions.len()),
+        ("rate", _) => topics.sort_by_cached_key(|(name, _)| rate(name).map(f64::to_bits)),
+        _ => {}
+    }
+    let selection = paging.select(topics);
+    let names: Vec<&str> = selection.rows.iter().map(|(name, _)| *name).collect();
+    let sizes = all_sizes.unwrap_or_else(|| view.sizes(Some(&names)));
+    let partitions = view.partitions_of(&names);
+    let starts = view.offsets(&partitions, Place::Start);
+    let ends = view.offsets(&partitions, Place::HighWatermark);
+    let settings = view.settings(&names, Some(SUMMARY_SETTINGS))?;
+    let document = selection.document(|&(name, topic)| {
+        let mut row = summary(name, topic, &starts, &ends, &sizes);
+        row["rate"] = rate(name).into();
+        for key in SUMMARY_SETTINGS {
+            row["settings"][key] = setting(&settings, name, key).into();
+        }
+        row
+    });
+    finish(&view, document)
+}
+
+pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
+    let TopicRequest {
+        topic: name,
+        paging,
+    } = parse(body)?;
+    let names = [name.as_str()];
+    let view = context.view(Some(&names))?;
+    let topic = view.topic(&name)?;
+    let partitions = view.partitions_of(&names);
+    let starts = view.offsets(&partitions, Place::Start);
+    let ends = view.offsets(&partitions, Place::HighWatermark);
+    let sizes = view.sizes(Some(&names));
+    let settings = view.settings(&names, Some(SUMMARY_SETTINGS))?;
+    let mut document = summary(&name, topic, &starts, &ends, &sizes);
+    for key in SUMMARY_SETTINGS {
+        document["settings"][key] = setting(&settings, &name, key).into();
+    }
+    let mut rows: Vec<_> = topic.partitions.iter().collect();
+    if paging.sort == "size" {
+        rows.sort_by_cached_key(|partition| sizes.get(&name, partition.partition));
+    }
+    document["table"] = paging.select(rows).document(|partition| {
+        let index = partition.partition;
+        let (start, end) = (starts.get(&name, index), ends.get(&name, index));
+        let mut row = json!(partition);
+        row["start"] = exact(start);
+        row["end"] = exact(end);
+        row["offsets"] = start
+            .zip(end)
+            .map(|(start, end)| end.saturating_sub(start))
+            .into();
+        row["size"] = sizes.get(&name, index).into();
+        row
+    });
+    let history = lock(&context.viewer.history);
+    let rates = history.topics.get(&name).map(|rate| &rate.series);
+    document["rate"] = rates.and_then(|rates| rates.last()).into();
+    document["rates"] = rates.map_or(json!([]), |rates| rates.points(None));
+    document["now_ms"] = wall_ms().into();
+    finish(&view, document)
+}
+
+pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
+    let TopicRequest { topic, .. } = parse(body)?;
+    let view = context.view(Some(&[]))?;
+    let settings = view.settings(&[&topic], None)?.remove(&topic);
+    let mut settings = settings.transpose()?.unwrap_or_default();
+    settings.sort_by_cached_key(|setting| (setting.source != "topic", setting.name.clone()));
+    finish(&view, json!({ "settings": settings }))
+}
+
+fn summary(
+    name: &str,
+    topic: &Topic,
+    starts: &PerPartition,
+    ends: &PerPartition,
+    sizes: &PerPartition,
+) -> Value {
+    let partitions = || topic.partitions.iter();
+    let offsets = starts.sum(name, topic).zip(ends.sum(name, topic));
+    json!({
+        "name": name,
+        "id": topic.id,
+        "internal": topic.is_internal,
+        "partitions": topic.partitions.len(),
+        "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
+        "offline": partitions().filter(|partition| partition.leader.is_none()).count(),
+        "under_replicated": partitions().filter(|partition| partition.is_under_replicated()).count(),
+        "offsets": offsets.map(|(start, end)| end.saturating_sub(start)),
+        "size": sizes.sum(name, topic),
+    })
+}

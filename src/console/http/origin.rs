@@ -1,0 +1,103 @@
+//! The checks that keep other websites out of the console.
+
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, header};
+use std::net::IpAddr;
+
+/// Every call needs this header. Other origins cannot set it without a CORS preflight, which is never granted.
+pub const SESSION_HEADER: &str = "x-millstream-session";
+
+/// Checks that a call comes from the console's own page.
+pub fn check(headers: &HeaderMap, known_hosts: &[String]) -> Result<(), &'static str> {
+    let host = host(headers).ok_or("The request has no valid Host header.")?;
+    // DNS rebinding needs a name that the attacker controls, so any IP address is safe.
+    if host != "localhost" && host.parse::<IpAddr>().is_err() && !known_hosts.contains(&host) {
+        return Err(
+            "The console does not know this host name. Add it to millstream.console.hosts.",
+        );
+    }
+    let origin = text(headers, "origin").map(|origin| {
+        let without_scheme = origin.strip_prefix("https://");
+        without_scheme.or_else(|| origin.strip_prefix("http://"))
+    });
+    let is_same_origin = origin.is_none_or(|origin| origin == text(headers, "host"))
+        && text(headers, "sec-fetch-site").is_none_or(|site| site == "same-origin")
+        && headers.contains_key(SESSION_HEADER);
+    is_same_origin
+        .then_some(())
+        .ok_or("The request comes from another origin. A proxy must pass on the Host header.")
+}
+
+/// Whether the browser runs on this machine. A local proxy or sidecar also connects from loopback, on behalf of others.
+pub fn is_local(peer: IpAddr, headers: &HeaderMap) -> bool {
+    let is_loopback = |host: String| {
+        host == "localhost"
+            || host
+                .parse()
+                .is_ok_and(|address: IpAddr| address.is_loopback())
+    };
+    let is_proxied = headers.keys().any(|name| {
+        let name = name.as_str();
+        name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(&name)
+    });
+    peer.is_loopback() && host(headers).is_some_and(is_loopback) && !is_proxied
+}
+
+/// The name or address in `Host`, in lower case.
+fn host(headers: &HeaderMap) -> Option<String> {
+    let authority = Authority::try_from(headers.get(header::HOST)?.as_bytes()).ok()?;
+    let host = authority.host().trim_matches(['[', ']']);
+    Some(host.to_ascii_lowercase())
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    Some(headers.get(name)?.to_str().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(host: &str, more: &[(&'static str, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in [("host", host), (SESSION_HEADER, "-")].iter().chain(more) {
+            headers.insert(*name, value.parse().unwrap());
+        }
+        headers
+    }
+
+    #[test]
+    fn host_is_an_address_or_a_known_name() {
+        let is_accepted = |host| check(&headers(host, &[]), &["broker.example".into()]).is_ok();
+        for host in ["localhost:1", "[::1]:1", "10.0.0.1", "Broker.Example:1"] {
+            assert!(is_accepted(host), "{host}");
+        }
+        for host in [
+            "",
+            "other.example",
+            "localhost.example",
+            "127.0.0.1.example",
+        ] {
+            assert!(!is_accepted(host), "{host}");
+        }
+    }
+
+    #[test]
+    fn origin_equals_the_host_with_its_port() {
+        let is_accepted = |header| check(&headers("localhost:1", &[header]), &[]).is_ok();
+        assert!(is_accepted(("origin", "http://localhost:1")));
+        assert!(!is_accepted(("origin", "http://localhost:2")));
+        assert!(!is_accepted(("origin", "null")));
+        assert!(!is_accepted(("sec-fetch-site", "same-site")));
+    }
+
+    #[test]
+    fn proxied_request_is_not_local() {
+        let (loopback, remote) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
+        assert!(is_local(loopback, &headers("[::1]:1", &[])));
+        assert!(!is_local(remote, &headers("localhost:1", &[])));
+        assert!(!is_local(loopback, &headers("10.0.0.2:1", &[])));
+        let forwarded = [("x-forwarded-for", "10.0.0.1")];
+        assert!(!is_local(loopback, &headers("localhost:1", &forwarded)));
+    }
+}

@@ -1,0 +1,135 @@
+//! The routes, the probes, and the pages for Prometheus and the command line.
+
+use super::{Server, assets, console};
+use crate::limits::HEAD_TIMEOUT;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+
+pub fn router(server: Arc<Server>) -> Router {
+    let mut router = Router::new()
+        .route("/live", get(async || "live\n"))
+        .route("/ready", get(ready));
+    if server.access.is_some() {
+        router = router
+            .route("/console", get(async || Redirect::temporary("console/")))
+            .route("/console/", get(assets::serve))
+            .route("/console/{*file}", get(assets::serve))
+            .route("/console/api/{call}", post(console::call));
+    }
+    router.fallback(get(page)).with_state(server)
+}
+
+async fn ready(State(server): State<Arc<Server>>) -> Response {
+    let (pool, probed) = (Handle::current(), server.clone());
+    let readiness = run_blocking(&pool, &server.probes, move || {
+        let node = probed.node.get();
+        node.ok_or("the node is starting or waiting for its controller")?
+            .readiness()
+    });
+    match readiness.await.0 {
+        Ok(()) => "ready\n".into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
+    }
+}
+
+async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
+    let (head, _) = request.into_parts();
+    let path = head.uri.path().to_owned();
+    let accepted = head.headers.get(header::ACCEPT).map(HeaderValue::to_str);
+    let is_browser = matches!(accepted, Some(Ok(types)) if types.contains("text/html"));
+    if path == "/" && is_browser && server.access.is_some() {
+        return Redirect::temporary("console/").into_response();
+    }
+    if !server.accepts_password(&head.headers) {
+        return challenge();
+    }
+    if !server.wait_for_node().await {
+        return plain(StatusCode::SERVICE_UNAVAILABLE);
+    }
+    let (pool, scraped) = (Handle::current(), server.clone());
+    let page = run_blocking(&pool, &server.scrapes, move || {
+        scraped.node.get()?.page(&path)
+    });
+    match page.await {
+        (Some(page), permit) => respond(page.kind, page.body.into_bytes(), permit),
+        (None, _) => plain(StatusCode::NOT_FOUND),
+    }
+}
+
+impl Server {
+    /// Whether the request has the metrics password, if one is set. Only the first header counts, so that a request is
+    /// one guess.
+    pub(super) fn accepts_password(&self, headers: &HeaderMap) -> bool {
+        let given = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str);
+        let login = self.protection.login.as_ref();
+        login.is_none_or(|login| matches!(given, Some(Ok(value)) if login.accepts(value)))
+    }
+
+    /// The port opens before the shards run.
+    pub(super) async fn wait_for_node(&self) -> bool {
+        let attached = async {
+            while self.node.get().is_none() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(HEAD_TIMEOUT, attached).await.is_ok()
+    }
+}
+
+/// Runs `work` in a pool once a permit is free. The work keeps the permit even if its request is abandoned.
+pub(super) async fn run_blocking<T: Send + 'static>(
+    pool: &Handle,
+    permits: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> (T, OwnedSemaphorePermit) {
+    let permit = acquire(permits).await;
+    let task = pool.spawn_blocking(move || (work(), permit));
+    task.await.expect("a panic ends the process")
+}
+
+pub(super) async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    let permit = permits.clone().acquire_owned().await;
+    permit.expect("the semaphore is never closed")
+}
+
+/// A response that holds its permit until it is sent, so that slow readers cannot pile up large bodies.
+pub(super) fn respond(kind: &'static str, body: Vec<u8>, permit: OwnedSemaphorePermit) -> Response {
+    struct Held {
+        body: Vec<u8>,
+        _permit: OwnedSemaphorePermit,
+    }
+
+    impl AsRef<[u8]> for Held {
+        fn as_ref(&self) -> &[u8] {
+            &self.body
+        }
+    }
+
+    let body = Bytes::from_owner(Held {
+        body,
+        _permit: permit,
+    });
+    ([(header::CONTENT_TYPE, kind)], body).into_response()
+}
+
+pub(super) fn challenge() -> Response {
+    let mut response = plain(StatusCode::UNAUTHORIZED);
+    let basic = HeaderValue::from_static("Basic realm=\"Millstream\", charset=\"UTF-8\"");
+    response
+        .headers_mut()
+        .insert(header::WWW_AUTHENTICATE, basic);
+    response
+}
+
+pub(super) fn plain(status: StatusCode) -> Response {
+    (status, format!("{status}\n")).into_response()
+}

@@ -1,0 +1,514 @@
+//! Reads ranges of a topic's partitions, forwards or backwards, and merges their records by timestamp.
+//!
+//! A scan stops at a limit of records, bytes or time, and returns the ranges that it has not consumed. Scanning these
+//! continues it with no record lost or repeated. Kafka can only fetch forwards, so a backward scan fetches a window
+//! before its position, sized from the batches that it has seen.
+
+use super::records::{Fetched, Wanted, fetch};
+use super::{View, check, is_denial};
+use millstream::batch::{self, Header};
+use millstream_client::clock::{MILLISECOND_NS, now_ns};
+use millstream_client::{Error, Result};
+use regex::bytes::Regex;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+/// Bytes of one Fetch response, unless its first batch is larger.
+const FETCH_BYTES_MAX: usize = 256 << 10;
+/// The same for a search, whose many fetches must each hold up a shard only briefly.
+const SEARCH_FETCH_BYTES_MAX: usize = 64 << 10;
+const FIRST_FETCH_BYTES: usize = 16 << 10;
+/// Bytes that one scan decodes and keeps.
+const SCAN_BYTES_MAX: usize = 64 << 20;
+/// What a kept record or header costs beyond its bytes.
+const OVERHEAD_BYTES: usize = 128;
+/// A search reads at most about 16 MB/s, to spare producers.
+const SEARCH_NS_PER_BYTE: u64 = 60;
+const SEARCH_NS: u64 = 1000 * MILLISECOND_NS;
+const SCAN_NS: u64 = 5000 * MILLISECOND_NS;
+
+/// What to read.
+pub struct Scan<'a> {
+    pub topic: &'a str,
+    pub is_backward: bool,
+    pub is_committed_only: bool,
+    /// Matched against keys, values and headers.
+    pub pattern: Option<Regex>,
+    pub records_max: usize,
+    /// Keys, values and headers are cut to this length.
+    pub field_bytes_max: usize,
+    pub headers_max: usize,
+}
+
+/// A key, a value, or either part of a header.
+pub struct Field {
+    pub bytes: Vec<u8>,
+    /// Its length before it was cut.
+    pub size: usize,
+}
+
+pub struct Record {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub batch: Header,
+    pub key: Option<Field>,
+    pub value: Option<Field>,
+    pub headers: Vec<(Field, Option<Field>)>,
+    pub header_count: usize,
+}
+
+#[derive(Default)]
+pub struct Outcome {
+    pub records: Vec<Record>,
+    /// The ranges that continue the scan, by partition.
+    pub rest: Vec<(i32, Range<i64>)>,
+    pub scanned_records: u64,
+    pub scanned_bytes: usize,
+    /// Whether a partition could not be read. The view's warnings say why.
+    pub has_failed: bool,
+}
+
+/// The progress in one range.
+struct Cursor {
+    partition: i32,
+    unread: Range<i64>,
+    /// Read but not merged, in the order of the scan.
+    found: VecDeque<Record>,
+    /// The number of offsets to fetch next, when scanning backwards.
+    window: i64,
+    fetch_bytes: usize,
+    /// Fetches that gave it a whole batch. The cursor with the fewest goes first, where it is sure to get one.
+    turns: u32,
+    has_failed: bool,
+}
+
+impl Scan<'_> {
+    pub fn run(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
+        if self.pattern.is_none() {
+            return self.merge(view, ranges);
+        }
+        // A thread that is merely nice finishes its time slice before a shard that wakes up gets the core.
+        thread::scope(|scope| {
+            let builder = thread::Builder::new().name("console-search".into());
+            let search = builder.spawn_scoped(scope, move || {
+                millstream::sys::cpu::yield_to_all();
+                self.merge(view, ranges)
+            });
+            match search {
+                Ok(search) => search.join().expect("a panic ends the process"),
+                Err(error) => Err(Error::Network(format!("cannot start a thread: {error}"))),
+            }
+        })
+    }
+
+    fn fetch_bytes_max(&self) -> usize {
+        match self.pattern {
+            Some(_) => SEARCH_FETCH_BYTES_MAX,
+            None => FETCH_BYTES_MAX,
+        }
+    }
+
+    fn merge(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
+        let is_search = self.pattern.is_some();
+        let started_ns = now_ns();
+        let deadline_ns = started_ns + if is_search { SEARCH_NS } else { SCAN_NS };
+        let mut cursors: Vec<Cursor> = ranges.into_iter().map(Cursor::new).collect();
+        let mut outcome = Outcome::default();
+        let mut spent_bytes = 0;
+        while outcome.records.len() < self.records_max {
+            let found: usize = cursors.iter().map(|cursor| cursor.found.len()).sum();
+            // A search does not wait for every partition's next match, so its order is exact only within a partition.
+            let needs_more = !is_search || outcome.records.len() + found < self.records_max;
+            if needs_more && spent_bytes < SCAN_BYTES_MAX && now_ns() < deadline_ns {
+                let shares = self.plan(view, &mut cursors);
+                if !shares.is_empty() {
+                    self.fill(view, &shares, &mut cursors, &mut outcome, &mut spent_bytes)?;
+                    if is_search {
+                        let due_ns = started_ns + outcome.scanned_bytes as u64 * SEARCH_NS_PER_BYTE;
+                        let pause_ns = due_ns.min(deadline_ns).saturating_sub(now_ns());
+                        thread::sleep(Duration::from_nanos(pause_ns));
+                    }
+                    continue;
+                }
+            }
+            match self.pop_next(&mut cursors) {
+                Some(record) => outcome.records.push(record),
+                None => break,
+            }
+        }
+        for cursor in cursors {
+            outcome.has_failed |= cursor.has_failed;
+            let rest = cursor.rest(self.is_backward);
+            if !rest.is_empty() {
+                outcome.rest.push((cursor.partition, rest));
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn pop_next(&self, cursors: &mut [Cursor]) -> Option<Record> {
+        let heads = cursors.iter().enumerate().filter_map(|(index, cursor)| {
+            let head = cursor.found.front()?;
+            Some((head.timestamp, head.partition, head.offset, index))
+        });
+        let next = if self.is_backward {
+            heads.max()
+        } else {
+            heads.min()
+        };
+        cursors[next?.3].found.pop_front()
+    }
+
+    /// One request for each leader, for the cursors that have nothing to merge.
+    fn plan(&self, view: &View<'_>, cursors: &mut [Cursor]) -> BTreeMap<i32, Vec<(usize, Wanted)>> {
+        let mut hungry: Vec<(usize, &mut Cursor)> = cursors
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, cursor)| {
+                cursor.found.is_empty() && !cursor.unread.is_empty() && !cursor.has_failed
+            })
+            .collect();
+        hungry.sort_by_key(|(_, cursor)| cursor.turns);
+        let mut shares: BTreeMap<i32, Vec<(usize, Wanted)>> = BTreeMap::new();
+        let mut planned_bytes: BTreeMap<i32, usize> = BTreeMap::new();
+        for (index, cursor) in hungry {
+            let partition = cursor.partition;
+            let Some(leader) = view.leader(self.topic, partition) else {
+                view.warn(format!("Partition {partition} has no leader."));
+                cursor.has_failed = true;
+                continue;
+            };
+            let bytes = planned_bytes.entry(leader).or_default();
+            let share = shares.entry(leader).or_default();
+            if *bytes + cursor.fetch_bytes <= self.fetch_bytes_max()
+                && share.iter().all(|(_, other)| other.partition != partition)
+            {
+                *bytes += cursor.fetch_bytes;
+                share.push((index, cursor.wanted(self.is_backward)));
+            }
+        }
+        shares
+    }
+
+    fn fill(
+        &self,
+        view: &View<'_>,
+        shares: &BTreeMap<i32, Vec<(usize, Wanted)>>,
+        cursors: &mut [Cursor],
+        outcome: &mut Outcome,
+        spent_bytes: &mut usize,
+    ) -> Result<()> {
+        let responses = view.query_each(shares, |admin, share| {
+            let wanted: Vec<Wanted> = share.iter().map(|(_, wanted)| *wanted).collect();
+            fetch(admin, self.topic, &wanted, self.is_committed_only)
+        });
+        for (leader, share) in shares {
+            for (place, (index, wanted)) in share.iter().enumerate() {
+                let cursor = &mut cursors[*index];
+                let Some(response) = responses.get(leader) else {
+                    cursor.has_failed = true;
+                    continue;
+                };
+                let mut response = response.iter();
+                let Some(fetched) = response.find(|part| part.partition == wanted.partition) else {
+                    continue;
+                };
+                let operation = format!("read partition {}", wanted.partition);
+                let read = check(&operation, fetched.error, None).and_then(|()| {
+                    self.read(
+                        cursor,
+                        wanted.offset,
+                        fetched,
+                        place == 0,
+                        outcome,
+                        spent_bytes,
+                    )
+                });
+                match read {
+                    Ok(()) => {}
+                    Err(error) if error.code().is_some_and(is_denial) => return Err(error),
+                    Err(error) => {
+                        view.warn(error.to_string());
+                        cursor.has_failed = true;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves a cursor over the batches that were fetched from `offset` on.
+    fn read(
+        &self,
+        cursor: &mut Cursor,
+        offset: i64,
+        fetched: &Fetched,
+        is_first: bool,
+        outcome: &mut Outcome,
+        spent_bytes: &mut usize,
+    ) -> Result<()> {
+        let Range { start, end } = cursor.unread.clone();
+        // The offsets that these batches account for, and the part of them whose matches were all kept.
+        let mut covered = offset..offset;
+        let mut kept = start..end;
+        let mut found = VecDeque::new();
+        let (mut bytes, mut largest, mut scanned) = (0usize, 0usize, 0u64);
+        let mut batches = fetched.batches();
+        while covered.end < kept.end && *spent_bytes < SCAN_BYTES_MAX {
+            let Some(batch) = batches.next().transpose()? else {
+                break;
+            };
+            covered.start = covered.start.min(batch.header.base_offset.0);
+            covered.end = covered.end.max(batch.header.next_offset().0);
+            (bytes, largest) = (bytes + batch.size, largest.max(batch.size));
+            *spent_bytes += batch.inflated_size();
+            outcome.scanned_bytes += batch.inflated_size();
+            let Some(contents) = &batch.contents else {
+                continue;
+            };
+            let header = &contents.header;
+            for record in batch::records(&contents.records) {
+                let record = record.map_err(|fault| fetched.corrupt(header, fault))?;
+                let at = header.offset_of(&record).0;
+                covered.start = covered.start.min(at);
+                if !kept.contains(&at) {
+                    continue;
+                }
+                scanned += 1;
+                if !self.matches(&record) {
+                    continue;
+                }
+                if found.len() == self.records_max {
+                    if !self.is_backward {
+                        kept.end = at;
+                        break;
+                    }
+                    let dropped: Option<Record> = found.pop_front();
+                    kept.start =
+                        dropped.map_or(kept.start, |dropped| dropped.offset.saturating_add(1));
+                }
+                found.push_back(self.keep(cursor.partition, header, &record));
+            }
+        }
+        *spent_bytes += found.iter().map(Record::cost).sum::<usize>();
+        if bytes == 0 {
+            if !is_first || *spent_bytes >= SCAN_BYTES_MAX {
+                cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(self.fetch_bytes_max());
+                return Ok(());
+            }
+            if !fetched.bytes.is_empty() || fetched.readable_end < end {
+                let partition = cursor.partition;
+                let message =
+                    format!("Partition {partition} has no readable batch at offset {offset}.");
+                return Err(Error::Protocol(message));
+            }
+            // Compaction has removed everything from here on.
+            covered.end = end;
+        }
+        cursor.turns += 1;
+        if self.is_backward && covered.end < end {
+            cursor.window = (covered.end.saturating_sub(offset) / 2).max(1);
+            return Ok(());
+        }
+        outcome.scanned_records += scanned;
+        if self.is_backward {
+            cursor.unread.end = covered.start.max(kept.start);
+            cursor.found = found.into_iter().rev().collect();
+        } else {
+            cursor.unread.start = covered.end.min(kept.end);
+            cursor.found = found;
+        }
+        let offsets = covered.end.saturating_sub(covered.start).max(1);
+        self.resize(cursor, (bytes as f64 / offsets as f64).max(0.01), largest);
+        Ok(())
+    }
+
+    fn resize(&self, cursor: &mut Cursor, bytes_per_offset: f64, largest_batch: usize) {
+        let fitting = (self.fetch_bytes_max() as f64 * 0.7 / bytes_per_offset) as i64;
+        // Offsets may be sparse, so even a plain scan looks further with each turn.
+        let needed = match self.pattern {
+            Some(_) => i64::MAX,
+            None => (self.records_max as i64) << (cursor.turns - 1).min(30),
+        };
+        let left = cursor.unread.end.saturating_sub(cursor.unread.start);
+        cursor.window = fitting.min(needed).min(left).max(1);
+        let bytes = (cursor.window as f64 * bytes_per_offset * 1.25) as usize + largest_batch;
+        cursor.fetch_bytes = bytes.clamp(1024, self.fetch_bytes_max());
+    }
+
+    fn matches(&self, record: &batch::Record<'_>) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| {
+            let headers = record.headers.flat_map(|(name, value)| [Some(name), value]);
+            let mut fields = [record.key, record.value]
+                .into_iter()
+                .chain(headers)
+                .flatten();
+            fields.any(|field| pattern.is_match(field))
+        })
+    }
+
+    fn keep(&self, partition: i32, header: &Header, record: &batch::Record<'_>) -> Record {
+        let field = |bytes: &[u8]| Field {
+            bytes: bytes[..bytes.len().min(self.field_bytes_max)].to_vec(),
+            size: bytes.len(),
+        };
+        let headers = record.headers.take(self.headers_max);
+        Record {
+            partition,
+            offset: header.offset_of(record).0,
+            timestamp: header.time_of(record).0,
+            batch: *header,
+            key: record.key.map(field),
+            value: record.value.map(field),
+            headers: headers
+                .map(|(name, value)| (field(name), value.map(field)))
+                .collect(),
+            header_count: record.headers.len(),
+        }
+    }
+}
+
+impl Record {
+    fn cost(&self) -> usize {
+        let headers = self
+            .headers
+            .iter()
+            .flat_map(|(name, value)| [Some(name), value.as_ref()]);
+        let fields = [self.key.as_ref(), self.value.as_ref()]
+            .into_iter()
+            .chain(headers);
+        fields
+            .map(|field| OVERHEAD_BYTES + field.map_or(0, |field| field.bytes.len()))
+            .sum()
+    }
+}
+
+impl Cursor {
+    fn new((partition, unread): (i32, Range<i64>)) -> Cursor {
+        Cursor {
+            partition,
+            unread,
+            found: VecDeque::new(),
+            window: 1,
+            fetch_bytes: FIRST_FETCH_BYTES,
+            turns: 0,
+            has_failed: false,
+        }
+    }
+
+    fn wanted(&self, is_backward: bool) -> Wanted {
+        let Range { start, end } = self.unread;
+        Wanted {
+            partition: self.partition,
+            offset: if is_backward {
+                end.saturating_sub(self.window).max(start)
+            } else {
+                start
+            },
+            bytes_max: self.fetch_bytes,
+        }
+    }
+
+    /// What is neither merged nor known to have no match.
+    fn rest(&self, is_backward: bool) -> Range<i64> {
+        match self.found.front() {
+            Some(next) if is_backward => self.unread.start..next.offset + 1,
+            Some(next) => next.offset..self.unread.end,
+            None => self.unread.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use millstream::batch::Builder;
+    use millstream::types::{LeaderEpoch, Offset, Timestamp};
+    use millstream::wire::ErrorCode;
+
+    /// Batches of uneven sizes, with gaps between them as after compaction.
+    fn log() -> Vec<(Range<i64>, Vec<u8>)> {
+        let mut next = 3;
+        let batches = (0..60).map(|number: i64| {
+            let offsets = next..next + 1 + number * 7 % 23;
+            next = offsets.end + number % 4 * (number % 9) * 20;
+            let mut batch = Builder::new(Offset(offsets.start), LeaderEpoch(0));
+            for offset in offsets.clone() {
+                let padding = " ".repeat([0, 10, 4000, 30_000][(number % 4) as usize]);
+                let value = format!("{offset}{padding}");
+                batch.push(Timestamp(offset), None, Some(value.as_bytes()), &[]);
+            }
+            (offsets, batch.finish())
+        });
+        batches.collect()
+    }
+
+    fn serve(log: &[(Range<i64>, Vec<u8>)], wanted: Wanted) -> Fetched {
+        let mut bytes = Vec::new();
+        for (_, batch) in log
+            .iter()
+            .filter(|(offsets, _)| offsets.end > wanted.offset)
+        {
+            let room = wanted.bytes_max.saturating_sub(bytes.len());
+            let length = if bytes.is_empty() {
+                batch.len()
+            } else {
+                batch.len().min(room)
+            };
+            bytes.extend(&batch[..length]);
+        }
+        Fetched {
+            partition: 0,
+            error: ErrorCode::NONE,
+            readable_end: i64::MAX,
+            aborted: Vec::new(),
+            bytes,
+        }
+    }
+
+    #[test]
+    fn pages_in_either_direction_have_each_match_once() {
+        let log = log();
+        let range = 5..log.last().unwrap().0.end + 50;
+        for (is_backward, text) in [(false, ""), (true, ""), (false, "7"), (true, "7")] {
+            let scan = Scan {
+                topic: "",
+                is_backward,
+                is_committed_only: false,
+                pattern: (!text.is_empty()).then(|| Regex::new(text).unwrap()),
+                records_max: 9,
+                field_bytes_max: 8,
+                headers_max: 0,
+            };
+            let (mut rest, mut seen) = (range.clone(), Vec::new());
+            while !rest.is_empty() {
+                let mut cursor = Cursor::new((0, rest));
+                while cursor.found.is_empty() && !cursor.unread.is_empty() {
+                    let wanted = cursor.wanted(is_backward);
+                    let (fetched, mut outcome) = (serve(&log, wanted), Outcome::default());
+                    scan.read(
+                        &mut cursor,
+                        wanted.offset,
+                        &fetched,
+                        true,
+                        &mut outcome,
+                        &mut 0,
+                    )
+                    .unwrap();
+                }
+                let merged = cursor.found.drain(..cursor.found.len().min(5));
+                seen.extend(merged.map(|record| record.offset));
+                rest = cursor.rest(is_backward);
+            }
+            if is_backward {
+                seen.reverse();
+            }
+            let all = log.iter().flat_map(|(offsets, _)| offsets.clone());
+            let expected = all.filter(|at| range.contains(at) && at.to_string().contains(text));
+            assert_eq!(seen, expected.collect::<Vec<_>>(), "{is_backward} {text:?}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The `millstream.console.*` properties, and the choice of the Kafka listener that the console connects to.
+
+use millstream::config::{Address, BrokerConfig};
+use millstream_auth::SecurityProtocol;
+use millstream_auth::sasl::Mechanism;
+use millstream_auth::tls::TlsSettings;
+
+const LISTENER: &str = "millstream.console.listener.name";
+const PASSWORD: &str = "millstream.console.password";
+
+/// How a browser gets in.
+pub enum Gate {
+    /// It does not, for this reason.
+    Closed(String),
+    /// From this machine, without a login.
+    Loopback,
+    /// With `millstream.console.password`.
+    Password(String),
+    /// As a Kafka user, with one of these mechanisms.
+    Sasl(Vec<Mechanism>),
+}
+
+/// The console's configuration.
+pub struct Settings {
+    pub node: i32,
+    pub is_writable: bool,
+    pub gate: Gate,
+    /// Host names of the console besides `localhost`, in lower case.
+    pub hosts: Vec<String>,
+    /// `None` on a node that is only a controller.
+    pub target: Option<Target>,
+}
+
+/// The Kafka listener that the console connects to.
+pub struct Target {
+    /// Its index in `listeners`.
+    pub index: usize,
+    pub advertised: Address,
+    /// Without a key store, so that the console never presents the broker's certificate.
+    pub tls: Option<TlsSettings>,
+}
+
+impl Settings {
+    /// `None` if the console is off.
+    pub fn new(config: &BrokerConfig) -> Result<Option<Settings>, String> {
+        let mode = config.value("millstream.console.mode").unwrap_or_default();
+        if mode == "off" {
+            return Ok(None);
+        }
+        let password = config.value(PASSWORD).map(str::trim);
+        if password == Some("") {
+            return Err(format!(
+                "{PASSWORD} is empty: set a password or remove the property"
+            ));
+        }
+        let (gate, target) = match choose_listener(config)? {
+            Some(index) => match connect_to(config, index, password) {
+                Ok((gate, target)) => (gate, Some(target)),
+                Err(reason) => (Gate::Closed(reason), None),
+            },
+            None => {
+                let reason = "This node is only a controller. Open the console of a broker.";
+                (Gate::Closed(reason.into()), None)
+            }
+        };
+        if password.is_some() && matches!(gate, Gate::Sasl(_)) {
+            tracing::warn!("{PASSWORD} has no effect: the console logs in as a Kafka user");
+        }
+        let named = config.value("millstream.console.hosts").unwrap_or_default();
+        let listeners = config.listeners.iter().chain(&config.advertised_listeners);
+        let hosts = listeners
+            .map(|listener| &*listener.host)
+            .chain(config.metrics_listener.iter().map(|address| &*address.host))
+            .chain(named.split(','))
+            .map(|host| host.trim().to_ascii_lowercase())
+            .filter(|host| !host.is_empty());
+        Ok(Some(Settings {
+            node: config.node_id.0,
+            is_writable: mode == "read-write",
+            gate,
+            hosts: hosts.collect(),
+            target,
+        }))
+    }
+}
+
+/// Prefers a secured listener: a plaintext one beside it is usually internal, and its anonymous user privileged.
+fn choose_listener(config: &BrokerConfig) -> Result<Option<usize>, String> {
+    let mut indexes = 0..config.listeners.len();
+    if !config.is_broker() {
+        return Ok(None);
+    }
+    if let Some(name) = config.value(LISTENER).map(str::trim) {
+        let found = indexes.find(|index| config.listener(*index).name.eq_ignore_ascii_case(name));
+        return found
+            .map(Some)
+            .ok_or_else(|| format!("{LISTENER}: listeners has no listener named {name}"));
+    }
+    Ok(
+        indexes.min_by_key(|index| match config.listener(*index).protocol {
+            SecurityProtocol::SaslSsl | SecurityProtocol::SaslPlaintext => 0,
+            SecurityProtocol::Ssl => 1,
+            SecurityProtocol::Plaintext => 2,
+        }),
+    )
+}
+
+fn connect_to(
+    config: &BrokerConfig,
+    index: usize,
+    password: Option<&str>,
+) -> Result<(Gate, Target), String> {
+    let listener = config.listener(index);
+    let prefix = format!("listener.name.{}.", listener.name.to_ascii_lowercase());
+    let prefixed = |name: &str| config.value(&format!("{prefix}{name}"));
+    let value = |name: &str| prefixed(name).or_else(|| config.value(name));
+    let unusable = |why: &str| {
+        format!(
+            "The console cannot use listener {}, which {why}. Add a listener with SCRAM or PLAIN, or set {LISTENER}.",
+            listener.name
+        )
+    };
+    let mut tls = None;
+    if listener.protocol.uses_tls() {
+        // KIP-684: only its own setting makes a SASL listener ask for certificates.
+        let client_auth = if listener.protocol.uses_sasl() {
+            prefixed("ssl.client.auth")
+        } else {
+            value("ssl.client.auth")
+        };
+        if client_auth.is_some_and(|mode| mode.trim().eq_ignore_ascii_case("required")) {
+            return Err(unusable("requires client certificates"));
+        }
+        tls = Some(TlsSettings::from_properties(&|name| {
+            let is_shared = name.starts_with("ssl.truststore.")
+                || name == "ssl.endpoint.identification.algorithm";
+            value(name).filter(|_| is_shared).map(str::to_owned)
+        })?);
+    }
+    let gate = if listener.protocol.uses_sasl() {
+        let enabled = value("sasl.enabled.mechanisms").unwrap_or_default();
+        let mechanisms: Vec<Mechanism> = enabled
+            .split(',')
+            .filter_map(|name| {
+                let mut known = Mechanism::ALL.into_iter();
+                known.find(|mechanism| mechanism.name().eq_ignore_ascii_case(name.trim()))
+            })
+            .filter(|mechanism| *mechanism != Mechanism::OAuthBearer)
+            .collect();
+        if mechanisms.is_empty() {
+            return Err(unusable("accepts no passwords"));
+        }
+        Gate::Sasl(mechanisms)
+    } else {
+        password.map_or(Gate::Loopback, |password| Gate::Password(password.into()))
+    };
+    let advertised = &config.advertised_listeners[index];
+    let advertised = Address {
+        host: advertised.host.clone(),
+        port: advertised.port,
+    };
+    let target = Target {
+        index,
+        advertised,
+        tls,
+    };
+    Ok((gate, target))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(properties: &[(&str, &str)]) -> Result<Option<Settings>, String> {
+        Settings::new(&BrokerConfig::of(properties).unwrap())
+    }
+
+    #[test]
+    fn secured_listener_is_preferred_to_a_plaintext_one() {
+        let chosen = |listeners, more: (&str, &str)| {
+            let settings = settings(&[("listeners", listeners), more]);
+            settings.unwrap().unwrap()
+        };
+        let sasl = "PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";
+        let plain = chosen(sasl, ("sasl.enabled.mechanisms", "OAUTHBEARER,PLAIN"));
+        assert!(matches!(plain.gate, Gate::Sasl(found) if found == [Mechanism::Plain]));
+        assert_eq!(plain.target.unwrap().index, 1);
+
+        let oauth = chosen(sasl, ("sasl.enabled.mechanisms", "OAUTHBEARER"));
+        assert!(matches!(oauth.gate, Gate::Closed(_)));
+        let tls = "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2";
+        let mutual = chosen(tls, ("ssl.client.auth", "required"));
+        assert!(matches!(mutual.gate, Gate::Closed(_)));
+        let named = chosen(sasl, (LISTENER, "plaintext"));
+        assert!(matches!(named.gate, Gate::Loopback));
+    }
+
+    #[test]
+    fn console_never_presents_the_brokers_certificate() {
+        let settings = settings(&[
+            ("listeners", "SSL://127.0.0.1:1"),
+            ("security.inter.broker.protocol", "SSL"),
+            ("ssl.client.auth", "requested"),
+            ("ssl.keystore.location", "broker.p12"),
+        ]);
+        let target = settings.unwrap().unwrap().target.unwrap();
+        assert!(!target.tls.unwrap().has_keystore());
+    }
+
+    #[test]
+    fn mistakes_stop_the_start() {
+        assert!(settings(&[(PASSWORD, " ")]).is_err());
+        assert!(settings(&[(LISTENER, "absent")]).is_err());
+    }
+}

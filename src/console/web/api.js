@@ -1,0 +1,63 @@
+// Calls of the broker's console API.
+
+const TOKEN = "millstream.session";
+
+export class ApiError extends Error {
+  /**
+   * @param {number} status 0 if there was no response.
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** @param {string | null} token */
+export function setToken(token) {
+  if (token) localStorage.setItem(TOKEN, token);
+  else localStorage.removeItem(TOKEN);
+}
+
+/**
+ * @param {string} name
+ * @param {object} body
+ * @param {AbortSignal} [signal]
+ */
+export async function post(name, body, signal) {
+  const response = await fetch(new URL(`api/${name}`, location.origin + location.pathname), {
+    method: "POST",
+    headers: { "Content-Type": "application/json", "X-Millstream-Session": localStorage.getItem(TOKEN) ?? "-" },
+    body: JSON.stringify(body),
+    signal,
+  }).catch((error) => {
+    throw signal?.aborted ? error : new ApiError(0, "The broker that serves this console does not respond.");
+  });
+  if (!response.ok) {
+    const failure = await response.json().catch(() => ({}));
+    throw new ApiError(response.status, sentence(failure.error ?? `${response.status} ${response.statusText}`));
+  }
+  return response;
+}
+
+/**
+ * @param {string} name
+ * @param {object} [body]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<any>}
+ */
+export async function call(name, body = {}, signal = undefined) {
+  const document = await (await post(name, body, signal)).json();
+  signal?.throwIfAborted();
+  return document;
+}
+
+/** @param {unknown} error */
+export function messageOf(error) {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** @param {string} text */
+function sentence(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+}

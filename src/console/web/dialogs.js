@@ -1,0 +1,189 @@
+// The forms that change something. Each is a modal dialog, which keeps the focus and closes on Escape.
+
+import { call, messageOf } from "./api.js";
+import { h, render } from "./dom.js";
+import { count, plural } from "./format.js";
+import { banner, button, field, hrefOf, select, table } from "./widgets.js";
+
+/** @import {Child} from "./dom.js" */
+/** @import {Page} from "./main.js" */
+/** @typedef {Record<string, string>} Values */
+
+const PREVIEW_ROWS_MAX = 500;
+
+/**
+ * @param {string} title
+ * @param {string} verb
+ * @param {Child} content
+ * @param {((values: Values) => Promise<string | void>) | null} submit Returns a confirmation; null if it is impossible.
+ * @param {string} [kind]
+ */
+function open(title, verb, content, submit, kind = "primary") {
+  const problem = h("div");
+  let isBusy = false;
+  const onsubmit = async (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    if (isBusy || !submit) return;
+    isBusy = true;
+    try {
+      const confirmation = await submit(/** @type {Values} */ (Object.fromEntries(new FormData(form))));
+      dialog.close();
+      if (confirmation) toast(confirmation);
+    } catch (error) {
+      render(problem, banner("bad", messageOf(error)));
+    }
+    isBusy = false;
+  };
+  const form = h("form", { class: "stack", onsubmit }, h("h2", {}, title), content, problem,
+    h("div", { class: "actions" }, button("Cancel", () => dialog.close()), h("button", { class: kind, disabled: !submit }, verb)));
+  /** @type {HTMLDialogElement} */
+  const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() }, form);
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+/** @param {string} text */
+function toast(text) {
+  const element = h("div", { class: "toast", role: "status" }, text);
+  document.querySelector(".toast")?.remove();
+  document.body.append(element);
+  setTimeout(() => element.remove(), 5000);
+}
+
+/** @param {string} text Lines of name=value. */
+function pairs(text) {
+  return text.split(/\r?\n/).filter((line) => line.trim()).map((line) => {
+    const at = line.indexOf("=");
+    if (at < 1) throw new Error(`“${line}” is not of the form name=value.`);
+    return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+  });
+}
+
+/** @param {string} text */
+function optionalNumber(text) {
+  return text === "" ? null : Number(text);
+}
+
+export function createTopic() {
+  const number = { type: "number", min: 1, max: 32767, placeholder: "Broker default" };
+  open("Create a topic", "Create", [
+    field("Name", h("input", { name: "topic", required: true, maxlength: 249, autocomplete: "off" })),
+    h("div", { class: "pair" },
+      field("Partitions", h("input", { name: "partitions", ...number })),
+      field("Replication factor", h("input", { name: "replicas", ...number }))),
+    field("Settings", h("textarea", { name: "settings", rows: 3, placeholder: "retention.ms=86400000" }), "One name=value per line."),
+  ], async ({ topic, partitions, replicas, settings }) => {
+    await call("create-topic", {
+      topic, partitions: optionalNumber(partitions), replication_factor: optionalNumber(replicas), settings: pairs(settings),
+    });
+    location.hash = hrefOf("topics", topic, "partitions");
+    return `Created ${topic}.`;
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {string} topic
+ * @param {number} current
+ */
+export function addPartitions(page, topic, current) {
+  const input = h("input", { name: "partitions", type: "number", min: current + 1, value: current + 1, required: true });
+  open("Add partitions", "Add", [
+    field("New number of partitions", input),
+    banner("warn", "Keys will map to other partitions, and partitions cannot be removed."),
+  ], async ({ partitions }) => {
+    await call("add-partitions", { topic, partitions: Number(partitions) });
+    page.update({});
+    return `${topic} has ${partitions} partitions.`;
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {string} topic
+ * @param {{name: string, value: string | null, source: string, documentation: string | null}} setting
+ */
+export function alterSetting(page, topic, { name, value, source, documentation }) {
+  open(name, "Save", [
+    field("Value", h("input", { name: "value", value, autocomplete: "off" }), documentation ?? ""),
+    source === "topic" && h("label", { class: "check" }, h("input", { type: "checkbox", name: "inherit" }), "Use the broker’s value"),
+  ], async (values) => {
+    await call("alter-setting", { topic, name, value: values.inherit ? null : values.value });
+    page.update({});
+    return `Changed ${name}.`;
+  });
+}
+
+/**
+ * @param {string} topic
+ * @param {number} partitions
+ * @param {() => void} done
+ */
+export function produce(topic, partitions, done) {
+  open("Produce a record", "Produce", [
+    h("div", { class: "pair" },
+      field("Key", h("input", { name: "key", placeholder: "null", autocomplete: "off" })),
+      field("Partition", h("input", { name: "partition", type: "number", min: 0, max: partitions - 1, placeholder: "By key" }))),
+    field("Value", h("textarea", { name: "value", rows: 6 })),
+    h("label", { class: "check" }, h("input", { type: "checkbox", name: "tombstone" }), "Null value (tombstone)"),
+    field("Headers", h("textarea", { name: "headers", rows: 2 }), "One name=value per line."),
+  ], async ({ key, partition, value, tombstone, headers }) => {
+    const written = await call("produce", {
+      topic, partition: optionalNumber(partition), key: key || null, value: tombstone ? null : value, headers: pairs(headers),
+    });
+    done();
+    return `Produced to partition ${written.partition} at offset ${count(written.offset)}.`;
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {string} group
+ * @param {string[]} topics
+ */
+export function resetOffsets(page, group, topics) {
+  const amount = h("div");
+  const onchange = (/** @type {{target: HTMLSelectElement}} */ { target: { value } }) => render(amount,
+    value === "time" && field("Local time", h("input", { name: "amount", type: "datetime-local", step: 1, required: true })),
+    value === "offset" && field("Offset", h("input", { name: "amount", pattern: "\\d+", required: true })),
+    value === "shift" && field("Records", h("input", { name: "amount", pattern: "-?\\d+", required: true }), "Negative to go back."));
+  /** @type {[string, string][]} */
+  const named = topics.map((topic) => [topic, topic]);
+  open("Reset offsets", "Preview", [
+    field("Topic", select({ name: "topic" }, [["", "All topics of the group"], ...named])),
+    field("Reset to", select({ name: "to", onchange }, [
+      ["earliest", "Earliest"], ["latest", "Latest"], ["time", "A time"], ["offset", "An offset"], ["shift", "Shift by"],
+    ])),
+    amount,
+  ], async ({ topic, to, amount }) => {
+    const target = amount ? { [to]: to === "time" ? new Date(amount).getTime() : amount } : to;
+    const preview = await call("preview-reset", { group, topic: topic || null, to: target });
+    // After this dialog has closed and returned the focus.
+    setTimeout(() => confirmReset(page, group, preview));
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {string} group
+ * @param {{state: string, rows: {topic: string, partition: number, current: string | null, new: string}[]}} preview
+ */
+function confirmReset(page, group, { state, rows }) {
+  const isInactive = state === "Empty";
+  const execute = async () => {
+    await call("reset-offsets", { group, offsets: rows.map((row) => [row.topic, row.partition, row.new]) });
+    page.update({});
+    return `Reset ${plural(rows.length, "offset")}.`;
+  };
+  open("Preview of the reset", `Reset ${plural(rows.length, "offset")}`, [
+    isInactive ? h("p", { class: "muted" }, "Nothing has changed yet.") : banner("warn", "The group has members. Stop them first."),
+    table("New offsets", [
+      { title: "Topic", cell: (row) => row.topic },
+      { title: "Partition", class: "number", cell: (row) => row.partition },
+      { title: "Current", class: "number", cell: (row) => count(row.current) },
+      { title: "New", class: "number", cell: (row) => count(row.new) },
+      { title: "Change", class: "number", cell: (row) => row.current && count(String(BigInt(row.new) - BigInt(row.current))) },
+    ], rows.slice(0, PREVIEW_ROWS_MAX)),
+    rows.length > PREVIEW_ROWS_MAX && h("p", { class: "muted" }, `And ${count(rows.length - PREVIEW_ROWS_MAX)} more.`),
+  ], isInactive && rows.length ? execute : null, "danger");
+}

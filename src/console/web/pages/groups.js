@@ -1,0 +1,169 @@
+// The list of consumer groups, and one group's lag, members and rebalances.
+
+import { call } from "../api.js";
+import { placeholder, sparkline, timeChart } from "../charts.js";
+import { resetOffsets } from "../dialogs.js";
+import { h } from "../dom.js";
+import { UNKNOWN, compact, count, dateTime, duration, runs } from "../format.js";
+import { badge, button, card, empty, filter, header, link, pagedTable, paging, table, tiles, warnings } from "../widgets.js";
+
+/** @import {Point} from "../charts.js" */
+/** @import {Page} from "../main.js" */
+/** @import {Selection, Tone} from "../widgets.js" */
+/**
+ * @typedef {{id: string, state: string, kind: string, coordinator: number, lag: number | null, lags: Point[],
+ *   topics: string[]}} Common
+ * @typedef {Common & {members: number | null, topic_count: number}} Summary
+ * @typedef {{topic: string, partition: number, committed: string | null, end: string | null, lag: number | null,
+ *   lag_ms: number | null, client_id: string | null, host: string | null}} Partition
+ * @typedef {{id: string, instance_id: string | null, client_id: string, host: string,
+ *   assignment: Record<string, number[]>}} Member
+ * @typedef {{at_ms: number, generation: number, cause: string, client_id: string, client_host: string,
+ *   timeout_ms: number, reason: string | null, rejoined: boolean}} Rebalance
+ * @typedef {Common & {now_ms: number, assignor: string | null, members: Member[], table: Selection<Partition>,
+ *   rebalances: Rebalance[] | null, lag_seconds: Point[], warnings: string[]}} Group
+ */
+
+/** @type {Record<string, [Tone, string]>} */
+const CAUSES = {
+  join: ["plain", "member joined"],
+  leave: ["plain", "member left"],
+  session_timeout: ["warn", "session.timeout.ms exceeded"],
+  max_poll_interval: ["warn", "max.poll.interval.ms exceeded"],
+  subscription_change: ["plain", "subscription changed"],
+  metadata_change: ["plain", "topics changed"],
+  rejoin: ["plain", "member rejoined"],
+};
+
+/** @param {Page} page */
+export function groups(page) {
+  page.poll(async (signal) => {
+    if (page.path.length > 1) {
+      page.show(...group(page, await call("group", { group: page.path[1], paging: paging(page) }, signal)));
+      return;
+    }
+    /** @type {Selection<Summary>} */
+    const selection = await call("groups", { paging: paging(page) }, signal);
+    const why = page.viewer.user ? "There are none that you may describe." : "A group appears when a consumer joins it or commits an offset.";
+    page.show(header("Consumer groups"), warnings(selection.warnings), groupTable(page, selection, empty("groups", "No consumer groups", why)));
+  });
+}
+
+/** @param {string} state */
+function stateBadge(state) {
+  return badge(state === "Stable" ? "good" : state === "Empty" || state === "Dead" ? "plain" : "warn", state);
+}
+
+/**
+ * @param {Page} page
+ * @param {Selection<Summary>} selection
+ * @param {Node} nothing
+ */
+export function groupTable(page, selection, nothing) {
+  const topics = (/** @type {Summary} */ { topics, topic_count: total }) => [
+    topics.map((name, index) => h("span", {}, index > 0 && ", ", link("topics", name))),
+    total > topics.length && ` and ${count(total - topics.length)} more`,
+  ];
+  return h("section", { class: "card" },
+    h("div", { class: "toolbar" }, filter(page, "Filter groups")),
+    pagedTable(page, "Consumer groups", [
+      { title: "Group", sort: "", cell: (group) => link("groups", group.id) },
+      { title: "State", sort: "state", cell: (group) => stateBadge(group.state) },
+      { title: "Protocol", class: "optional", cell: (group) => group.kind },
+      { title: "Topics", class: "optional", cell: topics },
+      { title: "Members", class: "number optional", cell: (group) => count(group.members) },
+      { title: "Coordinator", class: "number optional", cell: (group) => group.coordinator },
+      { title: "Lag", sort: "lag", class: "number", cell: (group) => count(group.lag) },
+      { title: "Trend", class: "optional", cell: (group) => sparkline(group.lags) },
+    ], selection, nothing));
+}
+
+/**
+ * @param {Page} page
+ * @param {Group} group
+ */
+function group(page, group) {
+  const { id, members, now_ms: now, table: partitions } = group;
+  const ages = partitions.rows.filter(({ committed }) => committed !== null).map((row) => row.lag_ms);
+  const isWhole = partitions.total === partitions.rows.length && !page.param("filter");
+  const lastSample = group.lag_seconds.at(-1)?.[1] ?? null;
+  const lagMs = isWhole && ages.length && !ages.includes(null) ? Math.max(...ages.map(Number)) : lastSample && 1e3 * lastSample;
+  const seconds = (/** @type {number | null | undefined} */ value) => duration(value && 1e3 * value);
+  /** @type {Point[]} */
+  const lagSeconds = [...group.lag_seconds, [now, lagMs && lagMs / 1e3]];
+  const reset = () => resetOffsets(page, id, group.topics);
+  return [
+    header(id || "(no name)", {
+      parent: ["Consumer groups", "#/groups"],
+      note: stateBadge(group.state),
+      actions: page.viewer.writable && button("Reset offsets", reset),
+    }),
+    warnings(group.warnings),
+    tiles([
+      { label: "Lag", value: count(group.lag), detail: "records" },
+      { label: "Time lag", value: duration(lagMs), detail: "oldest unread record" },
+      { label: "Members", value: count(members.length) },
+      { label: "Partitions", value: count(partitions.total) },
+      { label: "Protocol", value: group.kind, detail: group.assignor },
+      { label: "Coordinator", value: `Broker ${group.coordinator}` },
+    ]),
+    h("div", { class: "columns two", "data-key": "charts" },
+      card("Lag in records", null, group.topics.length
+        ? timeChart("Lag in records", [{ name: "Lag", points: [...group.lags, [now, group.lag]] }], now, compact)
+        : placeholder("No offsets are committed.")),
+      card("Lag in time", null, lagSeconds.some(([, value]) => value !== null)
+        ? timeChart("Lag in time", [{ name: "Lag", points: lagSeconds }], now, seconds, [0.001, 1, 60, 3600, 86400])
+        : placeholder("Unknown. It needs committed offsets whose records exist and that you may read."))),
+    card("Partitions", null, pagedTable(page, "Partitions", [
+      { title: "Topic", sort: "", cell: (row) => link("topics", row.topic) },
+      { title: "Partition", class: "number", cell: (row) => row.partition },
+      { title: "Committed", class: "number optional", cell: (row) => count(row.committed) },
+      { title: "End offset", class: "number optional", cell: (row) => count(row.end) },
+      { title: "Lag", sort: "lag", class: "number", cell: (row) => count(row.lag) },
+      { title: "Time lag", class: "number", cell: (row) => duration(row.lag_ms) },
+      { title: "Consumer", class: "optional", cell: (row) => (row.host === null ? UNKNOWN : client(row.client_id, row.host)) },
+    ], partitions, empty("topics", "No partitions", "The group has no assignment and no committed offsets."))),
+    card("Members", null, members.length ? memberTable(members) : empty("groups", "No members", "No consumer of this group is running.")),
+    card("Rebalances", null, rebalanceTable(group.rebalances)),
+  ];
+}
+
+/**
+ * @param {string | null} id
+ * @param {string} host
+ */
+function client(id, host) {
+  return [h("span", { class: "name" }, id), h("small", {}, host.replace(/^\//, ""))];
+}
+
+/** @param {Member[]} members */
+function memberTable(members) {
+  const assignment = (/** @type {Member} */ member) => {
+    const topics = Object.entries(member.assignment).filter(([, partitions]) => partitions.length);
+    if (!topics.length) return badge("warn", "none");
+    return topics.map(([topic, partitions]) => h("div", { class: "name" }, link("topics", topic), ` ${runs(partitions)}`));
+  };
+  return table("Members", [
+    { title: "Client", cell: (member) => client(member.client_id, member.host) },
+    { title: "Member id", class: "optional", cell: (member) => h("code", { class: "name" }, member.id) },
+    { title: "Instance id", class: "optional", cell: (member) => member.instance_id ?? UNKNOWN },
+    { title: "Partitions", cell: assignment },
+  ], members.toSorted((a, b) => a.id.localeCompare(b.id)));
+}
+
+/** @param {Rebalance[] | null} rebalances */
+function rebalanceTable(rebalances) {
+  if (!rebalances) return empty("lock", "Not available", "Rebalances need Describe on the cluster, and a Millstream broker as coordinator.");
+  if (!rebalances.length) return empty("check", "No rebalances", "Its coordinator has seen none.");
+  const detail = (/** @type {Rebalance} */ { cause, reason, rejoined, timeout_ms: limit }) => {
+    if (CAUSES[cause]?.[0] === "warn") return `The limit is ${duration(limit)}.`;
+    return reason ?? (rejoined ? `It joined again, so it probably exceeded max.poll.interval.ms (${duration(limit)}).` : UNKNOWN);
+  };
+  return table("Rebalances", [
+    { title: "Time", cell: (row) => dateTime(row.at_ms).slice(0, 19) },
+    { title: "Cause", cell: (row) => badge(...(CAUSES[row.cause] ?? ["plain", row.cause])) },
+    { title: "Client", cell: (row) => client(row.client_id, row.client_host) },
+    { title: "Detail", class: "optional", cell: (row) => h("span", { class: "name" }, detail(row)) },
+    { title: "Generation", class: "number optional", cell: (row) => row.generation },
+  ], rebalances.toReversed());
+}

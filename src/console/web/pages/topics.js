@@ -1,0 +1,205 @@
+// The list of topics, and one topic with its tabs.
+
+import { ApiError, call } from "../api.js";
+import { timeChart } from "../charts.js";
+import { addPartitions, alterSetting, createTopic, produce } from "../dialogs.js";
+import { h } from "../dom.js";
+import { UNKNOWN, bytes, count, duration, rate } from "../format.js";
+import {
+  badge, button, card, empty, filter, header, hrefOf, link, pagedTable, paging, replicas, size, table, tabs, tiles, toggle, warnings,
+} from "../widgets.js";
+import { groupTable } from "./groups.js";
+import { recordBrowser } from "./records.js";
+
+/** @import {Point} from "../charts.js" */
+/** @import {Child} from "../dom.js" */
+/** @import {Page} from "../main.js" */
+/** @import {Selection} from "../widgets.js" */
+/**
+ * @typedef {{name: string, id: string, internal: boolean, partitions: number, replication_factor: number | null,
+ *   offline: number, under_replicated: number, offsets: number | null, size: number | null, rate: number | null,
+ *   settings: Record<string, string | null>}} Summary
+ * @typedef {{partition: number, leader: number | null, replicas: number[], isr: number[], start: string | null,
+ *   end: string | null, offsets: number | null, size: number | null}} Partition
+ * @typedef {Summary & {table: Selection<Partition>, rates: Point[], now_ms: number, warnings: string[]}} Topic
+ * @typedef {{name: string, value: string | null, source: string, documentation: string | null}} Setting
+ */
+
+const TABS = [["records", "Records"], ["partitions", "Partitions"], ["consumers", "Consumers"], ["settings", "Settings"]];
+
+/** @param {Page} page */
+export function topics(page) {
+  if (page.path[1]) topic(page, page.path[1]);
+  else page.poll((signal) => list(page, signal));
+}
+
+/** @param {Summary} topic */
+function health({ offline, under_replicated: underReplicated, internal }) {
+  return [
+    internal && badge("plain", "internal"),
+    offline > 0 && badge("bad", `${count(offline)} offline`),
+    underReplicated > 0 && badge("warn", `${count(underReplicated)} under-replicated`),
+  ];
+}
+
+/** @param {Summary} topic */
+function retention({ settings }) {
+  const policy = settings["cleanup.policy"];
+  if (policy === null) return UNKNOWN;
+  const [ms, limit] = [Number(settings["retention.ms"]), Number(settings["retention.bytes"])];
+  const limits = policy.includes("delete") ? [ms >= 0 && duration(ms), limit >= 0 && bytes(limit)] : [];
+  return [policy.includes("compact") && "compacted", ...limits].filter(Boolean).join(", ") || "forever";
+}
+
+/**
+ * @param {Page} page
+ * @param {AbortSignal} signal
+ */
+async function list(page, signal) {
+  /** @type {Selection<Summary>} */
+  const selection = await call("topics", { paging: paging(page), internal: !!page.param("internal") }, signal);
+  const nothing = page.viewer.user ? empty("topics", "No topics", "There are none that you may describe.")
+    : empty("topics", "No topics yet", "Write a first record with ", h("code", {}, "echo hello | millstream produce first"));
+  page.show(
+    header("Topics", { actions: page.viewer.writable && button("Create topic", createTopic, { class: "primary" }) }),
+    warnings(selection.warnings),
+    h("section", { class: "card" },
+      h("div", { class: "toolbar" }, filter(page, "Filter topics"), toggle(page, "internal", "Internal topics")),
+      pagedTable(page, "Topics", [
+        { title: "Name", sort: "", class: "wide", cell: (topic) => [link("topics", topic.name), health(topic)] },
+        { title: "Partitions", sort: "partitions", class: "number", cell: (topic) => count(topic.partitions) },
+        { title: "Replicas", class: "number optional", cell: (topic) => count(topic.replication_factor) },
+        { title: "Offsets", class: "number optional", cell: (topic) => count(topic.offsets) },
+        { title: "Records in", sort: "rate", class: "number optional", cell: (topic) => rate(topic.rate) },
+        { title: "Size", sort: "size", class: "number", cell: (topic) => size(topic.size) },
+        { title: "Retention", class: "number optional", cell: retention },
+      ], selection, nothing)));
+}
+
+/**
+ * @param {Page} page
+ * @param {string} name
+ */
+function topic(page, name) {
+  const [tab] = TABS.find(([key]) => key === page.path[2]) ?? TABS[0];
+  /** @type {Topic | undefined} */
+  let latest;
+  /** @type {Child} */
+  let content;
+  const draw = () => latest && page.show(...frame(page, latest, tab, () => browser?.restart()), browser ? browser.view(latest.partitions) : content);
+  const browser = tab === "records" ? recordBrowser(page, name, draw) : null;
+  page.poll(async (signal) => {
+    /** @type {[Topic, Child]} */
+    const [described, loaded] = await Promise.all([
+      call("topic", { topic: name, paging: tab === "partitions" ? paging(page) : {} }, signal),
+      tab === "consumers" ? consumers(page, name, signal) : tab === "settings" ? settings(page, name, signal) : null,
+    ]);
+    latest = described;
+    content = tab === "partitions" ? partitions(page, described) : loaded;
+    draw();
+  });
+}
+
+/**
+ * @param {Page} page
+ * @param {Topic} topic
+ * @param {string} tab
+ * @param {() => void} produced
+ */
+function frame(page, topic, tab, produced) {
+  const { name, partitions: total } = topic;
+  const minimum = topic.settings["min.insync.replicas"];
+  return [
+    header(name, {
+      parent: ["Topics", "#/topics"],
+      note: [health(topic), h("code", {}, topic.id)],
+      actions: page.viewer.writable && [
+        button("Add partitions", () => addPartitions(page, name, total)),
+        button("Produce record", () => produce(name, total, produced), { class: "primary" }),
+      ],
+    }),
+    warnings(topic.warnings),
+    tiles([
+      { label: "Partitions", value: count(total) },
+      { label: "Replicas", value: count(topic.replication_factor), detail: minimum && `min ISR ${minimum}` },
+      { label: "Offsets", value: count(topic.offsets) },
+      { label: "Size", value: size(topic.size), detail: topic.size !== null && "one replica" },
+      { label: "Records in", value: rate(topic.rate) },
+      { label: "Retention", value: retention(topic) },
+    ]),
+    tabs("Topic", TABS.map(([key, title]) => [title, hrefOf("topics", name, key), key === tab])),
+  ];
+}
+
+/**
+ * @param {Page} page
+ * @param {Topic} topic
+ */
+function partitions(page, topic) {
+  const records = hrefOf("topics", topic.name, "records");
+  const inSync = (/** @type {Partition} */ { isr, replicas }) => {
+    const text = `${isr.length} of ${replicas.length}`;
+    return isr.length < replicas.length ? badge("warn", text) : text;
+  };
+  return [
+    card("Records in", null, timeChart("Records in", [{ name: topic.name, points: topic.rates }], topic.now_ms, rate)),
+    h("section", { class: "card" }, pagedTable(page, "Partitions", [
+      { title: "Partition", sort: "", cell: ({ partition }) => h("a", { href: `${records}?partition=${partition}` }, partition) },
+      { title: "Leader", cell: ({ leader }) => leader ?? badge("bad", "offline") },
+      { title: "Replicas", cell: replicas },
+      { title: "In sync", cell: inSync },
+      { title: "Start offset", class: "number optional", cell: (row) => count(row.start) },
+      { title: "End offset", class: "number", cell: (row) => count(row.end) },
+      { title: "Offsets", class: "number optional", cell: (row) => count(row.offsets) },
+      { title: "Size", sort: "size", class: "number", cell: (row) => size(row.size) },
+    ], topic.table, empty("topics", "No partitions"))),
+  ];
+}
+
+/**
+ * @param {Page} page
+ * @param {string} topic
+ * @param {AbortSignal} signal
+ */
+async function consumers(page, topic, signal) {
+  const selection = await call("groups", { paging: paging(page), topic }, signal);
+  return groupTable(page, selection, empty("groups", "No consumer groups", "No group has committed an offset of this topic."));
+}
+
+/**
+ * @param {Page} page
+ * @param {string} topic
+ * @param {AbortSignal} signal
+ */
+async function settings(page, topic, signal) {
+  /** @type {{settings: Setting[]} | null} */
+  const loaded = await call("topic-settings", { topic }, signal).catch((error) => {
+    if (error instanceof ApiError && error.status === 403) return null;
+    throw error;
+  });
+  if (!loaded) return h("section", { class: "card" }, empty("lock", "Not allowed", "Settings need DescribeConfigs on the topic."));
+  const rows = loaded.settings.filter(({ name }) => name.includes(page.param("filter").toLowerCase()));
+  const edit = (/** @type {Setting} */ setting) =>
+    button("Edit", () => alterSetting(page, topic, setting), { class: "link", "aria-label": `Edit ${setting.name}` });
+  return h("section", { class: "card" },
+    h("div", { class: "toolbar" }, filter(page, "Filter settings")),
+    table("Settings", [
+      { title: "Name", class: "wide", cell: ({ name, documentation }) => [h("code", { class: "name" }, breakable(name)), h("p", { class: "help optional" }, documentation)] },
+      { title: "Value", cell: (setting) => [h("code", { class: "name" }, setting.value ?? UNKNOWN), h("small", {}, readable(setting))] },
+      { title: "Set by", class: "optional", cell: ({ source }) => badge(source === "topic" ? "info" : "plain", source) },
+      ...(page.viewer.writable ? [{ title: "Change", class: "number", cell: edit }] : []),
+    ], rows, { row: ({ name }) => ({ "data-key": name }) }));
+}
+
+/** @param {string} name */
+function breakable(name) {
+  return name.split(/(?<=\.)/).map((part) => [part, h("wbr")]);
+}
+
+/** @param {Setting} setting */
+function readable({ name, value }) {
+  const number = Number(value);
+  if (!(number >= 1000)) return null;
+  if (number >= 2 ** 63) return "unlimited";
+  return name.endsWith(".ms") ? duration(number) : name.endsWith(".bytes") ? bytes(number) : null;
+}

@@ -1,0 +1,267 @@
+//! Watches a cluster. A request that fails costs the checks that need it, not the examination.
+
+mod groups;
+mod offsets;
+mod topics;
+mod transactions;
+
+use crate::Options;
+use crate::observation::{Broker, Observation};
+use crate::report::{Check, Skipped};
+use millstream_client::admin::Admin;
+use millstream_client::blocking::Reply;
+use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
+use millstream_client::diagnostics::{Diagnostics, Sections};
+use millstream_client::{Error, NEWEST, Result};
+use millstream_formats::wire::{Body, ErrorCode, MetadataRequest, MetadataResponse};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval is divided into this many steps...
+const STEPS: u32 = 24;
+/// ...of at least this length.
+const STEP_MIN: Duration = Duration::from_millis(250);
+/// Topics, partitions or groups in one request. Larger requests hold up a broker's other clients.
+const BATCH: usize = 500;
+/// The reasons that are reported for one check.
+const REASONS_MAX: usize = 5;
+
+const LAG_CHECKS: &[Check] = &[
+    Check::GrowingLag,
+    Check::LagNearRetention,
+    Check::LagBeyondPageCache,
+];
+
+const DIAGNOSTIC_CHECKS: &[Check] = &[
+    Check::SessionTimeout,
+    Check::MaxPollInterval,
+    Check::LagBeyondPageCache,
+    Check::SmallBatches,
+    Check::OversizedRecords,
+    Check::AdvertisedAddress,
+];
+
+struct Collector<'a> {
+    admin: &'a mut Admin,
+    seen: Observation,
+    skipped: Vec<Skipped>,
+    /// Brokers that are not asked again, since each attempt may take a timeout.
+    lost: Vec<i32>,
+}
+
+pub(crate) fn observe(admin: &mut Admin, options: &Options) -> Result<(Observation, Vec<Skipped>)> {
+    let mut collector = Collector {
+        admin,
+        seen: Observation::default(),
+        skipped: Vec::new(),
+        lost: Vec::new(),
+    };
+    collector.run(options)?;
+    collector.skipped.sort_by_key(|skipped| skipped.check);
+    Ok((collector.seen, collector.skipped))
+}
+
+impl Collector<'_> {
+    fn run(&mut self, options: &Options) -> Result<()> {
+        self.find_brokers()?;
+        self.list_topics()?;
+        let first = self.first_diagnostics();
+        self.describe_configs();
+        self.list_groups();
+        self.describe_groups(0);
+        let stable_offsets = self.stable_offsets();
+        self.sample(options.interval);
+        self.describe_groups(1);
+        self.last_diagnostics(first, options);
+        self.seen.now_ms = self
+            .seen
+            .diagnostics()
+            .map(|diagnostics| diagnostics.now_ms)
+            .max()
+            .unwrap_or_else(wall_ms);
+        self.measure_retention();
+        self.measure_sizes();
+        self.find_blockers(&stable_offsets);
+        if let Err(error) = self.confirm_replicas() {
+            self.skip(&[Check::UnavailableReplicas], error.to_string());
+        }
+        Ok(())
+    }
+
+    /// Connects to each broker at its advertised address.
+    fn find_brokers(&mut self) -> Result<()> {
+        let cluster = self.admin.cluster()?;
+        let request = MetadataRequest {
+            topics: Some(Vec::new()),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        for (node, address) in cluster.brokers {
+            let cluster_id = self
+                .admin
+                .call(Some(node), &request, NEWEST)
+                .and_then(|reply| {
+                    let response: MetadataResponse = reply.body()?;
+                    Ok(response.cluster_id.unwrap_or_default().into_owned())
+                });
+            let broker = Broker {
+                address,
+                ..Broker::default()
+            };
+            self.seen.brokers.insert(node, broker);
+            match cluster_id {
+                Ok(id) if id == cluster.cluster_id => {}
+                Ok(id) => self.unreachable(node, format!("cluster {id} answers there")),
+                Err(error) => self.unreachable(node, error.to_string()),
+            }
+        }
+        self.seen.cluster_id = cluster.cluster_id;
+        Ok(())
+    }
+
+    fn unreachable(&mut self, node: i32, why: String) {
+        if let Some(broker) = self.seen.brokers.get_mut(&node) {
+            broker.unreachable = Some(why);
+        }
+        self.lose(node, format!("broker {node} is unreachable"));
+    }
+
+    fn lose(&mut self, node: i32, reason: String) {
+        self.lost.push(node);
+        let needs_only_metadata =
+            |check: &Check| matches!(check, Check::WeakReplication | Check::UnavailableReplicas);
+        let checks = Check::ALL.iter().copied();
+        let checks: Vec<Check> = checks.filter(|check| !needs_only_metadata(check)).collect();
+        self.skip(&checks, reason);
+    }
+
+    fn reachable(&self) -> Vec<i32> {
+        let nodes = self.seen.brokers.keys().copied();
+        nodes.filter(|node| !self.lost.contains(node)).collect()
+    }
+
+    fn first_diagnostics(&mut self) -> BTreeMap<i32, Diagnostics> {
+        let mut all = BTreeMap::new();
+        for node in self.reachable() {
+            match self.diagnostics(node, Sections::PARTITIONS) {
+                Some(diagnostics) if diagnostics.node != node => {
+                    self.unreachable(node, format!("broker {} answers there", diagnostics.node));
+                }
+                Some(diagnostics) => {
+                    all.insert(node, diagnostics);
+                }
+                None => {}
+            }
+        }
+        all
+    }
+
+    fn last_diagnostics(&mut self, mut first: BTreeMap<i32, Diagnostics>, options: &Options) {
+        let sections = Sections::PARTITIONS | Sections::REBALANCES | Sections::CLIENTS;
+        for node in self.reachable() {
+            let both = first
+                .remove(&node)
+                .and_then(|first| Some([first, self.diagnostics(node, sections)?]));
+            let last = both.as_ref().map(|both| &both[1]);
+            if last.is_some_and(|last| last.clients_truncated) {
+                let reason = format!("broker {node} has more clients than it keeps track of");
+                self.skip(
+                    &[Check::AdvertisedAddress, Check::LagBeyondPageCache],
+                    reason,
+                );
+            }
+            let broker = self.seen.brokers.entry(node).or_default();
+            broker.page_cache_bytes = options
+                .page_cache_bytes
+                .or(last.and_then(|last| last.memory_bytes));
+            broker.diagnostics = both;
+        }
+    }
+
+    fn diagnostics(&mut self, node: i32, sections: Sections) -> Option<Diagnostics> {
+        let reason = match self.admin.diagnostics(Some(node), sections, None) {
+            Ok(Some(diagnostics)) => return Some(diagnostics),
+            Ok(None) => format!("broker {node} does not serve Millstream's diagnostics"),
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                "the diagnostics need Describe on the cluster".to_owned()
+            }
+            Err(error) => format!("broker {node}: {error}"),
+        };
+        self.skip(DIAGNOSTIC_CHECKS, reason);
+        None
+    }
+
+    /// Samples committed offsets and then high watermarks, so that no lag is negative.
+    fn sample(&mut self, interval: Duration) {
+        let step_ns = nanoseconds((interval / STEPS).max(STEP_MIN));
+        let start_ns = now_ns();
+        loop {
+            let elapsed_ns = now_ns() - start_ns;
+            self.sample_commits();
+            self.sample_ends();
+            self.seen.samples.push(elapsed_ns as f64 / 1e9);
+            if elapsed_ns >= nanoseconds(interval) {
+                break;
+            }
+            let next_ns = (elapsed_ns + step_ns).min(nanoseconds(interval));
+            let pause_ns = (start_ns + next_ns).saturating_sub(now_ns());
+            std::thread::sleep(Duration::from_nanos(pause_ns));
+        }
+        let samples = self.seen.samples.len();
+        for group in self.seen.groups.values_mut() {
+            group.commits.retain(|_, offsets| offsets.len() == samples);
+        }
+        let topics = self.seen.topics.values_mut();
+        for partition in topics.flat_map(|topic| topic.partitions.values_mut()) {
+            if partition.ends.len() != samples {
+                partition.ends.clear();
+            }
+        }
+    }
+
+    /// Sends a request and passes its reply to `read`. On failure, the `checks` are skipped.
+    fn ask<'q, Q: Body<'q>, T>(
+        &mut self,
+        node: Option<i32>,
+        (request, cap): (&Q, i16),
+        checks: &[Check],
+        read: impl FnOnce(&mut Self, &Reply) -> Result<T>,
+    ) -> Option<T> {
+        if node.is_some_and(|node| self.lost.contains(&node)) {
+            return None;
+        }
+        let reply = self.admin.call(node, request, cap);
+        match (reply.and_then(|reply| read(self, &reply)), node) {
+            (Ok(value), _) => return Some(value),
+            (Err(error @ (Error::Network(_) | Error::Timeout { .. })), Some(node)) => {
+                self.lose(node, format!("broker {node}: {error}"));
+                self.skip(checks, format!("broker {node}: {error}"));
+            }
+            (Err(error), _) => self.skip(checks, format!("{}: {error}", Q::KEY)),
+        }
+        None
+    }
+
+    /// Whether `code` is no error. Otherwise the `checks` are skipped for `subject`.
+    fn is_ok(
+        &mut self,
+        code: ErrorCode,
+        checks: &[Check],
+        subject: std::fmt::Arguments<'_>,
+    ) -> bool {
+        if !code.is_none() {
+            self.skip(checks, format!("{subject}: {}", code.name()));
+        }
+        code.is_none()
+    }
+
+    fn skip(&mut self, checks: &[Check], reason: String) {
+        for &check in checks {
+            let known = || self.skipped.iter().filter(|skipped| skipped.check == check);
+            if known().count() < REASONS_MAX && known().all(|skipped| skipped.reason != reason) {
+                let reason = reason.clone();
+                self.skipped.push(Skipped { check, reason });
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Finds common mistakes in a cluster and its clients, for `millstream doctor` and the console.
+//!
+//! `collect` watches the cluster for an interval and produces an `Observation`; `rules` are pure functions of it. Most
+//! facts come from Kafka's APIs, and the rest from Millstream's diagnostics. A check whose facts are missing is listed in
+//! [`Report::skipped`], so that the absence of a finding means something.
+
+mod collect;
+mod observation;
+mod report;
+mod rules;
+mod text;
+
+pub use report::{Check, Finding, Report, Setting, Severity, Skipped};
+
+use millstream_client::admin::Admin;
+use std::time::Duration;
+
+/// How a cluster is examined.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// How long offsets are sampled. Lag is judged between two commits, and the default spans two automatic ones.
+    pub interval: Duration,
+    /// The memory of a broker's page cache. By default, all the memory that a Millstream broker reports.
+    pub page_cache_bytes: Option<u64>,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            interval: Duration::from_secs(12),
+            page_cache_bytes: None,
+        }
+    }
+}
+
+/// Examines the cluster. It blocks for the interval, and changes nothing.
+///
+/// # Errors
+/// If no broker answers with the cluster's metadata.
+pub fn examine(admin: &mut Admin, options: &Options) -> millstream_client::Result<Report> {
+    let (observation, skipped) = collect::observe(admin, options)?;
+    Ok(Report {
+        cluster_id: observation.cluster_id.clone(),
+        brokers: observation.brokers.len(),
+        topics: observation.topics.len(),
+        groups: observation.groups.len(),
+        interval_ms: (observation.seconds() * 1e3) as u64,
+        findings: rules::findings(&observation),
+        skipped,
+    })
+}

@@ -1,0 +1,161 @@
+//! The facts that the rules judge: a cluster over an interval.
+
+use millstream_client::diagnostics::Diagnostics;
+use std::collections::BTreeMap;
+
+/// A topic's name and a partition's index.
+pub(crate) type TopicPartition = (String, i32);
+
+#[derive(Default)]
+pub(crate) struct Observation {
+    pub(crate) cluster_id: String,
+    /// The end of the interval, on a broker's clock if one reports it.
+    pub(crate) now_ms: i64,
+    /// When each sample of offsets was taken, in seconds from the first.
+    pub(crate) samples: Vec<f64>,
+    pub(crate) brokers: BTreeMap<i32, Broker>,
+    pub(crate) topics: BTreeMap<String, Topic>,
+    pub(crate) groups: BTreeMap<String, Group>,
+    /// The transactions at which a last stable offset stood for the whole interval.
+    pub(crate) blockers: Vec<Blocker>,
+}
+
+#[derive(Default)]
+pub(crate) struct Broker {
+    /// As advertised to the doctor.
+    pub(crate) address: String,
+    /// Why the doctor cannot reach the broker there.
+    pub(crate) unreachable: Option<String>,
+    /// At the start and at the end of the interval.
+    pub(crate) diagnostics: Option<[Diagnostics; 2]>,
+    pub(crate) page_cache_bytes: Option<u64>,
+}
+
+#[derive(Default)]
+pub(crate) struct Topic {
+    pub(crate) configs: BTreeMap<String, String>,
+    pub(crate) partitions: BTreeMap<i32, Partition>,
+}
+
+#[derive(Default)]
+pub(crate) struct Partition {
+    pub(crate) leader: Option<i32>,
+    pub(crate) replicas: Vec<i32>,
+    /// The replicas that were out of sync at both ends of the interval.
+    pub(crate) out_of_sync: Vec<i32>,
+    /// Whether it had no leader at both ends of the interval.
+    pub(crate) is_offline: bool,
+    /// The high watermark at every sample, or empty.
+    pub(crate) ends: Vec<i64>,
+    pub(crate) start: Option<i64>,
+    pub(crate) bytes: Option<u64>,
+    /// The first offset whose record is younger than [`RETENTION_WARNING`] of `retention.ms`.
+    pub(crate) first_safe: Option<i64>,
+}
+
+/// The part of its retention that an unread record may use up.
+pub(crate) const RETENTION_WARNING: f64 = 0.8;
+
+#[derive(Default)]
+pub(crate) struct Group {
+    pub(crate) coordinator: i32,
+    /// Whether it uses the protocol of KIP-848.
+    pub(crate) is_consumer_protocol: bool,
+    /// At the start and at the end of the interval.
+    pub(crate) memberships: [Membership; 2],
+    /// The committed offset at every sample.
+    pub(crate) commits: BTreeMap<TopicPartition, Vec<i64>>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Membership {
+    /// Whether its members are consumers, and no rebalance is running.
+    pub(crate) is_stable: bool,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Member {
+    pub(crate) client_id: String,
+    pub(crate) client_host: String,
+    pub(crate) assignment: Vec<TopicPartition>,
+}
+
+/// The open transaction at a partition's last stable offset.
+pub(crate) struct Blocker {
+    pub(crate) partition: TopicPartition,
+    pub(crate) offset: i64,
+    pub(crate) producer_id: i64,
+    /// The timestamp of the producer's last record there.
+    pub(crate) last_written_ms: i64,
+    /// `None` if no coordinator lists it.
+    pub(crate) transaction: Option<Transaction>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Transaction {
+    pub(crate) id: String,
+    pub(crate) started_ms: i64,
+    pub(crate) timeout_ms: i32,
+}
+
+impl Observation {
+    /// The length of the interval.
+    pub(crate) fn seconds(&self) -> f64 {
+        self.samples.last().copied().unwrap_or(0.0)
+    }
+
+    pub(crate) fn partition(&self, (topic, index): &TopicPartition) -> Option<&Partition> {
+        self.topics.get(topic)?.partitions.get(index)
+    }
+
+    pub(crate) fn partition_mut(&mut self, topic: &str, index: i32) -> Option<&mut Partition> {
+        self.topics.get_mut(topic)?.partitions.get_mut(&index)
+    }
+
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (&str, i32, &Partition)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            let partitions = topic.partitions.iter();
+            partitions.map(move |(index, partition)| (name.as_str(), *index, partition))
+        })
+    }
+
+    /// The diagnostics at the end of the interval.
+    pub(crate) fn diagnostics(&self) -> impl Iterator<Item = &Diagnostics> {
+        let brokers = self.brokers.values();
+        brokers.filter_map(|broker| Some(&broker.diagnostics.as_ref()?[1]))
+    }
+}
+
+impl Topic {
+    pub(crate) fn number(&self, setting: &str) -> Option<i64> {
+        self.configs.get(setting)?.parse().ok()
+    }
+
+    /// `retention.ms` or `retention.bytes`, if it is set and the cleanup policy applies it.
+    pub(crate) fn retention(&self, setting: &str) -> Option<i64> {
+        let deletes = self.configs.get("cleanup.policy")?.contains("delete");
+        self.number(setting).filter(|limit| deletes && *limit >= 0)
+    }
+}
+
+impl Partition {
+    /// The records written between two samples.
+    pub(crate) fn growth(&self, from: usize, to: usize) -> Option<i64> {
+        Some(self.ends.get(to)? - self.ends.get(from)?)
+    }
+
+    /// The size of `records` at the partition's average.
+    pub(crate) fn estimate_bytes(&self, records: i64) -> Option<f64> {
+        let retained = self.ends.last()? - self.start?;
+        let bytes = self.bytes.filter(|_| retained > 0)?;
+        Some(bytes as f64 * records.min(retained) as f64 / retained as f64)
+    }
+}
+
+impl Group {
+    /// The members at the end of the interval.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.memberships[1].members
+    }
+}

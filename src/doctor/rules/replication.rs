@@ -1,0 +1,112 @@
+//! Replication that does not protect against the loss of a broker.
+
+use crate::observation::Observation;
+use crate::report::{Check, Finding};
+use crate::text::{count, list};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the loss of one broker does to a topic.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Weakness {
+    SingleReplica,
+    /// An acknowledged record may be on one broker only.
+    SingleAcknowledgement,
+    /// Producers with `acks=all` need every replica.
+    NoSpareReplica,
+}
+
+pub(super) fn weak_settings(seen: &Observation) -> Vec<Finding> {
+    let replicas = seen
+        .partitions()
+        .flat_map(|(_, _, partition)| &partition.replicas);
+    let brokers = BTreeSet::from_iter(seen.brokers.keys().chain(replicas)).len();
+    let mut by_weakness: BTreeMap<Weakness, Vec<String>> = BTreeMap::new();
+    for (name, topic) in &seen.topics {
+        let factors = topic
+            .partitions
+            .values()
+            .map(|partition| partition.replicas.len() as i64);
+        let (Some(factor), min_insync) = (factors.min(), topic.number("min.insync.replicas"))
+        else {
+            continue;
+        };
+        // Only what the cluster has enough brokers to improve is a mistake.
+        let weakness = match (factor, min_insync) {
+            (1, _) if brokers >= 2 => Weakness::SingleReplica,
+            (2.., Some(min_insync)) if min_insync >= factor => Weakness::NoSpareReplica,
+            (2.., Some(1)) if brokers >= 3 => Weakness::SingleAcknowledgement,
+            _ => continue,
+        };
+        let setting = min_insync.map(|value| format!(", min.insync.replicas {value}"));
+        let fact = format!(
+            "{name}: replication factor {factor}{}",
+            setting.unwrap_or_default()
+        );
+        by_weakness.entry(weakness).or_default().push(fact);
+    }
+    let findings = by_weakness.into_iter().map(|(weakness, evidence)| {
+        let topics = count(evidence.len(), "topic");
+        let problem = match weakness {
+            Weakness::SingleReplica => format!("The loss of one broker loses the only replica of {topics}."),
+            Weakness::SingleAcknowledgement => {
+                format!("With acks=all, {topics} may acknowledge records that only one broker has.")
+            }
+            Weakness::NoSpareReplica => format!("The restart of one broker stops writes with acks=all to {topics}."),
+        };
+        let fix = if brokers >= 3 {
+            "Use replication factor 3 and min.insync.replicas=2. Existing topics get more replicas by a reassignment."
+        } else {
+            "With two brokers, use replication factor 2 and min.insync.replicas=1. A third broker allows 3 and 2."
+        };
+        Finding::warning(Check::WeakReplication, "cluster", &seen.cluster_id, problem)
+            .evidence(evidence)
+            .fix(fix, &[("topic", "min.insync.replicas"), ("broker", "default.replication.factor")])
+    });
+    findings.collect()
+}
+
+pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
+    let (mut offline, mut read_only, mut degraded) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, index, partition) in seen.partitions() {
+        let in_sync = partition.replicas.len() - partition.out_of_sync.len();
+        let min_insync = seen.topics[name].number("min.insync.replicas").unwrap_or(1);
+        let lacks = || {
+            format!(
+                "{name}-{index} lacks the replica on broker {}",
+                list(&partition.out_of_sync)
+            )
+        };
+        if partition.is_offline {
+            offline.push(format!(
+                "{name}-{index} has no leader; its replicas are on broker {}",
+                list(&partition.replicas)
+            ));
+        } else if partition.out_of_sync.is_empty() {
+            continue;
+        } else if (in_sync as i64) < min_insync {
+            read_only.push(lacks());
+        } else {
+            degraded.push(lacks());
+        }
+    }
+    let kinds = [
+        (offline, "offline", true),
+        (read_only, "below min.insync.replicas", true),
+        (degraded, "under-replicated", false),
+    ];
+    let findings = kinds
+        .into_iter()
+        .filter(|(evidence, ..)| !evidence.is_empty());
+    let findings = findings.map(|(evidence, state, is_critical)| {
+        let verb = if evidence.len() == 1 { "is" } else { "are" };
+        let problem = format!("{} {verb} {state}.", count(evidence.len(), "partition"));
+        Finding::warning(Check::UnavailableReplicas, "cluster", &seen.cluster_id, problem)
+            .critical_if(is_critical)
+            .evidence(evidence)
+            .fix(
+                "Start those brokers, or read their logs for failed disks. A reassignment causes this until it ends.",
+                &[],
+            )
+    });
+    findings.collect()
+}

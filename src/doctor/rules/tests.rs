@@ -1,0 +1,385 @@
+//! Each rule on both sides of its threshold, starting from a healthy cluster.
+
+use super::findings;
+use crate::observation::{
+    Blocker, Broker, Group, Member, Membership, Observation, Partition, Topic, Transaction,
+};
+use crate::report::Check::{self, *};
+use crate::report::Severity;
+use millstream_client::diagnostics::{
+    ClientActivity, Diagnostics, Oversized, PartitionLoad, Rebalance, RebalanceCause,
+};
+
+const NOW_MS: i64 = 1_800_000_000_000;
+const NONE: [Check; 0] = [];
+
+fn series(at: impl Fn(f64) -> f64) -> Vec<i64> {
+    (0..25)
+        .map(|sample| at(f64::from(sample) / 2.0) as i64)
+        .collect()
+}
+
+/// The commits of a consumer that starts `lag` behind, reads at `rate`, and commits every `period` seconds.
+fn commits(lag: f64, rate: f64, period: f64, phase: f64) -> Vec<i64> {
+    series(|time| 1e6 - lag + rate * (((time + phase) / period).floor() * period - phase))
+}
+
+/// Three brokers, and a group that keeps up with 1,000 records/s on each of two partitions.
+fn healthy() -> Observation {
+    let broker = |node| {
+        let at = |monotonic_us| Diagnostics {
+            node,
+            monotonic_us,
+            ..Diagnostics::default()
+        };
+        let broker = Broker {
+            diagnostics: Some([at(0), at(10_000_000)]),
+            page_cache_bytes: Some(1 << 30),
+            ..Broker::default()
+        };
+        (node, broker)
+    };
+    let partition = || Partition {
+        leader: Some(1),
+        replicas: vec![1, 2, 3],
+        ends: series(|time| 1e6 + 1e3 * time),
+        start: Some(0),
+        bytes: Some(101_200_000),
+        first_safe: Some(0),
+        ..Partition::default()
+    };
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "3600000"),
+        ("retention.bytes", "-1"),
+        ("max.message.bytes", "1000"),
+        ("min.insync.replicas", "2"),
+    ];
+    let topic = Topic {
+        configs: configs
+            .map(|(name, value)| (name.into(), value.into()))
+            .into(),
+        partitions: [(0, partition()), (1, partition())].into(),
+    };
+    let member = |index| Member {
+        assignment: vec![("orders".into(), index)],
+        ..Member::default()
+    };
+    let membership = Membership {
+        is_stable: true,
+        members: vec![member(0), member(1)],
+    };
+    let group = Group {
+        memberships: [membership.clone(), membership],
+        commits: [(("orders".into(), 0), commits(10.0, 1e3, 5.0, 1.0))].into(),
+        ..Group::default()
+    };
+    Observation {
+        now_ms: NOW_MS,
+        samples: (0..25).map(|sample| f64::from(sample) / 2.0).collect(),
+        brokers: [1, 2, 3].map(broker).into(),
+        topics: [("orders".into(), topic)].into(),
+        groups: [("billing".into(), group)].into(),
+        ..Observation::default()
+    }
+}
+
+/// The checks that fire after a change.
+fn fired(change: impl FnOnce(&mut Observation)) -> Vec<Check> {
+    let mut seen = healthy();
+    change(&mut seen);
+    findings(&seen)
+        .iter()
+        .map(|finding| finding.check)
+        .collect()
+}
+
+impl Observation {
+    fn group(&mut self) -> &mut Group {
+        self.groups.get_mut("billing").unwrap()
+    }
+
+    fn commit(&mut self, commits: Vec<i64>) {
+        self.group().commits.insert(("orders".into(), 0), commits);
+    }
+
+    fn first(&mut self) -> &mut Partition {
+        self.partition_mut("orders", 0).unwrap()
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        let configs = &mut self.topics.get_mut("orders").unwrap().configs;
+        configs.insert(name.into(), value.into());
+    }
+
+    fn reports(&mut self, node: i32) -> &mut [Diagnostics; 2] {
+        let broker = self.brokers.get_mut(&node).unwrap();
+        broker.diagnostics.as_mut().unwrap()
+    }
+}
+
+#[test]
+fn healthy_and_empty_clusters_have_no_findings() {
+    assert_eq!(fired(|_| {}), NONE);
+    assert_eq!(fired(|seen| *seen = Observation::default()), NONE);
+}
+
+#[test]
+fn idle_member_is_reported_only_if_it_stays_idle() {
+    let idle_at = |moments: &[usize]| {
+        fired(|seen| {
+            for moment in moments {
+                seen.group().memberships[*moment]
+                    .members
+                    .push(Member::default());
+            }
+        })
+    };
+    assert_eq!(idle_at(&[0, 1]), [IdleConsumers]);
+    assert_eq!(idle_at(&[1]), NONE);
+}
+
+#[test]
+fn timeouts_are_told_from_crashes_restarts_and_resubscriptions() {
+    use RebalanceCause as Cause;
+    let after = |events: &[(Cause, i64, bool)]| {
+        let events = events
+            .iter()
+            .map(|&(cause, seconds_ago, rejoined)| Rebalance {
+                at_ms: NOW_MS - seconds_ago * 1000,
+                cause,
+                rejoined,
+                timeout_ms: 10_000,
+                ..Rebalance::default()
+            });
+        fired(|seen| seen.reports(1)[1].rebalances.extend(events))
+    };
+    let timeout = |seconds_ago| (Cause::SessionTimeout, seconds_ago, false);
+    assert_eq!(after(&[timeout(60), timeout(5)]), [SessionTimeout]);
+    assert_eq!(after(&[timeout(1000), timeout(5)]), NONE);
+    assert_eq!(
+        after(&[(Cause::MaxPollInterval, 5, false)]),
+        [MaxPollInterval]
+    );
+    let cycles = |stay: i64, rejoined| {
+        let cycle = |at| {
+            [
+                (Cause::Join, at, false),
+                (Cause::Leave, at - stay, rejoined),
+            ]
+        };
+        after(&[cycle(100), cycle(50)].concat())
+    };
+    assert_eq!(cycles(11, true), [MaxPollInterval]);
+    assert_eq!(cycles(11, false), NONE);
+    assert_eq!(cycles(9, true), NONE);
+}
+
+#[test]
+fn commit_intervals_do_not_look_like_growing_lag() {
+    for period in [0.1, 1.0, 3.3, 5.0, 7.0, 30.0, 60.0] {
+        for phase in (0..20).map(|step| f64::from(step) * period / 20.0) {
+            let with = |lag, rate| fired(|seen| seen.commit(commits(lag, rate, period, phase)));
+            for (lag, rate) in [(0.0, 1e3), (50_000.0, 1e3), (30_000.0, 1.5e3)] {
+                assert_eq!(with(lag, rate), NONE, "{period} {phase} {lag} {rate}");
+            }
+            if period <= 5.0 {
+                assert_eq!(with(50_000.0, 600.0), [GrowingLag], "{period} {phase}");
+            }
+        }
+    }
+}
+
+#[test]
+fn stalled_group_is_reported_only_with_members() {
+    let stall = |seen: &mut Observation| seen.commit(series(|_| 500_000.0));
+    assert_eq!(fired(stall), [GrowingLag]);
+    let without_members = fired(|seen| {
+        stall(seen);
+        seen.group().memberships = Default::default();
+    });
+    assert_eq!(without_members, NONE);
+}
+
+#[test]
+fn unread_records_near_or_past_retention() {
+    let behind = |change: fn(&mut Observation)| {
+        let mut seen = healthy();
+        seen.commit(commits(500_000.0, 1e3, 5.0, 0.0));
+        change(&mut seen);
+        Vec::from_iter(
+            findings(&seen)
+                .iter()
+                .map(|finding| (finding.check, finding.severity)),
+        )
+    };
+    let warning = [(LagNearRetention, Severity::Warning)];
+    assert_eq!(behind(|seen| seen.first().first_safe = Some(510_001)), []);
+    assert_eq!(
+        behind(|seen| seen.first().first_safe = Some(520_000)),
+        warning
+    );
+    assert_eq!(behind(|seen| seen.set("retention.bytes", "70000000")), []);
+    assert_eq!(
+        behind(|seen| seen.set("retention.bytes", "60000000")),
+        warning
+    );
+    assert_eq!(
+        behind(|seen| seen.first().start = Some(520_000)),
+        [(LagNearRetention, Severity::Critical)]
+    );
+    let compacted = behind(|seen| {
+        seen.first().start = Some(520_000);
+        seen.set("cleanup.policy", "compact");
+    });
+    assert_eq!(compacted, []);
+    assert_eq!(
+        behind(|seen| seen.brokers.get_mut(&1).unwrap().page_cache_bytes = Some(90_000_000)),
+        [(LagBeyondPageCache, Severity::Warning)]
+    );
+}
+
+#[test]
+fn partition_is_hot_only_if_it_stays_hot() {
+    let with = |ends: fn(f64) -> f64| {
+        fired(|seen| seen.partition_mut("orders", 1).unwrap().ends = series(ends))
+    };
+    assert_eq!(with(|time| 5e3 * time), [HotPartition]);
+    assert_eq!(with(|time| 3e3 * time), NONE);
+    assert_eq!(with(|time| 5e4 * time.min(6.0) + 1e3 * time), NONE);
+}
+
+#[test]
+fn batches_are_tiny_only_at_a_high_rate() {
+    let with = |batches_in, records_in, bytes_in| {
+        fired(|seen| {
+            let [first, last] = seen.reports(1);
+            first.partitions.push(PartitionLoad::default());
+            last.partitions.push(PartitionLoad {
+                batches_in,
+                records_in,
+                bytes_in,
+                ..PartitionLoad::default()
+            });
+        })
+    };
+    assert_eq!(with(3_000, 3_000, 300_000), [SmallBatches]);
+    assert_eq!(with(2_000, 2_000, 200_000), NONE);
+    assert_eq!(with(3_000, 9_000, 300_000), NONE);
+    assert_eq!(with(3_000, 3_000, 30_000_000), NONE);
+    assert_eq!(with(0, 0, 0), NONE);
+}
+
+#[test]
+fn oversized_records_are_reported_until_the_limit_is_raised() {
+    let with_limit = |limit| {
+        fired(|seen| {
+            seen.set("max.message.bytes", limit);
+            seen.reports(1)[1].oversized.push(Oversized {
+                limit: "max.message.bytes".into(),
+                topic: Some("orders".into()),
+                largest_bytes: 2_000,
+                last_at_ms: NOW_MS,
+                ..Oversized::default()
+            });
+        })
+    };
+    assert_eq!(with_limit("1999"), [OversizedRecords]);
+    assert_eq!(with_limit("2000"), NONE);
+}
+
+#[test]
+fn replication_is_judged_by_what_the_brokers_allow() {
+    for (brokers, factor, min_insync, is_weak) in [
+        (1, 1, "1", false),
+        (2, 1, "1", true),
+        (2, 2, "1", false),
+        (2, 2, "2", true),
+        (3, 2, "1", true),
+        (3, 3, "1", true),
+        (3, 3, "2", false),
+        (3, 3, "3", true),
+    ] {
+        let checks = fired(|seen| {
+            seen.brokers.retain(|node, _| *node <= brokers);
+            seen.set("min.insync.replicas", min_insync);
+            for index in 0..2 {
+                seen.partition_mut("orders", index)
+                    .unwrap()
+                    .replicas
+                    .truncate(factor);
+            }
+        });
+        assert_eq!(
+            checks == [WeakReplication],
+            is_weak,
+            "{brokers} {factor} {min_insync}"
+        );
+    }
+    assert_eq!(
+        fired(|seen| seen.first().out_of_sync = vec![3]),
+        [UnavailableReplicas]
+    );
+}
+
+#[test]
+fn stranded_client_is_told_from_an_idle_one() {
+    let asking = |lookups, seconds: i64, advertised: &str| ClientActivity {
+        client_host: "10.0.0.7".into(),
+        advertised: advertised.into(),
+        lookups,
+        first_lookup_at_ms: NOW_MS - seconds * 1000,
+        last_lookup_at_ms: NOW_MS,
+        ..ClientActivity::default()
+    };
+    let with = |client: ClientActivity, change: fn(&mut Observation)| {
+        fired(|seen| {
+            seen.reports(1)[1].clients.push(client);
+            change(seen);
+        })
+    };
+    let stranded = || asking(10, 20, "kafka:9092");
+    assert_eq!(with(stranded(), |_| {}), [AdvertisedAddress]);
+    assert_eq!(with(asking(10, 3_000, "kafka:9092"), |_| {}), NONE);
+    assert_eq!(with(asking(1, 20, "kafka:9092"), |_| {}), NONE);
+    assert_eq!(
+        with(asking(1, 20, "localhost:9092"), |_| {}),
+        [AdvertisedAddress]
+    );
+    assert_eq!(with(stranded(), |seen| seen.first().leader = None), NONE);
+    assert_eq!(
+        with(stranded(), |seen| seen.reports(2)[1].clients_truncated =
+            true),
+        NONE
+    );
+    let works_elsewhere = |seen: &mut Observation| {
+        seen.reports(2)[1].clients.push(ClientActivity {
+            client_host: "10.0.0.7".into(),
+            is_active: true,
+            ..ClientActivity::default()
+        });
+    };
+    assert_eq!(with(stranded(), works_elsewhere), NONE);
+}
+
+#[test]
+fn transaction_is_reported_when_it_is_old_or_hangs() {
+    let severities = |seconds: i64, is_listed: bool| {
+        let mut seen = healthy();
+        seen.blockers.push(Blocker {
+            partition: ("orders".into(), 0),
+            offset: 5,
+            producer_id: 7,
+            last_written_ms: NOW_MS - seconds * 1000,
+            transaction: is_listed.then(|| Transaction {
+                id: "payments".into(),
+                started_ms: NOW_MS - seconds * 1000,
+                timeout_ms: 60_000,
+            }),
+        });
+        Vec::from_iter(findings(&seen).iter().map(|finding| finding.severity))
+    };
+    assert_eq!(severities(29, true), []);
+    assert_eq!(severities(30, true), [Severity::Warning]);
+    assert_eq!(severities(30, false), [Severity::Critical]);
+}

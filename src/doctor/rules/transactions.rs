@@ -1,0 +1,52 @@
+//! Transactions that hold back `read_committed` consumers.
+
+use crate::observation::{Blocker, Observation};
+use crate::report::{Check, Finding};
+use crate::text::{age, count, duration};
+use std::collections::BTreeMap;
+
+/// A younger transaction is not reported.
+const OPEN_MS_MIN: i64 = 30_000;
+
+pub(super) fn blocking(seen: &Observation) -> Vec<Finding> {
+    let mut by_producer: BTreeMap<(i64, bool), Vec<&Blocker>> = BTreeMap::new();
+    for blocker in &seen.blockers {
+        let transaction = blocker.transaction.as_ref();
+        let since_ms = transaction.map_or(blocker.last_written_ms, |open| open.started_ms);
+        if seen.now_ms.saturating_sub(since_ms) >= OPEN_MS_MIN {
+            let key = (blocker.producer_id, transaction.is_some());
+            by_producer.entry(key).or_default().push(blocker);
+        }
+    }
+    let findings = by_producer.into_iter().map(|((producer_id, _), blockers)| {
+        let partitions = blockers.iter().map(|blocker| {
+            let partition = seen.partition(&blocker.partition);
+            let end = partition.and_then(|partition| partition.ends.last().copied());
+            let ((topic, index), offset) = (&blocker.partition, blocker.offset);
+            let behind = count(end.unwrap_or(offset).saturating_sub(offset), "record");
+            format!("{topic}-{index}: the last stable offset stays at {offset}, {behind} before the end")
+        });
+        let Some(open) = &blockers[0].transaction else {
+            let problem = format!("A transaction of producer {producer_id} hangs, and holds back read_committed consumers.");
+            return Finding::warning(Check::BlockingTransaction, "transaction", &producer_id.to_string(), problem)
+                .critical_if(true)
+                .evidence(["no coordinator lists it among the transactions that this user may describe".to_owned()])
+                .evidence(partitions)
+                .fix("Inspect it with `millstream txns describe`, and end it with `millstream txns abort`.", &[]);
+        };
+        let problem = format!("Transaction {} holds back read_committed consumers.", open.id);
+        Finding::warning(Check::BlockingTransaction, "transaction", &open.id, problem)
+            .evidence([format!(
+                "it has been open for {}, and times out after {}",
+                age(open.started_ms, seen.now_ms),
+                duration(f64::from(open.timeout_ms) / 1e3),
+            )])
+            .evidence(partitions)
+            .fix(
+                "Commit more often, and lower transaction.timeout.ms so that an abandoned transaction ends sooner. \
+                 `millstream txns abort` ends it now.",
+                &[("producer", "transaction.timeout.ms")],
+            )
+    });
+    findings.collect()
+}

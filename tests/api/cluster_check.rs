@@ -1,0 +1,74 @@
+//! `cluster check --stop`, and the refusals of `cluster quorum add` and `remove`.
+
+use crate::members::until;
+use crate::three::{Three, reassign};
+use millstream::wire::ErrorCode;
+use serde_json::{Value, json};
+
+/// The kinds of the reasons against stopping these nodes.
+fn reasons(three: &Three, nodes: &str) -> Vec<String> {
+    let ran = three.run(&format!("cluster check --json --stop {nodes}"), "");
+    let document: Value = serde_json::from_str(&ran.out).expect(&ran.err);
+    let reasons = document["reasons"].as_array().unwrap();
+    assert_eq!(document["safe"], json!(reasons.is_empty()));
+    assert_eq!(ran.code, if reasons.is_empty() { 0 } else { 3 });
+    let kind = |reason: &Value| reason["kind"].as_str().unwrap().to_owned();
+    reasons.iter().map(kind).collect()
+}
+
+#[test]
+fn stopping_is_refused_for_the_only_voter_and_for_needed_replicas() {
+    let three = Three::start(&["min.insync.replicas=2"]);
+    three.topic_on("wide", &[1, 2, 3]);
+    let said = three.run("cluster check --stop 2", "").ok();
+    assert_eq!(said, "node 2 can be stopped\n");
+    assert_eq!(reasons(&three, "1"), ["quorum"]);
+    assert_eq!(reasons(&three, "2,3"), ["under_min_in_sync"]);
+    let said = three.run("cluster check --stop 7", "").failed(1);
+    assert!(said.contains("no node 7; the nodes are 1,2,3"), "{said}");
+
+    three.topic_on("lone", &[3]);
+    until(|| reasons(&three, "3"), |kinds| kinds == &["offline"]);
+    let said = three.run("cluster check --stop 3", "").out;
+    let expected = "1 partition would be offline: lone-0; a topic needs more replicas";
+    assert!(said.starts_with(expected), "{said}");
+    assert!(reasons(&three, "2").is_empty());
+}
+
+#[test]
+fn a_broker_that_hangs_does_not_count_although_it_is_in_the_isr() {
+    let three = Three::start(&["min.insync.replicas=2"]);
+    three.topic_on("t", &[1, 2, 3]);
+    three.broker(3).pause();
+    assert_eq!(reasons(&three, "2"), ["under_min_in_sync"]);
+    three.broker(3).resume();
+    until(|| reasons(&three, "2"), Vec::is_empty);
+}
+
+#[test]
+fn a_reassignment_holds_back_its_brokers() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[1, 2]);
+    three.take(3).stop();
+    assert!(reasons(&three, "2").is_empty());
+    let error = reassign(&mut three.client(1), &topic, Some(&[1, 2, 3]));
+    assert_eq!(error, ErrorCode::NONE);
+    assert_eq!(reasons(&three, "2"), ["reassignment"]);
+    assert!(reasons(&three, "3").is_empty(), "it is down already");
+    three.start_broker(3);
+    until(|| reasons(&three, "2"), Vec::is_empty);
+}
+
+#[test]
+fn impossible_changes_of_the_voters_are_refused() {
+    let three = Three::start(&[]);
+    for (arguments, code, why) in [
+        ("remove 1", 3, "node 1 is the only voter"),
+        ("remove 2", 1, "node 2 is not a voter; the voters are 1"),
+        ("add 7", 1, "node 7 does not follow"),
+        ("add 7@", 2, "id@host:port"),
+    ] {
+        let ran = three.run(&format!("cluster quorum {arguments}"), "");
+        assert!(ran.code == code && ran.err.contains(why), "{ran:?}");
+    }
+}

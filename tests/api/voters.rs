@@ -1,0 +1,461 @@
+//! A metadata quorum of real Millstream nodes: founding, failover, lost disks, growth and recovery.
+
+use crate::broker::{Broker, Directory, Topic, command, free_port};
+use crate::client::Client;
+use crate::members::until;
+use crate::records::{batch, values};
+use crate::recover::nodes::{copy, from_directory, recover};
+use crate::three::{partition, topic_on};
+use millstream::metadata;
+use millstream::wire::*;
+use std::fs;
+
+/// Combined nodes with the ids 1 to N. Silence is allowed for an hour, so a broker is fenced only because the quorum
+/// sees that its process has ended.
+pub struct Voters {
+    nodes: Vec<Option<Broker>>,
+    directories: Vec<Directory>,
+    /// The client port and the controller port of each.
+    ports: Vec<(u16, u16)>,
+    pub quorum: String,
+    pub settings: Vec<String>,
+}
+
+impl Voters {
+    /// With `controller.quorum.voters`; nothing runs yet.
+    pub fn new(count: usize) -> Voters {
+        Voters::on((0..count).map(|_| Directory::new()).collect())
+    }
+
+    /// The same on directories that may already hold data.
+    pub fn on(directories: Vec<Directory>) -> Voters {
+        let count = directories.len();
+        let ports: Vec<_> = (0..count).map(|_| (free_port(), free_port())).collect();
+        let voters: Vec<_> = (1..)
+            .zip(&ports)
+            .map(|(id, (_, port))| format!("{id}@127.0.0.1:{port}"))
+            .collect();
+        Voters {
+            nodes: (0..count).map(|_| None).collect(),
+            directories,
+            ports,
+            quorum: format!("controller.quorum.voters={}", voters.join(",")),
+            settings: Vec::new(),
+        }
+    }
+
+    /// Three nodes that serve.
+    pub fn three() -> Voters {
+        let mut voters = Voters::new(3);
+        voters.start(&[3, 1, 2]);
+        voters
+    }
+
+    /// `controller.quorum.bootstrap.servers` with these nodes.
+    pub fn bootstrap_servers(&self, ids: &[usize]) -> String {
+        let servers: Vec<_> = ids
+            .iter()
+            .map(|id| format!("127.0.0.1:{}", self.ports[id - 1].1))
+            .collect();
+        format!("controller.quorum.bootstrap.servers={}", servers.join(","))
+    }
+
+    fn settings_of(&self, id: usize) -> Vec<String> {
+        let (port, controller_port) = self.ports[id - 1];
+        let own = [
+            format!("node.id={id}"),
+            format!(
+                "listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"
+            ),
+            self.quorum.clone(),
+            "process.roles=broker,controller".into(),
+            "controller.listener.names=CONTROLLER".into(),
+            "num.shards=2".into(),
+            "broker.session.timeout.ms=3600000".into(),
+        ];
+        [&own[..], &self.settings].concat()
+    }
+
+    /// Starts a node without waiting for it.
+    pub fn spawn(&mut self, id: usize) {
+        let (settings, directory) = (self.settings_of(id), &self.directories[id - 1]);
+        let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+        self.nodes[id - 1] = Some(Broker::spawn(
+            directory,
+            command(&directory.data(), &settings),
+        ));
+    }
+
+    pub fn start(&mut self, ids: &[usize]) {
+        ids.iter().for_each(|id| self.spawn(*id));
+        ids.iter().for_each(|id| self.wait_until_ready(*id));
+    }
+
+    fn wait_until_ready(&mut self, id: usize) {
+        self.nodes[id - 1]
+            .as_mut()
+            .expect("it runs")
+            .wait_until_ready();
+    }
+
+    pub fn node(&self, id: usize) -> &Broker {
+        self.nodes[id - 1].as_ref().expect("it runs")
+    }
+
+    pub fn take(&mut self, id: usize) -> Broker {
+        self.nodes[id - 1].take().expect("it runs")
+    }
+
+    pub fn client(&self, id: usize) -> Client {
+        self.node(id).client()
+    }
+
+    fn erase(&mut self, id: usize) {
+        self.take(id).kill();
+        fs::remove_dir_all(self.directories[id - 1].data()).unwrap();
+    }
+
+    fn wait_for_log(&self, id: usize, text: &str) {
+        until(|| self.node(id).said(), |said| said.contains(text));
+    }
+
+    /// The quorum, asked through that node's broker. A request that is forwarded during a failover may end its connection.
+    pub fn describe(&self, id: usize) -> DescribeQuorumPartitionResult<'static> {
+        let request = DescribeQuorumRequest {
+            topics: vec![DescribeQuorumTopic {
+                topic_name: "__cluster_metadata".into(),
+                partitions: vec![DescribeQuorumPartition::default()],
+            }],
+        };
+        let ask = || {
+            let mut client = self.client(id);
+            client.send(2, &request);
+            client.frame()
+        };
+        let frame: &'static [u8] = until(ask, Option::is_some).unwrap().leak();
+        let (_, mut response) = decode_response::<DescribeQuorumResponse<'_>>([frame], 2).unwrap();
+        response.topics.remove(0).partitions.remove(0)
+    }
+
+    pub fn leader(&self, asked: usize) -> usize {
+        self.describe(asked).leader_id as usize
+    }
+
+    /// Waits until exactly these nodes vote, with their present directories, and have the whole log.
+    pub fn wait_for_voters(&self, ids: &[usize]) {
+        let expected: Vec<_> = ids
+            .iter()
+            .map(|id| (*id as i32, self.meta(*id).directory_id.unwrap()))
+            .collect();
+        until(
+            || self.describe(ids[0]),
+            |quorum| {
+                let voters = quorum.current_voters.iter();
+                voters
+                    .clone()
+                    .all(|voter| voter.log_end_offset >= quorum.high_watermark)
+                    && voters
+                        .map(|voter| (voter.replica_id, voter.replica_directory_id))
+                        .eq(expected.iter().copied())
+            },
+        );
+    }
+
+    pub fn meta(&self, id: usize) -> metadata::MetaProperties {
+        let text =
+            fs::read_to_string(self.directories[id - 1].data().join("meta.properties")).unwrap();
+        metadata::MetaProperties::parse(&text).unwrap()
+    }
+
+    /// Waits for a leader that is running, with that many replicas in sync.
+    fn partition_leader(&self, asked: usize, topic: &Topic, in_sync: usize) -> Client {
+        let is_running = |id: i32| id > 0 && self.nodes[id as usize - 1].is_some();
+        let is_settled = |found: &Option<MetadataPartitionResponse>| {
+            found.as_ref().is_some_and(|found| {
+                is_running(found.leader_id) && found.isr_nodes.len() == in_sync
+            })
+        };
+        let leader = until(|| partition(&mut self.client(asked), topic), is_settled)
+            .unwrap()
+            .leader_id;
+        self.client(leader as usize)
+    }
+
+    fn append(&self, asked: usize, topic: &Topic, in_sync: usize, value: &str) {
+        until(
+            || {
+                self.partition_leader(asked, topic, in_sync)
+                    .produce(topic, 0, batch(&[value]))
+                    .error_code
+            },
+            |error| *error == ErrorCode::NONE,
+        );
+    }
+
+    fn expect_records(&self, asked: usize, topic: &Topic, in_sync: usize, expected: &[&str]) {
+        until(
+            || {
+                values(
+                    self.partition_leader(asked, topic, in_sync)
+                        .fetch(topic, 0, 0)
+                        .records,
+                )
+            },
+            |found| found == expected,
+        );
+    }
+}
+
+/// The other two of three.
+fn others(id: usize) -> [usize; 2] {
+    [id % 3 + 1, (id + 1) % 3 + 1]
+}
+
+#[test]
+fn quorum_survives_the_kill_of_each_leader() {
+    let mut voters = Voters::three();
+    voters.wait_for_voters(&[1, 2, 3]);
+    assert_eq!(
+        [2, 3].map(|id| voters.meta(id).cluster_id),
+        [1, 1].map(|id| voters.meta(id).cluster_id)
+    );
+    let mut topics = Vec::new();
+    for round in 0..3 {
+        let before = voters.describe(1);
+        let (leader, [other, third]) =
+            (before.leader_id as usize, others(before.leader_id as usize));
+        let topic = topic_on(
+            &mut voters.client(other),
+            &format!("t{round}"),
+            &[leader as i32, other as i32, third as i32],
+        );
+        voters.append(other, &topic, 3, "before");
+        voters.take(leader).kill();
+        voters.append(other, &topic, 2, "after");
+        assert!(voters.describe(other).leader_epoch > before.leader_epoch);
+        voters.start(&[leader]);
+        topics.push(topic);
+    }
+    (1..=3).for_each(|id| voters.take(id).kill());
+    voters.start(&[1, 2, 3]);
+    for topic in &topics {
+        voters.expect_records(1, topic, 3, &["before", "after"]);
+    }
+}
+
+#[test]
+fn sigterm_hands_the_leadership_over_and_the_last_node_does_not_wait() {
+    let mut voters = Voters::three();
+    voters.wait_for_voters(&[1, 2, 3]);
+    let leader = voters.leader(1);
+    let said = voters.directories[leader - 1].path().join("stderr");
+    voters.take(leader).stop();
+    let said = fs::read_to_string(said).unwrap();
+    let (_, after) = said
+        .rsplit_once("no longer the active controller")
+        .expect(&said);
+    assert!(after.contains("leads the metadata quorum"), "{said}");
+    for id in others(leader) {
+        let said = voters.directories[id - 1].path().join("stderr");
+        voters.take(id).stop();
+        assert!(
+            !fs::read_to_string(said)
+                .unwrap()
+                .contains("does not let this broker go")
+        );
+    }
+}
+
+#[test]
+fn erased_voter_is_refilled_and_votes_again() {
+    let mut voters = Voters::new(3);
+    voters
+        .settings
+        .push("metadata.log.max.record.bytes.between.snapshots=1000".into());
+    voters.start(&[1, 2, 3]);
+    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    voters.append(1, &topic, 3, "kept");
+    for id in 1..=3 {
+        voters.erase(id);
+        voters.start(&[id]);
+        voters.wait_for_voters(&[1, 2, 3]);
+        voters.expect_records(id, &topic, 3, &["kept"]);
+    }
+}
+
+#[test]
+fn erased_voter_neither_votes_nor_founds_a_cluster() {
+    let mut voters = Voters::three();
+    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    voters.append(1, &topic, 3, "kept");
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.take(3).kill();
+    voters.erase(2);
+    voters.spawn(2);
+    voters.wait_for_log(2, "to admit this node");
+    voters.wait_for_log(1, "the metadata quorum has no leader");
+    voters.start(&[3]);
+    voters.wait_until_ready(2);
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.expect_records(2, &topic, 3, &["kept"]);
+}
+
+#[test]
+fn voter_that_is_restored_from_a_backup_catches_up() {
+    let mut voters = Voters::three();
+    voters.wait_for_voters(&[1, 2, 3]);
+    let [id, other] = others(voters.leader(1));
+    let (data, backup) = (voters.directories[id - 1].data(), Directory::new());
+    voters.take(id).stop();
+    copy(&data, &backup.data());
+    voters.start(&[id]);
+    let topic = topic_on(&mut voters.client(other), "t", &[1, 2, 3]);
+    voters.append(other, &topic, 3, "kept");
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.erase(id);
+    copy(&backup.data(), &data);
+    voters.start(&[id]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.expect_records(id, &topic, 3, &["kept"]);
+}
+
+#[test]
+fn single_node_grows_to_three_voters() {
+    let mut voters = Voters::new(3);
+    let quorum = std::mem::replace(&mut voters.quorum, "controller.quorum.voters=".into());
+    voters.start(&[1]);
+    let topic = topic_on(&mut voters.client(1), "t", &[1]);
+    voters.append(1, &topic, 1, "alone");
+    voters.take(1).stop();
+    voters.quorum = quorum;
+    voters.start(&[1]);
+    voters.append(1, &topic, 1, "first");
+    voters.start(&[2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.take(1).kill();
+    assert_ne!(voters.leader(2), 1);
+    voters.start(&[1]);
+    voters.expect_records(1, &topic, 1, &["alone", "first"]);
+}
+
+#[test]
+fn controllers_without_brokers_serve_a_separate_broker() {
+    let mut voters = Voters::new(3);
+    let (home, servers) = (Directory::new(), voters.bootstrap_servers(&[1, 2, 3]));
+    voters.quorum.clone_from(&servers);
+    let start = |voters: &mut Voters, id: usize| {
+        voters.settings = vec![
+            "process.roles=controller".into(),
+            format!(
+                "listeners=CONTROLLER://127.0.0.1:{}",
+                voters.ports[id - 1].1
+            ),
+        ];
+        voters.spawn(id);
+    };
+    (1..=3).for_each(|id| start(&mut voters, id));
+    let broker = Broker::start(
+        &home,
+        &[
+            "process.roles=broker",
+            "node.id=4",
+            "controller.listener.names=CONTROLLER",
+            &servers,
+        ],
+    );
+    voters.nodes.push(Some(broker));
+    for round in 0..2 {
+        let topic = topic_on(&mut voters.client(4), &format!("t{round}"), &[4]);
+        voters.append(4, &topic, 1, "x");
+        let quorum = until(
+            || voters.describe(4),
+            |quorum| {
+                quorum
+                    .current_voters
+                    .iter()
+                    .all(|voter| voter.log_end_offset >= quorum.high_watermark)
+            },
+        );
+        assert_eq!(
+            (quorum.current_voters.len(), quorum.observers[0].replica_id),
+            (3, 4)
+        );
+        let leader = quorum.leader_id as usize;
+        voters.take(leader).kill();
+        assert_ne!(voters.leader(4), leader);
+        start(&mut voters, leader);
+    }
+}
+
+#[test]
+fn quorum_runs_over_a_secured_listener_with_an_authorizer() {
+    let mut voters = Voters::new(3);
+    voters.settings = [
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN",
+        "sasl.mechanism.controller.protocol=PLAIN",
+        "listener.name.controller.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=\"node\" password=\"secret\" user_node=\"secret\";",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:node;User:ANONYMOUS",
+    ]
+    .map(String::from)
+    .into();
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    let mut stranger = Client::connect(voters.ports[0].1);
+    stranger.send(0, &QuorumRequest::default());
+    stranger.expect_end();
+    let leader = voters.leader(1);
+    voters.take(leader).kill();
+    assert_ne!(voters.leader(others(leader)[0]), leader);
+}
+
+#[test]
+fn malformed_voter_requests_change_nothing() {
+    let voters = Voters::three();
+    voters.wait_for_voters(&[1, 2, 3]);
+    let cluster_id = voters.meta(1).cluster_id;
+    let mut client = Client::connect(voters.ports[0].1);
+    let mut call =
+        |request: QuorumRequest<'_>| client.call::<QuorumResponse<'_>>(0, &request).error_code;
+    assert_eq!(
+        call(QuorumRequest {
+            cluster_id: "another".into(),
+            ..Default::default()
+        }),
+        ErrorCode::INCONSISTENT_CLUSTER_ID
+    );
+    for status in [&[][..], &[0xff; 64], &[0; 64]] {
+        let request = QuorumRequest {
+            cluster_id: cluster_id.as_str().into(),
+            status: status.into(),
+            bundle_size: i32::MAX,
+            ..Default::default()
+        };
+        assert_eq!(call(request), ErrorCode::INVALID_REQUEST);
+    }
+    voters.wait_for_voters(&[1, 2, 3]);
+}
+
+#[test]
+fn lost_majority_is_recovered_from_the_surviving_voter() {
+    let mut voters = Voters::three();
+    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    voters.append(1, &topic, 3, "kept");
+    voters.wait_for_voters(&[1, 2, 3]);
+    (1..=3).for_each(|id| voters.take(id).kill());
+    for id in [2, 3] {
+        fs::remove_dir_all(voters.directories[id - 1].data().join(metadata::DIRECTORY)).unwrap();
+    }
+    let sources = [2, 3].map(|id| from_directory(&voters.directories[id - 1].data()));
+    recover(
+        &voters.directories[0].data(),
+        &voters.settings_of(1),
+        &[&sources[0], &sources[1], "--execute"],
+    )
+    .ok();
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.expect_records(2, &topic, 3, &["kept"]);
+}

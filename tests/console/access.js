@@ -1,0 +1,219 @@
+// Who gets into the console, and what they see there. Also the probes.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import fs from "node:fs";
+import http from "node:http";
+import path from "node:path";
+import { after, test } from "node:test";
+import { Broker, cleanUp, eventually, freePort, kill, newTab, work } from "./harness.js";
+
+const WRITABLE = { "millstream.console.mode": "read-write" };
+const NEW_TOPIC = { topic: "intruder", settings: [] };
+const RECORDS = { topic: "secret-topic", from: "oldest", limit: 10 };
+const PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const READS = {
+  cluster: {}, quorum: {}, latency: {}, topics: { internal: true }, topic: RECORDS, "topic-settings": RECORDS, records: RECORDS,
+  export: { ...RECORDS, format: "json", ranges: [[0, "0", "1"]] }, groups: {}, group: { group: "secret-group" },
+  transactions: { all: true }, users: {}, acls: {}, doctor: { start: false }, "preview-reset": { group: "secret-group", to: "earliest" },
+};
+const CHANGES = {
+  "create-topic": NEW_TOPIC,
+  "add-partitions": { ...RECORDS, partitions: 2 },
+  "alter-setting": { ...RECORDS, name: "retention.ms", value: "1" },
+  produce: { ...RECORDS, value: "x", headers: [] },
+  "reset-offsets": { group: "secret-group", offsets: [["secret-topic", 0, "0"]] },
+};
+
+after(cleanUp);
+
+async function start(properties = {}) {
+  const broker = await (await Broker.start(() => properties)).ready();
+  await broker.cli("produce secret-topic", "hidden-value\n");
+  return broker;
+}
+
+const status = async (response) => (await response).status;
+const topicNames = async (broker) => (await broker.json("topics list --exclude-internal")).topics.map(({ name }) => name);
+
+test("by default it is read-only, and only for this machine", async () => {
+  const broker = await start();
+  assert.equal((await broker.call("records", RECORDS)).json.records.length, 1);
+  for (const [name, body] of Object.entries(CHANGES)) assert.match((await broker.call(name, body)).json.error, /read-only/, name);
+  for (const remote of [{ Host: `192.0.2.1:${broker.httpPort}` }, { "X-Forwarded-For": "192.0.2.1" }]) {
+    for (const [name, body] of Object.entries(READS)) assert.match((await broker.call(name, body, remote)).json.error, /own machine/, name);
+    assert.equal(await status(broker.request("/metrics", { method: "GET", headers: remote })), 200);
+  }
+  assert.match((await broker.request("/", { method: "GET" })).text, /^Millstream .*\n\/metrics/);
+  assert.match((await broker.request("/console/", { method: "GET" })).headers["content-security-policy"], /default-src 'none'/);
+  assert.equal(await status(broker.call("topics", { padding: "x".repeat(2 ** 21) })), 413);
+  for (const bad of [{ from: { offset: "1e3" } }, { partition: 9 }, { limit: -1 }, { search: "x".repeat(257) }]) {
+    assert.equal(await status(broker.call("records", { ...RECORDS, ...bad })), 400, JSON.stringify(bad));
+  }
+  const extremes = { backward: [[0, "-9223372036854775808", "9223372036854775807"], [7, "0", "9223372036854775807"]] };
+  assert.equal((await broker.call("records", { ...RECORDS, from: extremes })).json.records.length, 1);
+  await kill(broker.process);
+});
+
+test("another origin or host changes nothing", async () => {
+  const broker = await start(WRITABLE);
+  for (const headers of [
+    { Origin: "http://other.example" }, { Origin: "null" }, { "Sec-Fetch-Site": "cross-site" },
+    { Host: `other.example:${broker.httpPort}`, Origin: `http://other.example:${broker.httpPort}` },
+  ]) {
+    assert.equal(await status(broker.call("create-topic", NEW_TOPIC, headers)), 403, JSON.stringify(headers));
+  }
+  const site = http.createServer((_, response) => response.end("another site")).listen(await freePort(), "127.0.0.1");
+  await once(site, "listening");
+  const { page } = await newTab(broker);
+  await page.goto(`http://127.0.0.1:${site.address().port}/`);
+  await page.evaluate(async ([url, body]) => {
+    await fetch(url, { method: "POST", mode: "no-cors", body }).catch(() => null);
+    await fetch(url, { method: "POST", headers: { "X-Millstream-Session": "-" }, body }).catch(() => null);
+  }, [`${broker.url}/console/api/create-topic`, JSON.stringify(NEW_TOPIC)]);
+  await page.close();
+  site.close();
+  assert.deepEqual(await topicNames(broker), ["secret-topic"]);
+  assert.equal(await status(broker.call("create-topic", NEW_TOPIC, { Origin: broker.url })), 200);
+  assert.match(broker.process.errors + (await topicNames(broker)), /intruder/);
+  await kill(broker.process);
+});
+
+test("a password admits other machines, and guesses are limited", async () => {
+  const broker = await start({ "millstream.console.password": "open sesame", "millstream.console.hosts": "console.example" });
+  const remote = { Host: "console.example", "X-Forwarded-For": "192.0.2.1" };
+  assert.equal(await status(broker.call("records", RECORDS)), 401);
+  const { token } = (await broker.call("login", { password: "open sesame" }, remote)).json;
+  const session = { ...remote, "X-Millstream-Session": token };
+  assert.equal(await status(broker.call("records", RECORDS, session)), 200);
+  await broker.call("logout", {}, session);
+  assert.equal(await status(broker.call("records", RECORDS, session)), 401);
+  const guesses = await Promise.all(Array.from({ length: 12 }, () => status(broker.call("login", { password: "open" }))));
+  assert.deepEqual(guesses.sort(), [...Array(10).fill(401), 429, 429]);
+  await kill(broker.process);
+});
+
+test("the metrics password opens no records to other machines, and does not guard the probes", async () => {
+  const broker = await start({ "millstream.metrics.password": "scraper" });
+  const basic = { Authorization: `Basic ${btoa("metrics:scraper")}` };
+  assert.equal(await status(broker.call("topics")), 401);
+  assert.equal(await status(broker.call("topics", {}, basic)), 200);
+  assert.equal(await status(broker.call("records", RECORDS, { ...basic, Host: "192.0.2.1" })), 403);
+  assert.equal(await status(broker.request("/live", { method: "GET", headers: { Host: "pod.example" } })), 200);
+  await kill(broker.process);
+});
+
+test("switched off, only metrics and probes are left", async () => {
+  const broker = await start({ "millstream.console.mode": "off" });
+  assert.equal(await status(broker.request("/console/", { method: "GET" })), 404);
+  assert.equal(await status(broker.call("topics")), 405);
+  assert.equal(await status(broker.request("/", { method: "GET", headers: { Accept: "text/html" } })), 200);
+  await kill(broker.process);
+});
+
+test("a broker without its controller is live but not ready", async () => {
+  const address = `127.0.0.1:${await freePort()}`;
+  const quorum = { "controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": address };
+  const broker = await Broker.start(() => ({ ...quorum, "node.id": 2, "process.roles": "broker" }));
+  await eventually(async () => assert.equal(await status(broker.request("/live", { method: "GET" })), 200));
+  const waiting = await broker.request("/ready", { method: "GET" });
+  assert.equal(waiting.status, 503);
+  assert.match(waiting.text, /controller/);
+  const controller = await Broker.start(() => ({ ...quorum, "process.roles": "controller", listeners: `CONTROLLER://${address}` }));
+  await Promise.all([controller.ready(), broker.ready()]);
+  assert.match((await controller.call("session")).json.error, /only a controller/);
+  await Promise.all([kill(broker.process), kill(controller.process)]);
+});
+
+test("on a secured cluster it acts as the logged-in user", async (t) => {
+  const file = (name, text) => (fs.writeFileSync(path.join(work, name), text), path.join(work, name));
+  const pem = execFileSync("openssl", [
+    ..."req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -days 1 -subj /CN=localhost".split(" "),
+    "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1",
+  ], { encoding: "utf8", stdio: "pipe" });
+  const certificate = pem.slice(pem.indexOf("-----BEGIN CERTIFICATE"));
+  const trust = { "ssl.truststore.type": "PEM", "ssl.truststore.location": file("trust.pem", certificate) };
+  const internal = `127.0.0.1:${await freePort()}`;
+  // The console must use neither the internal listener nor this login of the process.
+  const jaas = file("jaas.conf", `KafkaClient { ${PLAIN} username="admin" password="admin-pw"; };`);
+  const broker = await Broker.start(({ address }) => ({
+    ...WRITABLE,
+    ...trust,
+    listeners: `PLAINTEXT://${internal},SASL_SSL://${address}`,
+    "ssl.keystore.type": "PEM",
+    "ssl.keystore.location": file("broker.pem", pem),
+    "millstream.metrics.ssl.enable": true,
+    "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
+    "listener.name.sasl_ssl.plain.sasl.jaas.config": `${PLAIN} user_admin="admin-pw";`,
+    "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:admin;User:ANONYMOUS",
+  }), { KAFKA_OPTS: `-Djava.security.auth.login.config=${jaas}` });
+  Object.assign(broker, { ca: certificate, address: internal });
+  await broker.ready();
+  await broker.cli("produce secret-topic", "hidden-value\n");
+  await broker.cli("produce shared", "shared-value\n");
+  await broker.cli("groups reset secret-group --topic secret-topic --to-latest --execute");
+  for (const user of ["reader", "nobody"]) await broker.cli(`users set ${user} --mechanism SCRAM-SHA-512`, `${user}-pw\n`);
+  await broker.cli("acls add --allow reader --operation read --topic shared");
+  await broker.cli("acls add --allow reader --operation describe --cluster");
+  const logIn = async (user, mechanism) => {
+    const { json } = await broker.call("login", { user, password: `${user}-pw`, mechanism });
+    return { "X-Millstream-Session": json.token ?? assert.fail(json.error) };
+  };
+
+  await t.test("without a login nothing is served, even on loopback", async () => {
+    for (const [name, body] of Object.entries({ ...READS, ...CHANGES })) assert.equal(await status(broker.call(name, body)), 401, name);
+    assert.equal(await status(broker.call("login", { user: "admin", password: "wrong", mechanism: "PLAIN" })), 401);
+  });
+
+  await t.test("a user without rights sees and changes nothing, whatever others have seen", async () => {
+    const [admin, nobody] = [await logIn("admin", "PLAIN"), await logIn("nobody")];
+    await eventually(async () => assert.ok((await broker.call("group", READS.group, admin)).json.lags.length > 0));
+    for (const name of ["cluster", "latency", "topics", "groups", "transactions", "doctor"]) {
+      assert.doesNotMatch((await broker.call(name, READS[name], nobody)).text, /secret|shared|offsets|buckets|bytes_in|data-/, name);
+    }
+    for (const name of ["quorum", "topic", "topic-settings", "records", "export", "group", "users", "acls", "preview-reset", ...Object.keys(CHANGES)]) {
+      assert.ok([403, 404].includes(await status(broker.call(name, READS[name] ?? CHANGES[name], nobody))), name);
+    }
+    assert.deepEqual(await topicNames(broker), ["secret-topic", "shared"]);
+  });
+
+  await t.test("Describe on the cluster opens no topic or group", async () => {
+    const reader = await logIn("reader");
+    for (const name of ["cluster", "latency", "topics", "groups"]) assert.doesNotMatch((await broker.call(name, READS[name], reader)).text, /secret-topic/, name);
+    for (const name of ["records", "group"]) assert.equal(await status(broker.call(name, READS[name], reader)), 403, name);
+  });
+
+  await t.test("in the browser", async () => {
+    const tab = await newTab(broker);
+    const enter = async (user, password = `${user}-pw`) => {
+      await tab.page.locator("[name=user]").fill(user);
+      await tab.page.locator("[name=password]").fill(password);
+      await tab.page.keyboard.press("Enter");
+    };
+    await tab.open("topics");
+    await enter("reader", "wrong");
+    await tab.page.getByRole("alert").waitFor();
+    await tab.shoot("login");
+    await enter("reader");
+    await eventually(async () => assert.deepEqual((await tab.rows("Topics")).map((row) => row.Name), ["shared"]));
+    await tab.open("topics/shared");
+    assert.equal((await tab.rows("Records"))[0].Value, "shared-value");
+    await tab.open("security/acls");
+    assert.deepEqual((await tab.rows("ACLs")).map((row) => Object.values(row).join(" ")), [
+      "User:reader Allow Read Topic shared Literal *", "User:reader Allow Describe Cluster kafka-cluster Literal *",
+    ]);
+    await tab.shoot("acls");
+    await tab.page.getByRole("button", { name: "Log out" }).press("Enter");
+    await enter("nobody");
+    await tab.page.getByText("Not allowed").waitFor();
+    for (const hash of ["cluster", "latency", "topics", "groups", "transactions", "security"]) {
+      await tab.open(hash);
+      assert.doesNotMatch(await tab.text(), /secret|shared|reader/, hash);
+      if (hash === "cluster") await tab.shoot("no-rights");
+    }
+    assert.deepEqual(tab.problems, []);
+  });
+});

@@ -1,0 +1,105 @@
+//! Reads what is durable of a voter's journal, independently of the voter's own parser.
+
+use super::nodes::LOG_DIR;
+use crate::disk::SimDisk;
+use millstream::batch::crc32c;
+use millstream::metadata::DIRECTORY;
+use millstream::wire::{
+    Message, QuorumCheckpoint, QuorumJournalFrame, QuorumMember, QuorumMembers, Reader,
+};
+use std::path::{Path, PathBuf};
+
+const HEADER_BYTES: usize = 8;
+const VOTER_ROLE: i8 = 2;
+
+pub fn path() -> PathBuf {
+    Path::new(LOG_DIR).join(DIRECTORY).join("millstream.quorum")
+}
+
+/// All zero where there is no journal.
+#[derive(Clone, Default)]
+pub struct Journal {
+    pub member: u64,
+    pub term: u64,
+    pub vote: u64,
+    pub commit: u64,
+    /// The index of the checkpoint.
+    base: u64,
+    /// From the checkpoint on: the term of each index, and the member ids of the voters after it.
+    entries: Vec<(u64, Vec<u64>)>,
+    /// The frames that were read.
+    bytes: Vec<u8>,
+}
+
+impl Journal {
+    /// Follows the file. Returns the former journal if the file is now another member's.
+    pub fn refresh(&mut self, disk: &SimDisk) -> Option<Journal> {
+        let bytes = disk.durable_from(&path(), 0);
+        let former = (!bytes.starts_with(&self.bytes)).then(|| std::mem::take(self));
+        while let Some(body) = intact_body(&bytes[self.bytes.len()..]) {
+            self.replay(&decode(body));
+            let start = self.bytes.len();
+            self.bytes
+                .extend_from_slice(&bytes[start..start + HEADER_BYTES + body.len()]);
+        }
+        former.filter(|former| former.member != self.member)
+    }
+
+    fn replay(&mut self, frame: &QuorumJournalFrame<'_>) {
+        (self.member, self.term) = (frame.member_id as u64, frame.term as u64);
+        (self.vote, self.commit) = (frame.vote as u64, frame.commit as u64);
+        if !frame.checkpoint.is_empty() {
+            let checkpoint: QuorumCheckpoint<'_> = decode(&frame.checkpoint);
+            self.base = checkpoint.index as u64;
+            self.entries = vec![(checkpoint.term as u64, voters(&checkpoint.members))];
+        }
+        for entry in &frame.entries {
+            self.entries
+                .truncate((entry.index as u64 - self.base) as usize);
+            let voters = if entry.is_membership {
+                voters(&decode::<QuorumMembers<'_>>(&entry.payload).members)
+            } else {
+                let (_, voters) = self.entries.last().expect("entries follow a checkpoint");
+                voters.clone()
+            };
+            self.entries.push((entry.term as u64, voters));
+        }
+    }
+
+    fn entry(&self, index: u64) -> Option<&(u64, Vec<u64>)> {
+        self.entries.get(index.checked_sub(self.base)? as usize)
+    }
+
+    /// Whether it has that entry, or a checkpoint beyond it.
+    pub fn has(&self, index: u64, term: u64) -> bool {
+        index < self.base || self.entry(index).is_some_and(|(own, _)| *own == term)
+    }
+
+    pub fn last_index(&self) -> u64 {
+        self.base + self.entries.len().saturating_sub(1) as u64
+    }
+
+    pub fn commit_term(&self) -> u64 {
+        self.entry(self.commit).map_or(0, |(term, _)| *term)
+    }
+
+    /// The member ids of the voters that a restart would begin with.
+    pub fn voters(&self) -> &[u64] {
+        self.entry(self.commit).map_or(&[], |(_, voters)| voters)
+    }
+}
+
+fn voters(members: &[QuorumMember<'_>]) -> Vec<u64> {
+    let voters = members.iter().filter(|member| member.role == VOTER_ROLE);
+    voters.map(|member| member.member_id as u64).collect()
+}
+
+fn decode<'a, M: Message<'a>>(bytes: &'a [u8]) -> M {
+    M::decode(&mut Reader::new([bytes]), 0).expect("a frame with a valid CRC is well formed")
+}
+
+fn intact_body(bytes: &[u8]) -> Option<&[u8]> {
+    let length = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
+    let body = bytes.get(HEADER_BYTES..HEADER_BYTES + length)?;
+    (length > 0 && bytes[4..HEADER_BYTES] == crc32c(body).to_be_bytes()).then_some(body)
+}
