@@ -21,6 +21,8 @@ enum Kind {
     Failed,
     /// The connection failed: another broker, or the same one later, may answer. Exit code 1.
     Connection,
+    /// The coordinator is missing, moving or loading. Exit code 1.
+    NoCoordinator,
     /// What was asked for is not there. Exit code 1.
     Missing,
     /// A check ran, and its answer is no. Exit code 3.
@@ -73,10 +75,13 @@ impl Failure {
             "UNKNOWN_CODE" => format!("error {}", code.0),
             name => name.to_owned(),
         };
-        let failure = Failure::new(format!(
+        let mut failure = Failure::new(format!(
             "{subject}: {name}: {}",
             words.trim_end_matches('.')
         ));
+        if is_moving(code) {
+            failure.kind = Kind::NoCoordinator;
+        }
         match advice(code) {
             Some(advice) => failure.advise(advice),
             None => failure,
@@ -94,6 +99,11 @@ impl Failure {
         self.kind == Kind::Connection
     }
 
+    /// Whether the broker or coordinator could not be reached.
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(self.kind, Kind::Connection | Kind::NoCoordinator)
+    }
+
     /// Whether what was asked for is not there.
     pub(super) fn is_missing(&self) -> bool {
         self.kind == Kind::Missing
@@ -103,7 +113,7 @@ impl Failure {
     pub(super) fn report(&self) -> ExitCode {
         match self.kind {
             Kind::Unread => ExitCode::SUCCESS,
-            Kind::Failed | Kind::Connection | Kind::Missing => {
+            Kind::Failed | Kind::Connection | Kind::NoCoordinator | Kind::Missing => {
                 eprintln!("millstream: {}", for_terminal(&self.to_string()));
                 ExitCode::FAILURE
             }
@@ -159,6 +169,16 @@ impl From<io::Error> for Failure {
             ..Failure::new(format!("the output cannot be written: {error}"))
         }
     }
+}
+
+/// Whether a code says that the coordinator is missing, moving or loading.
+pub(super) fn is_moving(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NOT_COORDINATOR
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+    )
 }
 
 /// What to do about an error code, where there is something.

@@ -88,7 +88,12 @@ impl Connection {
 
     /// Waits for the response to the last request.
     pub fn receive(&mut self) -> Result<Reply> {
-        let deadline_ns = now_ns() + nanoseconds(self.timeout);
+        self.receive_within(self.timeout)
+    }
+
+    /// Like [`Connection::receive`], with `timeout` in place of the configured one.
+    pub fn receive_within(&mut self, timeout: Duration) -> Result<Reply> {
+        let deadline_ns = now_ns() + nanoseconds(timeout);
         loop {
             if let Some(Response {
                 api,
@@ -102,7 +107,12 @@ impl Connection {
                     frame: frame.to_vec(),
                 });
             }
-            self.read(deadline_ns)?;
+            self.read(deadline_ns).map_err(|mut error| {
+                if let Error::Timeout { limit, .. } = &mut error {
+                    *limit = timeout;
+                }
+                error
+            })?;
         }
     }
 

@@ -5,6 +5,7 @@ use crate::broker::{BINARY, Broker, Directory, Topic, of_groups};
 use crate::command_line::{Ran, run_at};
 use crate::members::{Member, commit, offsets, topic_of, until};
 use crate::records::{batch, batch_at, now_ms};
+use crate::three::Three;
 use millstream::batch::Codec;
 use millstream::wire::{ConsumerProtocolAssignment, ConsumerProtocolTopic};
 use nix::sys::signal::{Signal, kill};
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 /// Runs the command, its words separated by spaces, against the broker that the tests of groups share.
 fn run(arguments: &str) -> Ran {
@@ -633,6 +635,39 @@ fn a_group_that_was_nowhere_begins_where_it_is_told() {
     run(&format!("topics delete-records {name} --before 1")).ok();
     let rest = run(&format!("consume {name} --group {name} --exit")).ok();
     assert_eq!(rest, "b\nc\n");
+}
+
+#[test]
+fn consume_gives_up_after_its_timeout_without_a_coordinator() {
+    let three = Three::start(&["offsets.topic.replication.factor=4"]);
+    three.topic_on("t", &[1]);
+    let start = Instant::now();
+    let error = three.run("consume t --group g --timeout 2", "").failed(1);
+    assert!(error.contains("COORDINATOR_NOT_AVAILABLE"), "{error}");
+    assert!(
+        error.contains("offsets.topic.replication.factor"),
+        "{error}"
+    );
+    // Less than the default of --timeout and than the rebalance timeout.
+    assert!(start.elapsed() < Duration::from_secs(25));
+}
+
+#[test]
+fn a_rebalance_may_take_longer_than_the_timeout_of_consume() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        "offsets.topic.num.partitions=1",
+        "group.initial.rebalance.delay.ms=5000",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let (topic, mut client) = (broker.topic("t", 1), broker.client());
+    client.append(&topic, 0, batch(&["a"]));
+    assert!(crate::members::find(&mut client, "g").is_none());
+    crate::members::all_loaded(&broker);
+    let consume = "consume t --group g --group-protocol classic --timeout 4 --exit";
+    let arguments: Vec<&str> = consume.split(' ').collect();
+    assert_eq!(run_at(&broker, &arguments, b"").ok(), "a\n");
 }
 
 // -- what a Millstream tells beyond the protocol

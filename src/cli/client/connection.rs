@@ -15,9 +15,15 @@ pub(crate) struct Deadline {
 impl Deadline {
     /// That long from here.
     pub(crate) fn after(time: Duration) -> Deadline {
+        let until_us = monotonic_us();
+        Deadline { until_us }.postponed(time)
+    }
+
+    /// The deadline that is `time` later.
+    pub(crate) fn postponed(self, time: Duration) -> Deadline {
         let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         Deadline {
-            until_us: monotonic_us().saturating_add(us),
+            until_us: self.until_us.saturating_add(us),
         }
     }
 

@@ -2,9 +2,10 @@
 //! asked again, for as long as the command may take, while it moves or loads its groups.
 
 use super::{Client, Deadline, NEWEST, Reply, To};
-use crate::failure::{Failure, warn};
+use crate::failure::{Failure, is_moving, warn};
 use millstream::metadata::OFFSETS_TOPIC_NAME;
 use millstream::sorted::SortedMap;
+use millstream::sys::monotonic_us;
 use millstream::types::{LeaderEpoch, NodeId, Offset};
 use millstream::wire::{
     ApiKey, Body, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
@@ -27,6 +28,8 @@ const OFFSETS_BY_NAME: i16 = 9;
 const GROUP: i8 = 0;
 /// The protocol type of groups of consumers.
 const CONSUMER: &str = "consumer";
+const NO_COORDINATOR: &str = "check with `millstream cluster` that __consumer_offsets has leaders, \
+    or that offsets.topic.replication.factor brokers are running to create it";
 
 /// Partitions by topic.
 pub(crate) type Parts = SortedMap<String, Vec<i32>>;
@@ -144,16 +147,6 @@ impl Committer<'_> {
     };
 }
 
-/// Codes that another coordinator, or the same one later, does not answer.
-fn is_moving(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::NOT_COORDINATOR
-            | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-    )
-}
-
 /// There is no such group.
 pub(crate) fn unknown_group(id: &str) -> Failure {
     Failure::new(format!("there is no group '{id}'"))
@@ -163,10 +156,13 @@ pub(crate) fn unknown_group(id: &str) -> Failure {
 impl Client {
     /// The broker that coordinates a group.
     pub(crate) fn coordinator(&mut self, group: &str) -> Result<NodeId, Failure> {
+        self.await_coordinator(group, Deadline::after(self.timeout()))
+    }
+
+    fn await_coordinator(&mut self, group: &str, deadline: Deadline) -> Result<NodeId, Failure> {
         if let Some(node) = self.coordinators.get(group) {
             return Ok(*node);
         }
-        let deadline = Deadline::after(self.timeout());
         loop {
             let code = match self.find_coordinator(group)? {
                 Ok(node) => {
@@ -178,7 +174,11 @@ impl Client {
             let may_wait = deadline.left().is_some_and(|left| left > PAUSE);
             if !(is_moving(code) && may_wait) {
                 let subject = format!("the coordinator of group '{group}'");
-                return Err(Failure::refused(&subject, code, None));
+                let failure = Failure::refused(&subject, code, None);
+                return Err(match code {
+                    ErrorCode::COORDINATOR_NOT_AVAILABLE => failure.advise(NO_COORDINATOR),
+                    _ => failure,
+                });
             }
             sleep(PAUSE);
         }
@@ -215,12 +215,31 @@ impl Client {
         make: impl Fn(i16) -> Q,
         code: impl Fn(&Reply) -> Result<ErrorCode, Failure>,
     ) -> Result<Reply, Failure> {
-        let deadline = Deadline::after(self.timeout());
+        self.ask_coordinator_delayed(group, cap, Duration::ZERO, make, code)
+    }
+
+    /// Like [`Client::ask_coordinator`], for a request whose response the coordinator may hold back for `delay_max`.
+    /// That delay does not count towards the timeout.
+    pub(crate) fn ask_coordinator_delayed<'a, Q: Body<'a>>(
+        &mut self,
+        group: &str,
+        cap: i16,
+        delay_max: Duration,
+        make: impl Fn(i16) -> Q,
+        code: impl Fn(&Reply) -> Result<ErrorCode, Failure>,
+    ) -> Result<Reply, Failure> {
+        let mut deadline = Deadline::after(self.timeout());
+        let response_timeout = self.timeout().saturating_add(delay_max);
         loop {
-            let asked = self.coordinator(group).and_then(|node| {
+            let coordinator = self.await_coordinator(group, deadline);
+            let asked = coordinator.and_then(|node| {
                 let version = self.newest(To::Node(node), &Q::default())?.min(cap);
                 let sent = self.send(To::Node(node), &make(version), cap)?;
-                self.receive(sent)
+                let sent_us = monotonic_us();
+                let reply = self.receive_within(sent, response_timeout);
+                let delay = Duration::from_micros(monotonic_us().saturating_sub(sent_us));
+                deadline = deadline.postponed(delay.min(delay_max));
+                reply
             });
             let may_wait = deadline.left().is_some_and(|left| left > PAUSE);
             match asked {

@@ -178,11 +178,15 @@ impl Client {
 
     /// Waits for the answer. Answers of one broker come in the order of its requests, one at a time.
     pub(super) fn receive(&mut self, sent: Sent) -> Result<Reply, Failure> {
+        self.receive_within(sent, self.timeout())
+    }
+
+    fn receive_within(&mut self, sent: Sent, timeout: Duration) -> Result<Reply, Failure> {
         let connection = self.connections.get_mut(&sent.address);
         let connection = connection.ok_or_else(|| {
             Failure::connection(format!("the connection to {} is gone", sent.address))
         })?;
-        match connection.receive() {
+        match connection.receive_within(timeout) {
             Ok(reply) => Ok(Reply(reply)),
             Err(error) => Err(self.drop_broken(&sent.address, error)),
         }

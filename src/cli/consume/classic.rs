@@ -13,11 +13,14 @@ use millstream::wire::{
     LeaveGroupMember, LeaveGroupRequest, LeaveGroupResponse, SyncGroupAssignment, SyncGroupRequest,
     SyncGroupResponse,
 };
+use std::time::Duration;
 
 /// The group's type.
 const CONSUMER: &str = "consumer";
 /// Between two heartbeats, microseconds: Java's default.
 const INTERVAL_US: u64 = 3_000_000;
+/// How long the coordinator may hold back a JoinGroup or SyncGroup response while it waits for other members.
+const DELAY_MAX: Duration = Duration::from_millis(REBALANCE_MS as u64 + 10_000);
 /// The version of what we write into the protocol's bytes: every consumer reads it.
 const VERSION: i16 = 0;
 
@@ -124,7 +127,8 @@ impl Classic {
             let response: JoinGroupResponse = reply.body()?;
             Ok(response.error_code)
         };
-        let reply = client.ask_coordinator(&self.group, NEWEST, request, code)?;
+        let reply =
+            client.ask_coordinator_delayed(&self.group, NEWEST, DELAY_MAX, request, code)?;
         let joined: JoinGroupResponse = reply.body()?;
         match joined.error_code {
             ErrorCode::NONE => {}
@@ -206,7 +210,8 @@ impl Classic {
             let response: SyncGroupResponse = reply.body()?;
             Ok(response.error_code)
         };
-        let reply = client.ask_coordinator(&self.group, NEWEST, request, code)?;
+        let reply =
+            client.ask_coordinator_delayed(&self.group, NEWEST, DELAY_MAX, request, code)?;
         let synced: SyncGroupResponse = reply.body()?;
         match synced.error_code {
             ErrorCode::NONE => {}

@@ -25,8 +25,6 @@ use std::time::Duration;
 pub(super) const SESSION_MS: i32 = 45_000;
 /// How long a rebalance waits for us, ms.
 pub(super) const REBALANCE_MS: i32 = 60_000;
-/// How long what a rebalance decides may take beyond that.
-const MARGIN: Duration = Duration::from_secs(10);
 /// Between two looks when there is nothing to read.
 const PAUSE: Duration = Duration::from_millis(100);
 /// What a second signal ends the process with: 128 and the number of SIGINT.
@@ -93,7 +91,7 @@ impl Membership {
 struct Reader<'a> {
     consume: &'a Consume,
     group: &'a str,
-    /// For the coordinator: what it is asked may take as long as a rebalance.
+    /// For the coordinator.
     client: Client,
     fetcher: Fetcher,
     membership: Membership,
@@ -105,10 +103,7 @@ impl Consume {
     /// Consumes as a member of a group until it is told to stop.
     pub(super) fn run_as_member(&self, group: &str) -> Result<(), Failure> {
         let stopped = stop_flag()?;
-        let mut patient = self.connect.clone();
-        let rebalance = Duration::from_millis(REBALANCE_MS.unsigned_abs().into());
-        patient.timeout = patient.timeout.max(rebalance + MARGIN);
-        let mut client = Client::new(&patient);
+        let mut client = Client::new(&self.connect);
         let mut reading = Client::new(&self.connect);
         let topic = reading.topic(&self.topic, false)?;
         let topic_id = topic.id;
@@ -126,8 +121,8 @@ impl Consume {
         let read = reader
             .take(tended)
             .and_then(|()| reader.read(&mut printer, &stopped));
-        if read.as_ref().is_err_and(Failure::is_connection) {
-            // Nobody is there who could hear it.
+        if read.as_ref().is_err_and(Failure::is_unreachable) {
+            // A commit and a leave would each wait for another timeout.
             return read;
         }
         // Whatever has happened, what is printed is committed, and the others need not wait for us.
@@ -136,7 +131,10 @@ impl Consume {
             Ok(()) => reader.commit(),
             Err(_) => Ok(()),
         };
-        let left = reader.membership.leave(&mut reader.client);
+        let left = match committed.as_ref().is_err_and(Failure::is_unreachable) {
+            true => Ok(()),
+            false => reader.membership.leave(&mut reader.client),
+        };
         read.and(flushed).and(committed).and(left)
     }
 
