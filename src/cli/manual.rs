@@ -31,7 +31,7 @@ impl Manual {
 
 /// The pages of a command and of those below it.
 fn write(command: &Command, directory: &Path) -> io::Result<()> {
-    for below in command.get_subcommands() {
+    for below in command.get_subcommands().filter(|it| !it.is_hide_set()) {
         write(below, directory)?;
     }
     let page = Man::new(command.clone()).source(SOURCE);

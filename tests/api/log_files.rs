@@ -249,4 +249,5 @@ fn each_command_has_its_manual_page() {
         let text = fs::read_to_string(pages.join(page)).unwrap();
         assert!(text.contains(words), "{page}: {words} is missing");
     }
+    assert!(!pages.join("millstream-bench-temporary-broker.1").exists());
 }
