@@ -9,6 +9,7 @@ use crate::three::{partition, topic_on};
 use millstream::metadata;
 use millstream::wire::*;
 use std::fs;
+use std::net::TcpStream;
 
 /// Combined nodes with the ids 1 to N. Silence is allowed for an hour, so a broker is fenced only because the quorum
 /// sees that its process has ended.
@@ -264,6 +265,19 @@ fn sigterm_hands_the_leadership_over_and_the_last_node_does_not_wait() {
                 .contains("does not let this broker go")
         );
     }
+}
+
+#[test]
+fn sigterm_stops_a_new_node_that_waits_for_the_other_voters() {
+    let mut voters = Voters::new(3);
+    voters.spawn(1);
+    until(
+        || TcpStream::connect(("127.0.0.1", voters.ports[0].1)),
+        Result::is_ok,
+    )
+    .unwrap();
+    voters.take(1).stop();
+    assert!(!voters.directories[0].data().exists());
 }
 
 #[test]

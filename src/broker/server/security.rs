@@ -28,17 +28,7 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
             &Arc::new(config.clone()),
             StoredMetadata::read(config, &Files).image(),
         );
-        // OAuth starts threads, which must inherit blocked signals. The main thread does not block them yet.
-        let loader = thread::Builder::new().spawn(move || {
-            sys::signals::block().map_err(|error| format!("signals: {error}"))?;
-            current.load_security()
-        });
-        let loader =
-            loader.map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-        loader
-            .join()
-            .expect("a panic ends the process")
-            .map_err(StartError)?;
+        current.load_security().map_err(StartError)?;
     }
     for (spec, tls) in tls_listeners(config) {
         tls.set_key_updates(KeyUpdates {

@@ -6,7 +6,7 @@ use super::discover::find_cluster;
 use super::event_loop::{self, Channels};
 use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::progress::Progress;
-use super::signals::{Demand, Signals};
+use super::signals::StopHandler;
 use super::threads::Threads;
 use super::watch;
 use super::worker::Event;
@@ -32,10 +32,11 @@ use std::time::Duration;
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
 pub fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
+    let stop = StopHandler::install().map_err(|error| StartError(format!("signals: {error}")))?;
     super::preflight::check(&config)?;
     super::security::load(&config)?;
     let seat = find_cluster(&config)?;
-    sys::signals::block().map_err(|error| StartError(format!("signals: {error}")))?;
+    stop.defer();
     raise_descriptors();
     let listeners = open_listeners(&config)?;
     let bound = listeners
@@ -70,7 +71,7 @@ pub fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), Sta
         }
     })?;
     let threads = Threads::start(&config, node.recovery_threads)?;
-    run(&config, node, &threads, bound, attach)
+    run(&config, node, &threads, bound, &stop, attach)
 }
 
 /// What a shard's thread needs to start.
@@ -87,6 +88,7 @@ fn run(
     node: Prepared,
     placement: &Threads,
     bound: Vec<SocketAddr>,
+    stop: &StopHandler,
     attach: &dyn Fn(Node),
 ) -> Result<(), StartError> {
     let Prepared {
@@ -138,7 +140,11 @@ fn run(
         // The shards that are up wait for `go` and end when it is dropped without a word.
         let wakers = collect_wakers(shards, &readiness);
         let started = wakers.and_then(|wakers| {
-            listen_for_signals(senders[0].clone(), wakers[0].clone())?;
+            let (sender, waker) = (senders[0].clone(), wakers[0].clone());
+            stop.deliver_to(move || {
+                let _ = sender.send((ShardId(0), Event::Stop));
+                waker.wake();
+            });
             let (senders, to_wake) = (senders.clone(), wakers.clone());
             super::security::start_reloading(config, move || {
                 watch::ask_one(&senders, &to_wake, ShardId(0), Event::Image)
@@ -233,24 +239,6 @@ fn kernel_config(config: &BrokerConfig, crowded: bool) -> KernelConfig {
         receive_buffer_bytes: chosen_buffer_bytes(config.socket_receive_buffer_bytes),
         ..KernelConfig::default()
     }
-}
-
-/// Has signals stop the broker, as [`super::signals`] says.
-fn listen_for_signals(sender: Sender<(ShardId, Event)>, waker: Waker) -> Result<(), StartError> {
-    let mut signals = Signals::default();
-    let stop = move |signal: &'static str| match signals.take(sys::monotonic_us()) {
-        Demand::Stop => {
-            tracing::info!("{signal}: stopping");
-            let _ = sender.send((ShardId(0), Event::Stop));
-            waker.wake();
-        }
-        Demand::Nothing => tracing::info!("{signal} again, together with the first: stopping"),
-        Demand::EndAtOnce => {
-            tracing::warn!("{signal} again: ending without a clean stop");
-            std::process::exit(1);
-        }
-    };
-    sys::signals::on_stop(stop).map_err(|error| StartError(format!("signals: {error}")))
 }
 
 /// Says so where sending records costs more than it has to.
