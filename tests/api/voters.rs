@@ -111,6 +111,13 @@ impl Voters {
         self.node(id).client()
     }
 
+    /// Waits until the node's controller port is open.
+    fn controller_client(&self, id: usize) -> Client {
+        let port = self.ports[id - 1].1;
+        until(|| TcpStream::connect(("127.0.0.1", port)), Result::is_ok).unwrap();
+        Client::connect(port)
+    }
+
     fn erase(&mut self, id: usize) {
         self.take(id).kill();
         fs::remove_dir_all(self.directories[id - 1].data()).unwrap();
@@ -271,13 +278,18 @@ fn sigterm_hands_the_leadership_over_and_the_last_node_does_not_wait() {
 fn sigterm_stops_a_new_node_that_waits_for_the_other_voters() {
     let mut voters = Voters::new(3);
     voters.spawn(1);
-    until(
-        || TcpStream::connect(("127.0.0.1", voters.ports[0].1)),
-        Result::is_ok,
-    )
-    .unwrap();
+    voters.controller_client(1);
     voters.take(1).stop();
     assert!(!voters.directories[0].data().exists());
+}
+
+#[test]
+fn new_node_that_waits_for_the_other_voters_sends_kafka_clients_nothing() {
+    let mut voters = Voters::new(3);
+    voters.spawn(1);
+    let mut client = voters.controller_client(1);
+    client.send(0, &ApiVersionsRequest::default());
+    client.expect_end();
 }
 
 #[test]

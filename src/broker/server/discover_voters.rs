@@ -2,7 +2,7 @@
 //! it is unformatted, which cluster they are.
 //!
 //! Unformatted voters have to agree on a cluster id before any of them can serve. While one waits, it greets every
-//! connection to its controller port with its node id. When all configured controllers greet, the one with the lowest
+//! probe of its controller port with its node id. When all configured controllers greet, the one with the lowest
 //! id draws the cluster id and starts, and the others learn it from that one.
 
 use super::boot::StartError;
@@ -20,6 +20,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+/// Asks for the greeting. No Kafka request or TLS record begins with it, and a serving controller waits for more.
+const PROBE: [u8; 1] = *b"?";
+/// How long a silent connection may delay the greetings of others.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Followed by the node id in four bytes.
 const GREETING: &[u8] = b"millstream: waiting for the other voters\n";
 /// How long one controller may take to connect, to greet or to name its APIs.
@@ -116,12 +120,21 @@ fn greet(socket: &TcpListener, node: NodeId, is_done: &AtomicBool) {
     while !is_done.load(Ordering::Relaxed) {
         match socket.accept() {
             // A peer that is gone asks again.
-            Ok((mut stream, _)) => {
-                drop(stream.write_all(&[GREETING, &node.0.to_be_bytes()].concat()))
-            }
+            Ok((stream, _)) => drop(answer_probe(stream, node)),
             Err(_) => thread::sleep(PAUSE),
         }
     }
+}
+
+/// Any other connection is closed without a byte: a Kafka client would take the greeting for the size of a response.
+fn answer_probe(mut stream: TcpStream, node: NodeId) -> io::Result<()> {
+    stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
+    let mut first = [0; PROBE.len()];
+    stream.read_exact(&mut first)?;
+    if first == PROBE {
+        stream.write_all(&[GREETING, &node.0.to_be_bytes()].concat())?;
+    }
+    Ok(())
 }
 
 /// The id of the node that waits at an address; `None` if something there is silent, as a serving controller is.
@@ -132,6 +145,7 @@ fn read_greeting(server: &Address) -> io::Result<Option<NodeId>> {
     }
     let mut stream = stream?;
     stream.set_read_timeout(Some(ATTEMPT))?;
+    stream.write_all(&PROBE)?;
     let mut bytes = [0; GREETING.len() + 4];
     match stream.read_exact(&mut bytes) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
