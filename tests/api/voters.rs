@@ -9,7 +9,9 @@ use crate::three::{partition, topic_on};
 use millstream::metadata;
 use millstream::wire::*;
 use std::fs;
+use std::io::Write;
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 /// Combined nodes with the ids 1 to N. Silence is allowed for an hour, so a broker is fenced only because the quorum
 /// sees that its process has ended.
@@ -272,6 +274,27 @@ fn sigterm_hands_the_leadership_over_and_the_last_node_does_not_wait() {
                 .contains("does not let this broker go")
         );
     }
+}
+
+#[test]
+fn request_that_waits_for_a_controller_does_not_hold_up_the_shutdown() {
+    let mut voters = Voters::three();
+    let leader = voters.leader(1);
+    let [follower, last] = others(leader);
+    voters.take(follower).kill();
+    voters.take(leader).kill();
+    // The response to the first request shows that the second has arrived.
+    let first = encode_request(0, 1, Some("tests"), &ApiVersionsRequest::default()).unwrap();
+    let second = encode_request(2, 2, Some("tests"), &DescribeQuorumRequest::default()).unwrap();
+    let mut client = voters.client(last);
+    let both = [&first.bytes[..], &second.bytes[..]].concat();
+    client.stream.write_all(&both).unwrap();
+    client.frame().unwrap();
+    let began = Instant::now();
+    voters.take(last).stop();
+    // Connections that are not drained are closed after 10 s.
+    assert!(began.elapsed() < Duration::from_secs(9));
+    client.expect_end();
 }
 
 #[test]

@@ -123,6 +123,13 @@ impl Controllers {
         }
     }
 
+    /// Limits how long clients' requests still wait for a controller.
+    pub(super) fn begin_drain(&mut self, now: Now) {
+        self.decisions.begin_drain(now);
+        let due = self.due_us.into_iter().chain(self.decisions.poll_timeout());
+        self.due_us = due.min();
+    }
+
     /// A leader here wants another in-sync set.
     pub(super) fn propose(&mut self, proposal: Proposal) {
         self.in_sync.add(proposal);

@@ -31,6 +31,9 @@ const PATIENCE_US: u64 = 30_000_000;
 const TOPICS_PATIENCE_US: u64 = 500_000;
 /// How long a topic that was made may take to be known here.
 const KNOWN_US: u64 = 5_000_000;
+/// How long anything still waits once the broker drains its connections: enough to find the successor of a controller
+/// that has handed over.
+const DRAIN_PATIENCE_US: u64 = 500_000;
 
 /// What is asked of the controller.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ pub(super) struct Decisions {
     is_asked_for_ids: bool,
     /// Topics that were made and that no image has yet.
     made: Vec<(u64, ReturnTo, AdminAnswer)>,
+    /// Nothing waits beyond this time, in microseconds.
+    drain_until_us: Option<u64>,
 }
 
 impl Decisions {
@@ -140,18 +145,28 @@ impl Decisions {
         }
     }
 
+    /// The broker drains its connections, which a missing controller must not hold up: clients retry elsewhere.
+    pub(super) fn begin_drain(&mut self, now: Now) {
+        self.drain_until_us = Some(now.monotonic_us + DRAIN_PATIENCE_US);
+    }
+
+    fn deadline_us(&self, until_us: u64) -> u64 {
+        until_us.min(self.drain_until_us.unwrap_or(u64::MAX))
+    }
+
     /// When something has waited too long, microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let made = self.made.iter().map(|(until_us, ..)| *until_us);
         let waiting = self.waiting.iter().map(|(until_us, _)| *until_us);
-        made.chain(waiting).chain(self.again_us).min()
+        let deadlines = made.chain(waiting).map(|us| self.deadline_us(us));
+        deadlines.chain(self.again_us).min()
     }
 
     /// Gives up what has waited too long, and answers what the image here shows now.
     pub(super) fn settle(&mut self, now: Now, image: &Image, out: &mut Outbox) {
         self.again_us.take_if(|us| *us <= now.monotonic_us);
         for (until_us, wish) in std::mem::take(&mut self.waiting) {
-            match until_us <= now.monotonic_us {
+            match self.deadline_us(until_us) <= now.monotonic_us {
                 true => self.refuse(wish, out),
                 false => self.waiting.push_back((until_us, wish)),
             }
@@ -165,7 +180,7 @@ impl Decisions {
         };
         let made = std::mem::take(&mut self.made);
         for (until_us, from, answer) in made {
-            match until_us <= now.monotonic_us || is_known(&answer) {
+            match self.deadline_us(until_us) <= now.monotonic_us || is_known(&answer) {
                 true => out.answer(from, Answer::Admin(answer)),
                 false => self.made.push((until_us, from, answer)),
             }

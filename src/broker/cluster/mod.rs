@@ -45,7 +45,7 @@ use crate::metadata::{Identity, Image};
 use crate::net::Budget;
 use crate::shard::{AdminAnswer, Answer, Ask, Mail, ReplicaNews, Shard};
 use crate::store::TaskOutcome;
-use crate::types::{Desk, LeaderEpoch, NodeId, Offset, PartitionId, ReturnTo, ShardId, Uuid};
+use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
 use installer::Installer;
 use leader_requests::LeaderRequests;
@@ -273,6 +273,13 @@ impl Cluster {
             controllers.leave(context.now);
         }
         self.go_on(shard, context);
+    }
+
+    /// The shard drains its connections.
+    pub(crate) fn begin_drain(&mut self, now: Now) {
+        if let Some(controllers) = &mut self.controllers {
+            controllers.begin_drain(now);
+        }
     }
 
     /// The logs are to be closed, so no further image may open any. Says whether the last one is in force.

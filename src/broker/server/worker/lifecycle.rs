@@ -131,6 +131,7 @@ impl Worker {
         self.draining = Some(now.monotonic_us + DRAIN_US_MAX);
         self.shard.acceptor_mut().close(out);
         self.shard.close_voter(now, out);
+        self.cluster.begin_drain(now);
         // Long polls are answered with what there is.
         for ticket in numbers(&self.pending) {
             self.resume(now, ticket, api::Event::Timeout, out);
