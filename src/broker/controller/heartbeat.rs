@@ -9,6 +9,7 @@
 //! A broker that leaves may stop when it leads nothing and the others have heard that it does not.
 
 use super::{Answer, Cluster, Draft, Rules, Sessions, refused};
+use crate::limits;
 use crate::metadata::{
     Broker, BrokerEvent, Decision, Election, Image, PartitionChange, registration_change, versions,
 };
@@ -40,7 +41,10 @@ impl Cluster<'_> {
         }
         let broker = self.image.broker(id).expect("its epoch is known");
         let offset = request.current_metadata_offset;
-        let session = sessions.hear(id, broker.epoch, offset, now);
+        if !sessions.has(id, broker.epoch) {
+            sessions.begin(id, broker.epoch, self.registration_bound(broker, end), now);
+        }
+        let session = sessions.hear(id, offset, now);
         let is_caught_up = offset >= session.registered_at;
         let leaves_at = session.leaves_at;
         let before = match broker {
@@ -94,7 +98,7 @@ impl Cluster<'_> {
             sessions.end(id);
         } else if next == Standing::Leaving && leaves_at.is_none() {
             let last = end.0 + draft.records.len() as i64 - 1;
-            sessions.hear(id, broker.epoch, offset, now).leaves_at = Some(last);
+            sessions.hear(id, offset, now).leaves_at = Some(last);
         }
         let is_fenced = draft.image.broker(id).is_none_or(|it| it.fenced);
         draft.decide(Ok(BrokerHeartbeatResponse {
@@ -103,6 +107,16 @@ impl Cluster<'_> {
             should_shut_down: next == Standing::Gone,
             ..Default::default()
         }))
+    }
+
+    /// An offset that a broker cannot report before it has applied its registration, whose own offset ends with the
+    /// session. The record follows the broker's epoch after at most one record per replica, and batches are applied whole.
+    fn registration_bound(&self, broker: &Broker, end: Offset) -> i64 {
+        let replicas = self.image.broker_load(broker.id).replicas as usize;
+        if replicas < limits::METADATA_BATCH_RECORDS_MAX {
+            return broker.epoch;
+        }
+        broker.epoch.saturating_add(replicas as i64).min(end.0 - 1)
     }
 
     /// Fences the brokers whose sessions have ended; [`Sessions::poll_timeout`] says when there are any. The

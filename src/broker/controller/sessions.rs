@@ -125,11 +125,13 @@ impl Sessions {
         self.brokers.insert(id, session);
     }
 
-    /// A broker has sent a heartbeat.
-    pub(super) fn hear(&mut self, id: NodeId, epoch: i64, offset: i64, now: Now) -> &mut Session {
-        if self.brokers.get(&id).is_none_or(|it| it.epoch != epoch) {
-            self.begin(id, epoch, epoch, now);
-        }
+    /// Whether that registration has a session.
+    pub(super) fn has(&self, id: NodeId, epoch: i64) -> bool {
+        self.brokers.get(&id).is_some_and(|it| it.epoch == epoch)
+    }
+
+    /// A broker that has a session has sent a heartbeat.
+    pub(super) fn hear(&mut self, id: NodeId, offset: i64, now: Now) -> &mut Session {
         let session = self.brokers.get_mut(&id).expect("it has begun");
         session.heard_us = now.monotonic_us;
         session.is_over = false;

@@ -112,6 +112,27 @@ fn a_new_controller_gives_everybody_time_to_be_heard() {
 }
 
 #[test]
+fn new_controller_does_not_unfence_a_broker_that_has_only_the_first_batch_of_its_registration() {
+    let batch = crate::limits::METADATA_BATCH_RECORDS_MAX;
+    let mut world = World::of(2);
+    let replicas: &[i32] = &[1, 2];
+    for name in ["u", "v"] {
+        world.create(name, &vec![replicas; batch / 2]);
+    }
+    let former = world.epoch(1);
+    world.sessions.process_ended(NodeId(1), former);
+    let epoch = world.register(&registration(1, 1)).expect("registered");
+    let first_batch_end = epoch + batch as i64;
+    assert!(world.end.0 > first_batch_end);
+
+    world.sessions = Sessions::new(SESSION_MS, &world.image, NodeId(0), world.now);
+    let behind = world.beat(1, |it| it.current_metadata_offset = first_batch_end - 1);
+    let behind = behind.expect("heard");
+    assert!(!behind.is_caught_up && behind.is_fenced);
+    assert!(!world.beat(1, |_| {}).expect("heard").is_fenced);
+}
+
+#[test]
 fn a_controller_that_stood_still_takes_nobody_for_silent() {
     let mut world = World::of(2);
     let run_until = |world: &mut World, until_us: u64| {
