@@ -1,5 +1,6 @@
 //! A metadata quorum of real Millstream nodes: founding, failover, lost disks, growth and recovery.
 
+use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::client::Client;
 use crate::members::until;
@@ -9,8 +10,9 @@ use crate::three::{partition, topic_on};
 use millstream::metadata;
 use millstream::wire::*;
 use std::fs;
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// Combined nodes with the ids 1 to N. Silence is allowed for an hour, so a broker is fenced only because the quorum
@@ -221,6 +223,36 @@ fn others(id: usize) -> [usize; 2] {
     [id % 3 + 1, (id + 1) % 3 + 1]
 }
 
+/// Returns a port that passes its connections on to that one, at 2 MB/s at most.
+fn slow_link_to(port: u16) -> u16 {
+    fn pass_on(mut from: &TcpStream, mut to: &TcpStream) {
+        let mut bytes = [0; 16 * 1024];
+        while let Ok(count @ 1..) = from.read(&mut bytes)
+            && to.write_all(&bytes[..count]).is_ok()
+        {
+            thread::sleep(Duration::from_micros(count as u64 / 2));
+        }
+        let _ = from.shutdown(Shutdown::Both);
+        let _ = to.shutdown(Shutdown::Both);
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let own = listener.local_addr().unwrap().port();
+    thread::spawn(move || {
+        for near in listener.incoming().map_while(Result::ok) {
+            let Ok(far) = TcpStream::connect(("127.0.0.1", port)) else {
+                continue;
+            };
+            thread::spawn(move || {
+                thread::scope(|scope| {
+                    scope.spawn(|| pass_on(&near, &far));
+                    pass_on(&far, &near);
+                });
+            });
+        }
+    });
+    own
+}
+
 #[test]
 fn quorum_survives_the_kill_of_each_leader() {
     let mut voters = Voters::three();
@@ -330,6 +362,41 @@ fn erased_voter_is_refilled_and_votes_again() {
         voters.wait_for_voters(&[1, 2, 3]);
         voters.expect_records(id, &topic, 3, &["kept"]);
     }
+}
+
+#[test]
+fn erased_voter_is_refilled_by_a_snapshot_that_takes_longer_than_a_request_may() {
+    let mut voters = Voters::new(3);
+    let ports = [
+        voters.ports[0].1,
+        voters.ports[1].1,
+        slow_link_to(voters.ports[2].1),
+    ];
+    let [first, second, third] = ports.map(|port| format!("127.0.0.1:{port}"));
+    voters.quorum = format!("controller.quorum.voters=1@{first},2@{second},3@{third}");
+    voters.start(&[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.erase(3);
+    assert_ne!(voters.leader(1), 3);
+    // 7.5 MB, which take almost twice controller.quorum.request.timeout.ms.
+    let (mut client, padding) = (voters.client(1), "x".repeat(10_000));
+    for round in 0..15 {
+        let entries = (0..50).map(|index| AlterQuotaEntry {
+            entity: vec![QuotaEntityPart {
+                entity_type: "client-id".into(),
+                entity_name: Some(format!("{round}-{index}-{padding}").into()),
+            }],
+            ops: vec![set("producer_byte_rate", 1e6)],
+        });
+        let request = AlterClientQuotasRequest {
+            entries: entries.collect(),
+            validate_only: false,
+        };
+        let response: AlterClientQuotasResponse<'_> = client.call(1, &request);
+        assert_eq!(response.entries[0].error_code, ErrorCode::NONE);
+    }
+    voters.start(&[3]);
+    voters.wait_for_voters(&[1, 2, 3]);
 }
 
 #[test]

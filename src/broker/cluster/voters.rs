@@ -14,13 +14,18 @@ use crate::wire::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, QuorumRequest, QuorumResponse,
     decode_response,
 };
+use bytes::Bytes;
+use std::collections::VecDeque;
 
 /// How often an idle connection carries a status, in microseconds; more often on a node that belongs to no quorum yet.
 const STATUS_US: u64 = 250_000;
 const JOINING_STATUS_US: u64 = 50_000;
 /// The size of a bundle's parts, which is far below any usable `socket.request.max.bytes`.
 const PART_BYTES: usize = 256 * 1024;
-/// With this many requests in flight, a connection takes no further bundle.
+/// A full part waits while this many requests are in flight. A request's timeout includes those before it, so a whole
+/// snapshot would otherwise have to arrive within one.
+const PARTS_IN_FLIGHT_MAX: usize = 4;
+/// With this many requests in flight or unsent, a connection takes no further bundle.
 const IN_FLIGHT_MAX: usize = 256;
 /// How long a connection outlives the last mention of its address, in microseconds.
 const LINGER_US: u64 = 10_000_000;
@@ -36,6 +41,39 @@ struct Contact {
     wanted_us: u64,
     /// The last complaint about it, which is logged once.
     complaint: Option<String>,
+    unsent: VecDeque<Part>,
+}
+
+/// A part of a bundle, with the status of the member that the bundle is from.
+struct Part {
+    status: Bytes,
+    bundle_id: i64,
+    bundle_size: usize,
+    position: usize,
+    bytes: Bytes,
+}
+
+impl Contact {
+    fn send_parts(&mut self, cluster_id: &str, peers: &mut Peers, context: &mut PeerContext<'_>) {
+        while peers.is_connected(self.peer) {
+            let has_room = peers.in_flight(self.peer) < PARTS_IN_FLIGHT_MAX;
+            let next = self
+                .unsent
+                .pop_front_if(|part| has_room || part.bytes.len() < PART_BYTES);
+            let Some(part) = next else {
+                return;
+            };
+            let request = QuorumRequest {
+                cluster_id: cluster_id.into(),
+                status: part.status[..].into(),
+                bundle_id: part.bundle_id,
+                bundle_size: part.bundle_size as i32,
+                position: part.position as i32,
+                part: part.bytes[..].into(),
+            };
+            peers.ask(self.peer, 0, &request, Question::VoterStatus, context);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -84,6 +122,7 @@ impl Voters {
             return;
         };
         contact.is_ready = false;
+        contact.unsent.clear();
         contact.member = contact.member.map(|(member, _)| (member, false));
         voter.on_unreachable(
             context.now,
@@ -172,6 +211,9 @@ impl Voters {
             self.due_us = Some(now_us + interval_us);
             self.update_contacts(voter, timeout_ms, peers, context);
         }
+        for contact in &mut self.contacts {
+            contact.send_parts(cluster_id, peers, context);
+        }
         let is_due = |contact: &Contact, peers: &Peers| {
             contact.is_ready
                 && peers.is_connected(contact.peer)
@@ -181,7 +223,7 @@ impl Voters {
         if !voter.has_messages() && !self.contacts.iter().any(|contact| is_due(contact, peers)) {
             return;
         }
-        let status = voter.status().map(|status| status.encode());
+        let status = voter.status().map(|status| Bytes::from(status.encode()));
         let request = QuorumRequest {
             cluster_id: cluster_id.into(),
             status: status.as_deref().unwrap_or_default().into(),
@@ -195,25 +237,24 @@ impl Voters {
             let route = routes.find(|contact| {
                 status.is_some()
                     && peers.is_connected(contact.peer)
-                    && peers.in_flight(contact.peer) < IN_FLIGHT_MAX
+                    && peers.in_flight(contact.peer) + contact.unsent.len() < IN_FLIGHT_MAX
             });
             voter.on_sent(&bundle, route.is_some());
             let Some(contact) = route else {
                 continue;
             };
             (contact.sent_us, self.bundles) = (now_us, self.bundles + 1);
-            for (index, part) in bundle.bytes.chunks(PART_BYTES).enumerate() {
-                let request = QuorumRequest {
+            let bytes = Bytes::from(bundle.bytes);
+            for position in (0..bytes.len()).step_by(PART_BYTES) {
+                contact.unsent.push_back(Part {
+                    status: status.clone().unwrap_or_default(),
                     bundle_id: self.bundles,
-                    bundle_size: bundle.bytes.len() as i32,
-                    position: (index * PART_BYTES) as i32,
-                    part: part.into(),
-                    ..request.clone()
-                };
-                if peers.is_connected(contact.peer) {
-                    peers.ask(contact.peer, 0, &request, Question::VoterStatus, context);
-                }
+                    bundle_size: bytes.len(),
+                    position,
+                    bytes: bytes.slice(position..bytes.len().min(position + PART_BYTES)),
+                });
             }
+            contact.send_parts(cluster_id, peers, context);
         }
         for contact in self.contacts.iter_mut().filter(|_| status.is_some()) {
             if is_due(contact, peers) {
@@ -246,6 +287,7 @@ impl Voters {
                     sent_us: 0,
                     wanted_us: now_us,
                     complaint: None,
+                    unsent: VecDeque::new(),
                 }),
             }
         }
