@@ -575,3 +575,27 @@ fn lost_majority_is_recovered_from_the_surviving_voter() {
     voters.wait_for_voters(&[1, 2, 3]);
     voters.expect_records(2, &topic, 3, &["kept"]);
 }
+
+#[test]
+fn duplicate_node_id_founds_no_quorum() {
+    for is_formatted in [false, true] {
+        let mut voters = Voters::new(3);
+        voters.quorum = voters.bootstrap_servers(&[1, 2, 3]);
+        for (index, node) in [(1, 1), (2, 2), (3, 2)] {
+            if is_formatted {
+                let data = voters.directories[index - 1].data();
+                let meta =
+                    format!("version=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\nnode.id={node}\n");
+                fs::create_dir_all(&data).unwrap();
+                fs::write(data.join("meta.properties"), meta).unwrap();
+            }
+            voters.settings = vec![format!("node.id={node}")];
+            voters.spawn(index);
+        }
+        let logs = || [1, 2, 3].map(|index| voters.node(index).said()).concat();
+        let logs = until(logs, |logs| {
+            logs.contains("two of the configured controllers have node.id=2")
+        });
+        assert!(!logs.contains("founding the metadata quorum"), "{logs}");
+    }
+}

@@ -74,6 +74,9 @@ pub(super) fn plan(
             "waiting for the controller at {address}: all controllers have to run once to found the quorum"
         ));
     }
+    if let Some(node) = duplicate_node(own, peers) {
+        return Err(duplicate_id(node));
+    }
     let nodes = expected_voters(own, found, config, peers)?;
     if !nodes.contains(&own.member.node) {
         return Err(
@@ -131,6 +134,25 @@ pub(super) fn plan(
         .collect();
     members.sort_by_key(|member| member.node);
     Ok((members, epoch))
+}
+
+/// The message for a node id that two controllers have.
+pub fn duplicate_id(node: NodeId) -> String {
+    format!("two of the configured controllers have node.id={node}: give each an id of its own")
+}
+
+/// A node id that different members report at the configured addresses.
+fn duplicate_node(own: &Status, peers: &Peers) -> Option<NodeId> {
+    let mut members = vec![(own.member.node, own.member.id)];
+    for (_, probe) in &peers.servers {
+        if let Probe::Answered(id) = probe {
+            members.extend(peers.get(*id).map(|peer| (peer.status.member.node, *id)));
+        }
+    }
+    members.sort();
+    members.dedup();
+    let pair = members.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
+    Some(pair[0].0)
 }
 
 fn expected_voters(

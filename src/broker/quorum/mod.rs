@@ -29,7 +29,7 @@ mod writer;
 
 pub use admission::{ReplicaView, VoterChange};
 pub use codec::Reassembly;
-pub use founding::{Format, FoundLog};
+pub use founding::{Format, FoundLog, duplicate_id};
 pub use journal::{JOURNAL_NAME, Journal};
 pub use members::{Member, MemberId};
 pub use peers::Status;

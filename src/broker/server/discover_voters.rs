@@ -11,6 +11,7 @@ use super::{discover, serve};
 use crate::cluster::check_voter_apis;
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec, VoterConfig};
 use crate::limits;
+use crate::quorum::duplicate_id;
 use crate::sys;
 use crate::types::{NodeId, Uuid};
 use crate::wire::{ApiVersionsRequest, ApiVersionsResponse, decode_response, encode_request};
@@ -24,7 +25,7 @@ use std::time::Duration;
 const PROBE: [u8; 1] = *b"?";
 /// How long a silent connection may delay the greetings of others.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Followed by the node id in four bytes.
+/// Followed by the node id in four bytes, and by eight random ones that identify the process.
 const GREETING: &[u8] = b"millstream: waiting for the other voters\n";
 /// How long one controller may take to connect, to greet or to name its APIs.
 const ATTEMPT: Duration = Duration::from_millis(300);
@@ -32,6 +33,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// When waiting is first logged, and how often after that, in microseconds.
 const WARN_AFTER_US: u64 = 3_000_000;
 const WARN_AGAIN_US: u64 = 60_000_000;
+
+/// A process that waits for the other voters. Several configured addresses may lead to one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Waiter {
+    node: NodeId,
+    nonce: [u8; 8],
+}
 
 pub(super) fn find_cluster_id(
     config: &BrokerConfig,
@@ -50,23 +58,27 @@ pub(super) fn find_cluster_id(
     }
     let socket = bind(config, voter)?;
     let is_done = AtomicBool::new(false);
+    let own = Waiter {
+        node: config.node_id,
+        nonce: sys::random_bytes(),
+    };
     thread::scope(|scope| {
         thread::Builder::new()
-            .spawn_scoped(scope, || greet(&socket, config.node_id, &is_done))
+            .spawn_scoped(scope, || greet(&socket, own, &is_done))
             .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-        let cluster_id = agree(config.node_id, &voter.servers, listener);
+        let cluster_id = agree(own, &voter.servers, listener);
         is_done.store(true, Ordering::Relaxed);
         cluster_id
     })
 }
 
-fn agree(node: NodeId, servers: &[Address], listener: &ListenerSpec) -> Result<String, StartError> {
+fn agree(own: Waiter, servers: &[Address], listener: &ListenerSpec) -> Result<String, StartError> {
     let (mut warn_us, mut pause) = (sys::monotonic_us() + WARN_AFTER_US, PAUSE);
     loop {
         let (mut waiting, mut failures) = (Vec::new(), Vec::new());
         for server in servers {
             match read_greeting(server) {
-                Ok(Some(id)) => waiting.push(id),
+                Ok(Some(waiter)) => waiting.push(waiter),
                 Ok(None) => {
                     check_apis(server, listener)?;
                     match discover::ask(server, listener) {
@@ -77,18 +89,35 @@ fn agree(node: NodeId, servers: &[Address], listener: &ListenerSpec) -> Result<S
                 Err(error) => failures.push(format!("{server}: {error}")),
             }
         }
-        if failures.is_empty() && waiting.iter().min() == Some(&node) {
-            if waiting.iter().filter(|id| **id == node).count() > 1 {
-                return Err(StartError(format!(
-                    "two of the configured controllers have node.id={node}: give each an id of its own"
-                )));
+        if waiting
+            .iter()
+            .any(|other| other.node == own.node && *other != own)
+        {
+            return Err(StartError(duplicate_id(own.node)));
+        }
+        waiting.sort();
+        waiting.dedup();
+        let duplicates = waiting
+            .windows(2)
+            .filter(|pair| pair[0].node == pair[1].node);
+        failures.extend(duplicates.map(|pair| duplicate_id(pair[0].node)));
+        if failures.is_empty() {
+            match waiting.first() {
+                Some(first) if *first == own => {
+                    return Ok(Uuid::from_random(sys::random_bytes()).to_string());
+                }
+                Some(first) => failures.push(format!(
+                    "node {} has yet to choose the cluster id",
+                    first.node
+                )),
+                None => {}
             }
-            return Ok(Uuid::from_random(sys::random_bytes()).to_string());
         }
         if sys::monotonic_us() >= warn_us {
             warn_us = sys::monotonic_us() + WARN_AGAIN_US;
             tracing::warn!(
-                "waiting for the other controllers, because this node's directories are new: {}",
+                "waiting for the other controllers, because this node's directories are new: {}. Start them all, and check the \
+                 quorum's addresses against their controller listeners",
                 failures.join("; ")
             );
         }
@@ -116,29 +145,29 @@ fn bind(config: &BrokerConfig, voter: &VoterConfig) -> Result<TcpListener, Start
         .map_err(|error| serve::listen_error(address, &error))
 }
 
-fn greet(socket: &TcpListener, node: NodeId, is_done: &AtomicBool) {
+fn greet(socket: &TcpListener, own: Waiter, is_done: &AtomicBool) {
     while !is_done.load(Ordering::Relaxed) {
         match socket.accept() {
             // A peer that is gone asks again.
-            Ok((stream, _)) => drop(answer_probe(stream, node)),
+            Ok((stream, _)) => drop(answer_probe(stream, own)),
             Err(_) => thread::sleep(PAUSE),
         }
     }
 }
 
 /// Any other connection is closed without a byte: a Kafka client would take the greeting for the size of a response.
-fn answer_probe(mut stream: TcpStream, node: NodeId) -> io::Result<()> {
+fn answer_probe(mut stream: TcpStream, own: Waiter) -> io::Result<()> {
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
     let mut first = [0; PROBE.len()];
     stream.read_exact(&mut first)?;
     if first == PROBE {
-        stream.write_all(&[GREETING, &node.0.to_be_bytes()].concat())?;
+        stream.write_all(&[GREETING, &own.node.0.to_be_bytes(), &own.nonce].concat())?;
     }
     Ok(())
 }
 
-/// The id of the node that waits at an address; `None` if something there is silent, as a serving controller is.
-fn read_greeting(server: &Address) -> io::Result<Option<NodeId>> {
+/// The process that waits at an address; `None` if something there is silent, as a serving controller is.
+fn read_greeting(server: &Address) -> io::Result<Option<Waiter>> {
     let mut stream = Err(io::Error::other("the name has no address"));
     for address in (server.host.as_str(), server.port).to_socket_addrs()? {
         stream = stream.or_else(|_| TcpStream::connect_timeout(&address, 4 * ATTEMPT));
@@ -146,13 +175,17 @@ fn read_greeting(server: &Address) -> io::Result<Option<NodeId>> {
     let mut stream = stream?;
     stream.set_read_timeout(Some(ATTEMPT))?;
     stream.write_all(&PROBE)?;
-    let mut bytes = [0; GREETING.len() + 4];
+    let mut bytes = [0; GREETING.len() + 12];
     match stream.read_exact(&mut bytes) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
         Err(error) => Err(error),
-        Ok(()) => Ok(bytes
-            .strip_prefix(GREETING)
-            .and_then(|id| Some(NodeId(i32::from_be_bytes(id.try_into().ok()?))))),
+        Ok(()) => Ok(bytes.strip_prefix(GREETING).and_then(|rest| {
+            let (id, nonce) = rest.split_first_chunk()?;
+            Some(Waiter {
+                node: NodeId(i32::from_be_bytes(*id)),
+                nonce: nonce.try_into().ok()?,
+            })
+        })),
     }
 }
 
