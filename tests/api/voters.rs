@@ -599,3 +599,18 @@ fn duplicate_node_id_founds_no_quorum() {
         assert!(!logs.contains("founding the metadata quorum"), "{logs}");
     }
 }
+
+#[test]
+fn voter_lists_that_differ_are_reported() {
+    let mut voters = Voters::new(3);
+    let all = voters.quorum.clone();
+    voters.quorum = all.rsplit_once(',').unwrap().0.to_owned();
+    voters.start(&[1, 2]);
+    voters.quorum = all;
+    voters.start(&[3]);
+    voters.wait_for_log(3, "names this node, but it is only an observer");
+    let logs = || voters.node(1).said() + &voters.node(2).said();
+    until(logs, |logs| {
+        logs.contains("has two voters and stops if either does")
+    });
+}

@@ -562,6 +562,13 @@ impl Voter {
             }
             self.node.tick();
             self.admit(now);
+            if self.voters().count() == 2 {
+                self.warn(
+                    now,
+                    "the metadata quorum has two voters and stops if either does: add a third"
+                        .into(),
+                );
+            }
         } else if self.is_outdated {
             self.rejoin(now, "this voter's journal lacks entries that it has acknowledged, as after a restore from a backup");
         } else if self.is_abandoned(now) {
@@ -588,8 +595,17 @@ impl Voter {
             }
             if self.leader().is_none() {
                 self.warn(now, "the metadata quorum has no leader: a majority of its voters has to be running and reachable".into());
+            } else if self.is_unexpected_observer() {
+                self.warn(now, "controller.quorum.voters names this node, but it is only an observer: give every controller the same list, or run `millstream cluster quorum add`".into());
             }
         }
+    }
+
+    /// Whether this node's settings make it a voter and the quorum does not.
+    fn is_unexpected_observer(&self) -> bool {
+        !self.config.static_voters.is_empty()
+            && members::find(self.members(), self.own.id)
+                .is_some_and(|own| own.role == Role::Observer)
     }
 
     /// Campaigns until the term ends, for at most one election timeout.
