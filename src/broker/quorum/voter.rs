@@ -420,7 +420,12 @@ impl Voter {
                 }
                 has_entry
             }
-            MessageType::MsgAppend if message.term >= raft.term => {
+            MessageType::MsgAppend | MessageType::MsgSnapshot if message.term >= raft.term => {
+                let snapshot = message.get_snapshot().get_metadata();
+                let base = match message.msg_type {
+                    MessageType::MsgSnapshot => (snapshot.index, snapshot.term),
+                    _ => (message.index, message.log_term),
+                };
                 let claims = message
                     .entries
                     .iter()
@@ -432,10 +437,7 @@ impl Voter {
                             .term(index)
                             .is_ok_and(|own| own != 0 && own != term)
                 };
-                if claims
-                    .chain([(message.index, message.log_term)])
-                    .any(contradicts)
-                {
+                if claims.chain([base]).any(contradicts) {
                     self.failure = Some(format!(
                         "the quorum's leader lacks metadata that this voter has committed, as after a voter was restored from a \
                          backup. Run `millstream cluster recover` on this node; to give up that metadata instead, remove its {}",
@@ -737,6 +739,12 @@ impl Voter {
                     .incoming
                     .take()
                     .expect("a stepped message has brought it");
+                if let Err(refused) = metadata::check_features(&checkpoint.state) {
+                    self.failure = Some(format!(
+                        "failed to install the leader's metadata snapshot: {refused}"
+                    ));
+                    return;
+                }
                 tracing::info!(
                     "installing the leader's metadata snapshot at offset {}",
                     checkpoint.state.position.end
