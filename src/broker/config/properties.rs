@@ -65,7 +65,7 @@ const MAIN: &[Property] = &[
     int("broker.id").default("-1").high()
         .doc("An older name of node.id."),
     list("process.roles").default("broker,controller").one_of(&["broker", "controller"]).high()
-        .doc("The node's roles: broker, the cluster's only controller, or both."),
+        .doc("The node's roles: broker, controller, or both."),
     string("broker.rack")
         .doc("The rack or zone of this broker, reported to clients."),
     list("controller.quorum.voters").default("").high()
@@ -132,7 +132,7 @@ const MAIN: &[Property] = &[
     list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "transactions"])
         .doc("Millstream: tiered topics, or ACLs without an authorizer, that a cluster node ignores instead of refusing to run, at the cost of records or access control. The value transactions has no effect."),
     string("millstream.metrics.listener").default("127.0.0.1:9644")
-        .doc("Millstream: the HTTP address of /metrics and /stats, as host:port; empty disables it. If the port is in use, the broker runs without it and retries."),
+        .doc("Millstream: the HTTP address of the console, /metrics and the probes, as host:port; empty disables it. If the port is in use, the broker runs without it and retries."),
     int("num.network.threads").default("3").at_least(1).high().cluster_wide().not_needed(SHARDS)
         .doc("The number of Kafka's network threads."),
     int("num.io.threads").default("8").at_least(1).high().cluster_wide().not_needed(SHARDS)

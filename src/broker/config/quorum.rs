@@ -54,7 +54,7 @@ impl VoterConfig {
         if !static_voters.is_empty() && static_voters.iter().all(|(id, _)| *id != node) {
             return Err(settings.refuse(
                 VOTERS,
-                format!("does not name this controller, node {node}"),
+                format!("does not name this controller, node {node}: correct node.id or the list, or set process.roles=broker"),
             ));
         }
         for (index, (id, address)) in static_voters.iter().enumerate() {
@@ -79,7 +79,7 @@ impl VoterConfig {
         else {
             return Err(settings.refuse(
                 "listeners",
-                "a voter needs a listener that is the first of controller.listener.names, such as CONTROLLER://:9093",
+                format!("a voter needs a listener that is the first of controller.listener.names, such as {}://:9093", name.map_or("CONTROLLER", String::as_str)),
             ));
         };
         Ok(Some(VoterConfig {
