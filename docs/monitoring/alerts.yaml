@@ -28,6 +28,15 @@ groups:
           summary: "{{ $value }} log directories of {{ $labels.instance }} have failed"
           description: After an error of the disk the directory is offline until the broker is started again. The broker's log names it.
 
+      - alert: MillstreamQuorumDown
+        expr: millstream_quorum_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} takes no part in the metadata quorum"
+          description: A majority of the voters is down, or this controller is cut off or has a full disk. Its log says which.
+
       - alert: MillstreamPartitionsOffline
         expr: max without (instance) (millstream_offline_partitions or kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m

@@ -4,6 +4,7 @@ use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::client::Client;
 use crate::members::until;
+use crate::metrics::ask;
 use crate::records::{batch, values};
 use crate::recover::nodes::{copy, from_directory, recover};
 use crate::three::{partition, topic_on};
@@ -613,4 +614,23 @@ fn voter_lists_that_differ_are_reported() {
     until(logs, |logs| {
         logs.contains("has two voters and stops if either does")
     });
+}
+
+#[test]
+fn metrics_show_a_lost_majority() {
+    let mut voters = Voters::three();
+    let wait_for = |voters: &Voters, sample: &str| {
+        let scrape = || {
+            ask(
+                voters.node(1).metrics_port(),
+                b"GET /metrics HTTP/1.1\r\n\r\n",
+            )
+        };
+        until(scrape, |page| page.lines().any(|line| line == sample));
+    };
+    wait_for(&voters, "millstream_quorum_up 1");
+    wait_for(&voters, "kafka_server_raft_metrics_number_of_voters 3");
+    voters.take(2).kill();
+    voters.take(3).kill();
+    wait_for(&voters, "millstream_quorum_up 0");
 }

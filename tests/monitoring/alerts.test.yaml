@@ -12,6 +12,7 @@ tests:
       - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}', values: 0x180}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: 0x180}
       - {series: 'kafka_server_replicamanager_underminisrpartitioncount{instance="a"}', values: 0x180}
+      - {series: 'millstream_quorum_up{instance="a"}', values: 1x180}
       - {series: 'millstream_quarantine_bytes{instance="a"}', values: 0x180}
       - {series: 'millstream_quarantine_evictions_total{instance="a", limit="age"}', values: 0+1x180}
       # Ten days from the start: at the end that is more than a week.
@@ -34,6 +35,7 @@ tests:
       - {series: 'process_max_fds{job="other", instance="c"}', values: 1000x180}
       - {series: 'millstream_shard_up{instance="a", shard="1"}', values: 0x180}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: 1x180}
+      - {series: 'millstream_quorum_up{instance="a"}', values: 0x180}
       - {series: 'millstream_offline_partitions{instance="a"}', values: 3x180}
       - {series: 'millstream_offline_partitions{instance="b"}', values: 3x180}
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{instance="a"}', values: 2x180}
@@ -50,6 +52,7 @@ tests:
           - {labels: '{alertname="MillstreamDown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamShardSilent", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamLogDirFailed", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamQuorumDown", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamPartitionsOffline", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderReplicated", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderMinInSync", alertstate="firing"}', value: 1}

@@ -50,6 +50,7 @@ pub use report::{
 };
 pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
+pub(crate) use supplement::QuorumHealth;
 pub use supplement::{ControllerCounters, ShardTraffic, Supplement};
 pub use transactions::TransactionReport;
 pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

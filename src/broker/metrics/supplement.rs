@@ -18,6 +18,16 @@ pub struct Supplement {
     pub quarantine: Option<QuarantineReport>,
     /// The counters of the controller, on the shard that runs it.
     pub controller: Option<ControllerCounters>,
+    /// The quorum as this node's voter sees it, on the shard that runs it.
+    pub(crate) quorum: Option<QuorumHealth>,
+}
+
+/// One controller's view of the metadata quorum.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuorumHealth {
+    /// It leads or follows a leader, and can write its log.
+    pub(crate) is_up: bool,
+    pub(crate) voters: usize,
 }
 
 /// What a shard has exchanged with other shards since its start.

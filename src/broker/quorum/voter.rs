@@ -192,6 +192,11 @@ impl Voter {
         2 * self.voters().filter(is_down).count() >= self.voters().count()
     }
 
+    /// Whether it leads or follows a leader, and can write its log.
+    pub fn is_up(&self) -> bool {
+        self.leader().is_some() && !self.writer.is_failing()
+    }
+
     /// Why the node has to stop.
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()

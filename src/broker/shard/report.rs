@@ -5,7 +5,7 @@ use super::{Partition, Partitions, Shard};
 use crate::metadata::NO_LEADER;
 use crate::metrics::{
     ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
-    PartitionTransactions, Report, Row, Supplement, TransactionReport, Unsynced,
+    PartitionTransactions, QuorumHealth, Report, Row, Supplement, TransactionReport, Unsynced,
 };
 use crate::txn;
 use crate::types::{Now, ShardId};
@@ -63,6 +63,10 @@ impl Shard {
             controller: controller.map(|controller| ControllerCounters {
                 unclean_elections: controller.unclean_elections,
                 metadata_errors: controller.write_errors,
+            }),
+            quorum: self.control.voter.as_ref().map(|host| QuorumHealth {
+                is_up: host.voter.is_up(),
+                voters: host.voter.voters().count(),
             }),
             ..Supplement::default()
         }

@@ -79,6 +79,18 @@ pub(in crate::console) fn text(shards: &Supplements) -> String {
     if let Some(counters) = shards.values().find_map(|shard| shard.controller) {
         controller(&mut text, counters);
     }
+    if let Some(quorum) = shards.values().find_map(|shard| shard.quorum) {
+        text.gauge(
+            "millstream_quorum_up",
+            "1 while this controller leads or follows a leader, and can write its log.",
+            u8::from(quorum.is_up),
+        );
+        text.gauge(
+            "kafka_server_raft_metrics_number_of_voters",
+            "Voters of the metadata quorum.",
+            quorum.voters,
+        );
+    }
     text.text
 }
 
