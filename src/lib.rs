@@ -17,13 +17,6 @@ pub mod cli {
     }
 }
 
-/// Metrics over HTTP.
-pub mod console {
-    #[doc(inline)]
-    pub use broker::console::*;
-    pub use millstream_console::start;
-}
-
 /// The broker as a whole.
 pub mod server {
     #[doc(inline)]

@@ -43,7 +43,11 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "cluster",
         &[PURE, "io", "store", "net", "shard", "config", "metrics"],
     ),
-    ("console", &["metadata", "metrics", "config", "group"]),
+    // `server` only for the released path `console::start`.
+    (
+        "console",
+        &["metadata", "metrics", "config", "group", "server"],
+    ),
     ("recover", &[PURE, "io", "store", "shard", "config"]),
     ("server", &[ALL]),
     ("lib", &[ALL]),

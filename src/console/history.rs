@@ -143,9 +143,7 @@ impl History {
 /// Runs the samples of all viewers on the calling thread, at low priority.
 pub fn sample_forever(server: &Server) {
     millstream::sys::cpu::lower_priority();
-    let (Some(access), Some(node)) = (&server.access, server.node.get()) else {
-        return;
-    };
+    let (access, node) = (&server.access, server.running());
     let mut own_due_ns = now_ns() + INTERVAL_MAX_NS;
     // The counters start at zero.
     let start = (now_ns() / 1000, Traffic::default());

@@ -1,7 +1,7 @@
-//! The HTTP listener of a node: metrics, probes, and the browser console.
+//! The browser console, as an extension of the node's HTTP listener.
 //!
 //! ```text
-//! http      connections, TLS, routes, and the checks of Host and Origin; one thread
+//! http      the routes, and the checks of Host and Origin
 //! access    who may use the console: loopback, a password, or a Kafka user
 //! api       one function for each call of the pages; low-priority threads
 //! kafka     a blocking client of the cluster, with the viewer's credentials
@@ -21,30 +21,28 @@ mod limits;
 mod settings;
 mod viewer;
 
-use http::Listener;
-use millstream::config::{Address, BrokerConfig};
-use millstream::console::{Node, Protection, Watched};
-use millstream::server::{StartError, serve_with};
+use millstream::config::BrokerConfig;
+use millstream::console::Protection;
+use millstream::server::http::{Server, serve_extended};
+use millstream::server::{self, StartError};
 use settings::Settings;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Runs a broker and its HTTP listener until SIGTERM or SIGINT has stopped it cleanly.
+/// Runs a broker and its console until SIGTERM or SIGINT has stopped it cleanly.
 ///
 /// # Errors
 /// Whatever prevents the start, and a failed disk that the broker cannot do without.
 pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
-    let Some(address) = config.metrics_listener.clone() else {
-        return serve_with(config, &drop);
+    if config.metrics_listener.is_none() {
+        return server::serve(config);
+    }
+    let Some(settings) = Settings::new(&config).map_err(StartError)? else {
+        return server::serve(config);
     };
-    let settings = Settings::new(&config).map_err(StartError)?;
-    // Opened first, so that the probes answer while the node waits for its controller.
-    let listener = Listener::open(address, Protection::of(&config), settings);
-    serve_with(config, &|node| listener.attach(node))
-}
-
-/// Serves the metrics of `watched` at `address`, without the console. A port in use is retried until it is free.
-pub fn start(address: &Address, watched: Watched) {
-    Listener::open(address.clone(), Protection::default(), None).attach(Node::new(watched));
+    let listener = Server::new(Protection::of(&config));
+    let console = http::Server::new(listener.clone(), settings)
+        .map_err(|error| StartError(format!("failed to start the console: {error}")))?;
+    serve_extended(config, listener, Some(Arc::new(console)))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

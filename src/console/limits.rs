@@ -1,22 +1,12 @@
-//! The bounds of the listener and the console.
+//! The bounds of the console.
 
 use std::time::Duration;
 
-/// Open HTTP connections. A browser opens up to six.
-pub const CONNECTIONS_MAX: usize = 64;
-/// Bytes of a request's head. Browsers send the cookies of every service on the same host.
-pub const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Bytes of a request's body: a record to produce, or a position in each partition of a large topic.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
 /// Bytes of a request's body before the login.
 pub const LOGIN_BYTES_MAX: usize = 4 << 10;
-/// The time for the TLS handshake, and again for the request's head.
-pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for a whole connection, which carries one request.
-pub const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Responses of `/metrics` and its siblings that are in memory at once.
-pub const SCRAPES_MAX: usize = 8;
 /// Calls of the console that are in progress at once. Further ones wait.
 pub const CALLS_MAX: usize = 8;
 /// Of these, calls that read records.

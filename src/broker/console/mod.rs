@@ -2,7 +2,7 @@
 //! /groups` for `millstream groups`, `GET /retention` for `millstream topics retention`, `GET /histograms`
 //! for readers of HdrHistogram's logs. It only reads.
 //!
-//! The package `src/console` serves these pages over HTTP, off the shards, through [`Node`].
+//! `server::http` serves these pages over HTTP, off the shards, through [`Node`].
 //!
 //! A question goes to the shards through [`Watched::ask`], which the server provides, and what they say
 //! is kept: a shard that does not answer in time is told of as it was, so that no counter goes back, and
@@ -28,6 +28,7 @@ mod retention;
 pub mod stats;
 mod window;
 
+pub use crate::server::http::start;
 pub(crate) use cluster::Cluster;
 pub use node::{Node, Page, Protection};
 pub use retention::LogDirRoom;

@@ -1,4 +1,4 @@
-//! A running node as its HTTP listener sees it. The listener itself is in the package `src/console`.
+//! A running node as its HTTP listener sees it. The listener itself is `server::http`.
 
 use super::{Cluster, Console, Watched};
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};

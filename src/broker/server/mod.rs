@@ -1,7 +1,7 @@
 //! The broker as a whole: start, the shards' event loops, mail between them, stop.
 //!
 //! [`boot`] reads the log directories and makes one [`Worker`] per shard; a worker is a synchronous
-//! machine (events in, operations and mail out). [`serve_with`] runs each worker on a pinned thread of its
+//! machine (events in, operations and mail out). [`serve()`] runs each worker on a pinned thread of its
 //! own with a ring of its own; the simulation runs all of them on one thread in virtual time.
 
 mod boot;
@@ -9,6 +9,8 @@ mod complaints;
 mod discover;
 mod discover_voters;
 mod event_loop;
+#[doc(hidden)]
+pub mod http;
 mod inventory;
 mod load_estimate;
 mod member;
@@ -32,8 +34,9 @@ mod worker;
 #[cfg(feature = "mutations")]
 pub use crate::quorum::{VoterProbe, VoterProgress};
 pub use boot::{Listening, StartError, boot};
+pub use http::serve;
 pub use member::{Seat, boot_member};
 pub use progress::Progress;
 pub use serve::chosen_buffer_bytes;
-pub use serve::serve_with;
+use serve::serve_with;
 pub use worker::{Event, Worker};

@@ -31,7 +31,7 @@ use std::time::Duration;
 /// # Errors
 /// Everything that keeps it from starting, each in one line that says what to do; and a failed disk
 /// without which it cannot go on.
-pub fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
+pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
     let stop = StopHandler::install().map_err(|error| StartError(format!("signals: {error}")))?;
     super::preflight::check(&config)?;
     super::security::load(&config)?;

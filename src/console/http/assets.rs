@@ -1,8 +1,8 @@
 //! The console's files, embedded in the binary. They hold no data, so they need no login.
 
-use super::routes::plain;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use millstream::server::http::plain;
 
 /// Nothing loads from elsewhere, and with Trusted Types no string can become markup or code.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

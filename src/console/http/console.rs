@@ -1,7 +1,6 @@
 //! `POST /console/api/CALL`: decides who the caller is, and runs the call on a low-priority thread.
 
-use super::routes::{acquire, challenge, respond, run_blocking};
-use super::{Peer, Server, assets, origin};
+use super::{Server, assets, origin};
 use crate::access::{Access, Credentials};
 use crate::api::{self, Context, Failure, Kind, Output};
 use crate::limits::{BODY_BYTES_MAX, LOGIN_BYTES_MAX};
@@ -14,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use millstream::console::Node;
+use millstream::server::http::{Peer, acquire, challenge, respond, run_blocking};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ pub async fn call(State(server): State<Arc<Server>>, request: Request) -> Respon
 
 async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Response, Failure> {
     let Peer(peer) = *head.extensions.get().expect("the connection sets it");
-    let access = server.console();
+    let access = &server.access;
     origin::check(&head.headers, &access.settings.hosts).map_err(Failure::forbidden)?;
     match &access.settings.gate {
         Gate::Closed(reason) => return Err(Failure::forbidden(reason)),
@@ -43,10 +42,12 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
             return Err(Failure::forbidden(ONLY_LOCAL));
         }
         // The console shows more than the pages that this password protects.
-        Gate::Loopback if !server.accepts_password(&head.headers) => return Ok(challenge()),
+        Gate::Loopback if !server.listener.accepts_password(&head.headers) => {
+            return Ok(challenge());
+        }
         Gate::Loopback | Gate::Password(_) | Gate::Sasl(_) => {}
     }
-    if !server.wait_for_node().await {
+    if !server.listener.wait_for_node().await {
         let message = "The broker is starting, or waiting for its controller.";
         return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, message));
     }
@@ -91,8 +92,8 @@ fn describe_session(access: &Access, viewer: Option<&Viewer>) -> Value {
 async fn log_in(server: &Arc<Server>, peer: IpAddr, body: Bytes) -> Result<Response, Failure> {
     let credentials: Credentials = api::parse(&body)?;
     let shared = server.clone();
-    let login = run_blocking(server.pool(), &server.logins, move || {
-        let access = shared.console();
+    let login = run_blocking(server.low_priority.handle(), &server.logins, move || {
+        let access = &shared.access;
         access.log_in(shared.running(), peer, &credentials)
     });
     Ok(document(&json!({ "token": login.await.0? })))
@@ -106,7 +107,7 @@ async fn run(
     body: Body,
 ) -> Result<Response, Failure> {
     let (kind, handler) = api::find(name)?;
-    if kind == Kind::Change && !server.console().settings.is_writable {
+    if kind == Kind::Change && !server.access.settings.is_writable {
         return Err(Failure::forbidden(
             "The console is read-only. Set millstream.console.mode=read-write to allow changes.",
         ));
@@ -127,7 +128,7 @@ async fn run(
         viewer,
         peer,
     };
-    let work = run_blocking(server.pool(), &server.calls, move || {
+    let work = run_blocking(server.low_priority.handle(), &server.calls, move || {
         let _scan = scan;
         handler(&context, &body)
     });
@@ -146,19 +147,4 @@ async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Failure> {
 fn document(value: &Value) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
     (kind, value.to_string()).into_response()
-}
-
-impl Server {
-    fn console(&self) -> &Access {
-        self.access.as_ref().expect("only a console has this route")
-    }
-
-    fn pool(&self) -> &tokio::runtime::Handle {
-        self.low_priority.get().expect("set before any request")
-    }
-
-    /// The node, during a call of the console.
-    pub fn running(&self) -> &Node {
-        self.node.get().expect("calls wait for it")
-    }
 }

@@ -1,12 +1,11 @@
 //! The routes, the probes, and the pages for Prometheus and the command line.
 
-use super::{Server, assets, console};
-use crate::limits::HEAD_TIMEOUT;
+use super::{HEAD_TIMEOUT, Server};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{get, post};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,18 +13,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-pub fn router(server: Arc<Server>) -> Router {
-    let mut router = Router::new()
+pub(super) fn router(server: Arc<Server>) -> Router {
+    Router::new()
         .route("/live", get(async || "live\n"))
-        .route("/ready", get(ready));
-    if server.access.is_some() {
-        router = router
-            .route("/console", get(async || Redirect::temporary("console/")))
-            .route("/console/", get(assets::serve))
-            .route("/console/{*file}", get(assets::serve))
-            .route("/console/api/{call}", post(console::call));
-    }
-    router.fallback(get(page)).with_state(server)
+        .route("/ready", get(ready))
+        .fallback(get(page))
+        .with_state(server)
 }
 
 async fn ready(State(server): State<Arc<Server>>) -> Response {
@@ -41,14 +34,10 @@ async fn ready(State(server): State<Arc<Server>>) -> Response {
     }
 }
 
-async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
+/// Responds with the node's page at the request's path.
+pub async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
     let (head, _) = request.into_parts();
     let path = head.uri.path().to_owned();
-    let accepted = head.headers.get(header::ACCEPT).map(HeaderValue::to_str);
-    let is_browser = matches!(accepted, Some(Ok(types)) if types.contains("text/html"));
-    if path == "/" && is_browser && server.access.is_some() {
-        return Redirect::temporary("console/").into_response();
-    }
     if !server.accepts_password(&head.headers) {
         return challenge();
     }
@@ -68,14 +57,14 @@ async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
 impl Server {
     /// Whether the request has the metrics password, if one is set. Only the first header counts, so that a request is
     /// one guess.
-    pub(super) fn accepts_password(&self, headers: &HeaderMap) -> bool {
+    pub fn accepts_password(&self, headers: &HeaderMap) -> bool {
         let given = headers.get(header::AUTHORIZATION).map(HeaderValue::to_str);
         let login = self.protection.login.as_ref();
         login.is_none_or(|login| matches!(given, Some(Ok(value)) if login.accepts(value)))
     }
 
     /// The port opens before the shards run.
-    pub(super) async fn wait_for_node(&self) -> bool {
+    pub async fn wait_for_node(&self) -> bool {
         let attached = async {
             while self.node.get().is_none() {
                 sleep(Duration::from_millis(20)).await;
@@ -86,7 +75,7 @@ impl Server {
 }
 
 /// Runs `work` in a pool once a permit is free. The work keeps the permit even if its request is abandoned.
-pub(super) async fn run_blocking<T: Send + 'static>(
+pub async fn run_blocking<T: Send + 'static>(
     pool: &Handle,
     permits: &Arc<Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
@@ -96,13 +85,14 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     task.await.expect("a panic ends the process")
 }
 
-pub(super) async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+/// Waits for a permit.
+pub async fn acquire(permits: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     let permit = permits.clone().acquire_owned().await;
     permit.expect("the semaphore is never closed")
 }
 
 /// A response that holds its permit until it is sent, so that slow readers cannot pile up large bodies.
-pub(super) fn respond(kind: &'static str, body: Vec<u8>, permit: OwnedSemaphorePermit) -> Response {
+pub fn respond(kind: &'static str, body: Vec<u8>, permit: OwnedSemaphorePermit) -> Response {
     struct Held {
         body: Vec<u8>,
         _permit: OwnedSemaphorePermit,
@@ -121,7 +111,8 @@ pub(super) fn respond(kind: &'static str, body: Vec<u8>, permit: OwnedSemaphoreP
     ([(header::CONTENT_TYPE, kind)], body).into_response()
 }
 
-pub(super) fn challenge() -> Response {
+/// Asks for the metrics password.
+pub fn challenge() -> Response {
     let mut response = plain(StatusCode::UNAUTHORIZED);
     let basic = HeaderValue::from_static("Basic realm=\"Millstream\", charset=\"UTF-8\"");
     response
@@ -130,6 +121,7 @@ pub(super) fn challenge() -> Response {
     response
 }
 
-pub(super) fn plain(status: StatusCode) -> Response {
+/// A response that only names its status.
+pub fn plain(status: StatusCode) -> Response {
     (status, format!("{status}\n")).into_response()
 }

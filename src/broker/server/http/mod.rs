@@ -1,0 +1,263 @@
+//! The HTTP listener: metrics, probes, and the routes of an [`Extension`]. Nothing here runs on a shard.
+//!
+//! One thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one request and
+//! has a deadline, so the number of connections bounds what peers can cost.
+
+mod routes;
+mod tls;
+
+pub use routes::{acquire, challenge, page, plain, respond, run_blocking};
+
+use super::{StartError, serve_with};
+use crate::config::{Address, BrokerConfig};
+use crate::console::{Node, Protection, Watched};
+use crate::sys;
+use axum::Router;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::runtime::Builder;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tower_service::Service;
+
+/// Open HTTP connections. A browser opens up to six.
+const CONNECTIONS_MAX: usize = 64;
+/// Bytes of a request's head. Browsers send the cookies of every service on the same host.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+/// The time for the TLS handshake, and again for the request's head.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for a whole connection, which carries one request.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Responses of `/metrics` and its siblings that are in memory at once.
+const SCRAPES_MAX: usize = 8;
+/// How often a port in use is retried.
+const BIND_INTERVAL: Duration = Duration::from_secs(5);
+/// The pause after an accept has failed for lack of descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs a broker with its metrics and probes until SIGTERM or SIGINT has stopped it cleanly.
+///
+/// # Errors
+/// Whatever prevents the start, and a failed disk that the broker cannot do without.
+pub fn serve(config: BrokerConfig) -> Result<(), StartError> {
+    let server = Server::new(Protection::of(&config));
+    serve_extended(config, server, None)
+}
+
+/// The same with the routes of `extension`.
+///
+/// # Errors
+/// As [`serve`].
+pub fn serve_extended(
+    config: BrokerConfig,
+    server: Arc<Server>,
+    extension: Option<Arc<dyn Extension>>,
+) -> Result<(), StartError> {
+    let Some(address) = config.metrics_listener.clone() else {
+        return serve_with(config, &drop);
+    };
+    let listener = Listener {
+        address,
+        server,
+        extension,
+    };
+    // Opened first, so that the probes respond while the node waits for its controller. A failure is logged later,
+    // as the node may yet fail to start.
+    let bound = listener.listen().ok();
+    serve_with(config, &|node| listener.clone().attach(node, bound))
+}
+
+/// Serves the metrics of `watched` at `address`. A port in use is retried until it is free.
+pub fn start(address: &Address, watched: Watched) {
+    let listener = Listener {
+        address: address.clone(),
+        server: Server::new(Protection::default()),
+        extension: None,
+    };
+    listener.attach(Node::new(watched), None);
+}
+
+/// Further routes on the listener: the browser console, which is a package of its own.
+pub trait Extension: Send + Sync {
+    /// Its routes, which take precedence over the node's pages.
+    fn routes(self: Arc<Self>) -> Router;
+
+    /// Called once the port is open and the node runs. `origin` is the listener's URL without a path.
+    fn start(self: Arc<Self>, origin: &str);
+}
+
+/// What all requests share.
+pub struct Server {
+    protection: Protection,
+    /// Set when the shards run.
+    node: OnceLock<Node>,
+    scrapes: Arc<Semaphore>,
+    probes: Arc<Semaphore>,
+}
+
+impl Server {
+    /// A server whose node does not run yet.
+    pub fn new(protection: Protection) -> Arc<Server> {
+        Arc::new(Server {
+            protection,
+            node: OnceLock::new(),
+            scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
+            probes: Arc::new(Semaphore::new(2)),
+        })
+    }
+
+    /// The node, once its shards run.
+    pub fn node(&self) -> Option<&Node> {
+        self.node.get()
+    }
+}
+
+/// The address that a request came from. Every request has it as an extension.
+#[derive(Clone, Copy)]
+pub struct Peer(pub IpAddr);
+
+#[derive(Clone)]
+struct Listener {
+    address: Address,
+    server: Arc<Server>,
+    extension: Option<Arc<dyn Extension>>,
+}
+
+impl Listener {
+    /// Serves everything from here on, and logs where. It opens the port unless that is `bound` already.
+    fn attach(self, node: Node, bound: Option<SocketAddr>) {
+        self.server.node.get_or_init(|| node);
+        let error = match bound.map_or_else(|| self.listen(), Ok) {
+            Ok(bound) => return self.announce(bound),
+            Err(error) => error,
+        };
+        tracing::warn!(
+            "no metrics at {}: {error}; the broker serves without them and tries again \
+             (millstream.metrics.listener says where; empty turns them off)",
+            self.address
+        );
+        let retry = move || loop {
+            thread::sleep(BIND_INTERVAL);
+            if let Ok(bound) = self.listen() {
+                return self.announce(bound);
+            }
+        };
+        if let Err(error) = thread::Builder::new().name("http-bind".into()).spawn(retry) {
+            tracing::warn!("no metrics: {error}");
+        }
+    }
+
+    fn announce(&self, mut bound: SocketAddr) {
+        let uses_tls = self.server.protection.uses_tls();
+        let scheme = if uses_tls { "https" } else { "http" };
+        tracing::info!("metrics at {scheme}://{bound}/metrics");
+        if bound.ip().is_unspecified() {
+            bound.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        if let Some(extension) = self.extension.clone() {
+            extension.start(&format!("{scheme}://{bound}"));
+        }
+    }
+
+    /// Binds the port and starts the thread that serves it.
+    fn listen(&self) -> io::Result<SocketAddr> {
+        let socket = bind(&self.address)?;
+        let bound = socket.local_addr()?;
+        socket.set_nonblocking(true)?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .thread_name("http-scrape")
+            .build()?;
+        let socket = {
+            let _context = runtime.enter();
+            tokio::net::TcpListener::from_std(socket)?
+        };
+        let server = self.server.clone();
+        let extra = self.extension.clone().map(Extension::routes);
+        let router = routes::router(server.clone()).merge(extra.unwrap_or_default());
+        let (started, start) = mpsc::channel();
+        thread::Builder::new().name("http".into()).spawn(move || {
+            // The main thread may not block the stop signals yet, and only the broker's own thread may receive them.
+            let _ = started.send(sys::signals::block());
+            runtime.block_on(accept(socket, server, router));
+        })?;
+        start.recv().map_err(io::Error::other)??;
+        Ok(bound)
+    }
+}
+
+fn bind(address: &Address) -> io::Result<TcpListener> {
+    if address.host.is_empty() {
+        // Both families, or IPv4 alone on a machine without IPv6.
+        return match TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port)) {
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+                TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port))
+            }
+            result => result,
+        };
+    }
+    let mut found = (address.host.as_str(), address.port).to_socket_addrs()?;
+    let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    TcpListener::bind(found.next().ok_or_else(none)?)
+}
+
+async fn accept(socket: tokio::net::TcpListener, server: Arc<Server>, router: Router) {
+    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    loop {
+        let Ok((stream, peer)) = socket.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let Ok(permit) = connections.clone().try_acquire_owned() else {
+            continue;
+        };
+        let peer = Peer(peer.ip().to_canonical());
+        let connection = serve_connection(stream, peer, server.clone(), router.clone());
+        tokio::spawn(async move {
+            // A peer that fails or stalls is only disconnected.
+            let _ = timeout(CONNECTION_TIMEOUT, connection).await;
+            drop(permit);
+        });
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn serve_connection(
+    socket: TcpStream,
+    peer: Peer,
+    server: Arc<Server>,
+    router: Router,
+) -> io::Result<()> {
+    socket.set_nodelay(true)?;
+    let stream: Box<dyn Stream> = if server.protection.uses_tls() {
+        let session = server.protection.accept_tls();
+        let handshake = tls::accept(session.ok_or(io::ErrorKind::NotConnected)?, socket);
+        Box::new(timeout(HEAD_TIMEOUT, handshake).await??)
+    } else {
+        Box::new(socket)
+    };
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        request.extensions_mut().insert(peer);
+        router.clone().call(request)
+    });
+    let connection = http1::Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), service);
+    connection.await.map_err(io::Error::other)
+}
