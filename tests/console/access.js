@@ -53,6 +53,8 @@ test("by default it is read-only, and only for this machine", async () => {
   }
   const extremes = { backward: [[0, "-9223372036854775808", "9223372036854775807"], [7, "0", "9223372036854775807"]] };
   assert.equal((await broker.call("records", { ...RECORDS, from: extremes })).json.records.length, 1);
+  await broker.cli("produce crowded --input json", JSON.stringify({ value: "x", headers: Array(10_001).fill({ key: "", value: null }) }));
+  assert.match((await broker.call("export", { ...READS.export, topic: "crowded" })).json.error, /too large to export/);
   await kill(broker.process);
 });
 

@@ -9,6 +9,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 const RECORDS_MAX: usize = 10_000;
+/// Headers of one record.
+const HEADERS_MAX: usize = 10_000;
+/// Bytes of all records. The file is built in memory, and escapes can make it six times as large.
+const BYTES_MAX: usize = 32 << 20;
 
 #[derive(Deserialize)]
 struct Request {
@@ -39,13 +43,17 @@ pub fn export(context: &Context, body: &[u8]) -> Result<Output> {
         pattern: None,
         records_max: RECORDS_MAX,
         field_bytes_max: usize::MAX,
-        headers_max: usize::MAX,
+        headers_max: HEADERS_MAX,
     };
     let mut outcome = scan.run(&view, clamp(&ranges, &bounds(&view, &topic, None, false)?)?)?;
     if outcome.has_failed {
         return Err(Failure::invalid(view.warnings().join(" ")));
     }
-    if !outcome.rest.is_empty() {
+    let records = || outcome.records.iter();
+    if !outcome.rest.is_empty()
+        || records().any(|record| record.header_count > HEADERS_MAX)
+        || records().map(Record::cost).sum::<usize>() > BYTES_MAX
+    {
         let message = "These records are too many or too large to export here. Use millstream consume --json.";
         return Err(Failure::invalid(message));
     }

@@ -254,7 +254,9 @@ impl Scan<'_> {
         // The offsets that these batches account for, and the part of them whose matches were all kept.
         let mut covered = offset..offset;
         let mut kept = start..end;
-        let mut found = VecDeque::new();
+        let mut found: VecDeque<Record> = VecDeque::new();
+        // Short headers take many times their encoded size, so one batch can exceed the budget.
+        let mut found_bytes = 0usize;
         let (mut bytes, mut largest, mut scanned) = (0usize, 0usize, 0u64);
         let mut batches = fetched.batches();
         while covered.end < kept.end && *spent_bytes < SCAN_BYTES_MAX {
@@ -281,19 +283,22 @@ impl Scan<'_> {
                 if !self.matches(&record) {
                     continue;
                 }
-                if found.len() == self.records_max {
+                if found.len() == self.records_max || found_bytes >= SCAN_BYTES_MAX {
                     if !self.is_backward {
                         kept.end = at;
                         break;
                     }
-                    let dropped: Option<Record> = found.pop_front();
-                    kept.start =
-                        dropped.map_or(kept.start, |dropped| dropped.offset.saturating_add(1));
+                    if let Some(dropped) = found.pop_front() {
+                        kept.start = dropped.offset.saturating_add(1);
+                        found_bytes -= dropped.cost();
+                    }
                 }
-                found.push_back(self.keep(cursor.partition, header, &record));
+                let record = self.keep(cursor.partition, header, &record);
+                found_bytes += record.cost();
+                found.push_back(record);
             }
         }
-        *spent_bytes += found.iter().map(Record::cost).sum::<usize>();
+        *spent_bytes += found_bytes;
         if bytes == 0 {
             if !is_first || *spent_bytes >= SCAN_BYTES_MAX {
                 cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(self.fetch_bytes_max());
@@ -372,7 +377,8 @@ impl Scan<'_> {
 }
 
 impl Record {
-    fn cost(&self) -> usize {
+    /// The memory that it takes, roughly.
+    pub fn cost(&self) -> usize {
         let headers = self
             .headers
             .iter()
@@ -467,6 +473,32 @@ mod tests {
             aborted: Vec::new(),
             bytes,
         }
+    }
+
+    #[test]
+    fn batch_of_many_headers_is_kept_only_up_to_the_budget() {
+        let headers: Vec<(&[u8], Option<&[u8]>)> = vec![(&b""[..], None); 10_000];
+        let mut batch = Builder::new(Offset(0), LeaderEpoch(0));
+        for _ in 0..40 {
+            batch.push(Timestamp(0), None, None, &headers);
+        }
+        let scan = Scan {
+            topic: "",
+            is_backward: false,
+            is_committed_only: false,
+            pattern: None,
+            records_max: 100,
+            field_bytes_max: usize::MAX,
+            headers_max: headers.len(),
+        };
+        let mut cursor = Cursor::new((0, 0..40));
+        let fetched = serve(&[(0..40, batch.finish())], cursor.wanted(false));
+        let mut outcome = Outcome::default();
+        scan.read(&mut cursor, 0, &fetched, true, &mut outcome, &mut 0)
+            .unwrap();
+        let fitting = SCAN_BYTES_MAX.div_ceil(cursor.found[0].cost());
+        assert_eq!(cursor.found.len(), fitting);
+        assert_eq!(cursor.unread, fitting as i64..40);
     }
 
     #[test]
