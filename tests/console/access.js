@@ -152,6 +152,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",
   }), { KAFKA_OPTS: `-Djava.security.auth.login.config=${jaas}` });
+  const secured = broker.address;
   Object.assign(broker, { ca: certificate, address: internal });
   await broker.ready();
   await broker.cli("produce secret-topic", "hidden-value\n");
@@ -217,5 +218,22 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
       if (hash === "cluster") await tab.shoot("no-rights");
     }
     assert.deepEqual(tab.problems, []);
+  });
+
+  await t.test("the doctor does not take a transaction that the user may not describe for a hanging one", async () => {
+    const properties = Object.entries({
+      ...trust,
+      "security.protocol": "SASL_SSL",
+      "sasl.mechanism": "SCRAM-SHA-512",
+      "sasl.jaas.config": 'org.apache.kafka.common.security.scram.ScramLoginModule required username="reader" password="reader-pw";',
+    });
+    const config = file("reader.properties", properties.map((pair) => pair.join("=")).join("\n"));
+    const producer = broker.spawn(..."bench -t shared -r 5 --mode produce --transaction-records 100000 --warmup 0 -d 10m".split(" "));
+    await eventually(async () => {
+      const { findings, skipped } = await broker.json(["doctor", "-i", "1", "-b", secured, "--command-config", config]);
+      assert.deepEqual(findings, []);
+      assert.match(skipped.find(({ check }) => check === "blocking_transaction").reason, /Describe on all transactional ids/);
+    });
+    await kill(producer);
   });
 });

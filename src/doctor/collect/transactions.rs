@@ -6,7 +6,7 @@ use crate::report::Check;
 use millstream_client::NEWEST;
 use millstream_formats::wire::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic,
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
+    DescribeTransactionsRequest, DescribeTransactionsResponse, ErrorCode, ListTransactionsRequest,
     ListTransactionsResponse,
 };
 use std::collections::BTreeMap;
@@ -19,6 +19,10 @@ const OPEN_STATES: [&str; 4] = [
     "PrepareAbort",
     "PrepareEpochFence",
 ];
+
+const STATE_TOPIC: &str = "__transaction_state";
+/// A transactional id that only a user with rights on all of them may describe.
+const UNUSED_ID: &str = "any transactional id";
 
 /// Open transactions by producer id, each with its partitions.
 type Open = BTreeMap<i64, (Transaction, Vec<TopicPartition>)>;
@@ -39,6 +43,7 @@ impl Collector<'_> {
         }
         // Coordinators are asked before leaders, so that a transaction which ends in between does not seem to hang.
         let (open, is_complete) = self.open_transactions();
+        let mut is_conclusive = None;
         for (id, offset) in stuck {
             let Some((producer_id, last_written_ms)) = self.blocking_producer(&id, offset) else {
                 continue;
@@ -47,7 +52,10 @@ impl Collector<'_> {
                 .get(&producer_id)
                 .filter(|(_, partitions)| partitions.contains(&id))
                 .map(|(transaction, _)| transaction.clone());
-            if transaction.is_some() || is_complete {
+            if transaction.is_some()
+                || (is_complete
+                    && *is_conclusive.get_or_insert_with(|| self.sees_all_transactions()))
+            {
                 self.seen.blockers.push(Blocker {
                     partition: id,
                     offset,
@@ -57,6 +65,34 @@ impl Collector<'_> {
                 });
             }
         }
+    }
+
+    /// Whether a transaction that no coordinator lists is one that hangs. Aborting any other would break its atomicity.
+    /// Coordinators silently omit the ids that the user may not describe, and those of offline partitions.
+    fn sees_all_transactions(&mut self) -> bool {
+        let is_offline = self
+            .seen
+            .partitions()
+            .any(|(topic, _, partition)| topic == STATE_TOPIC && partition.is_offline);
+        if is_offline {
+            self.skip(CHECKS, format!("a partition of {STATE_TOPIC} is offline"));
+            return false;
+        }
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![UNUSED_ID.into()],
+        };
+        let is_denied = self.ask(None, (&request, NEWEST), CHECKS, |_, reply| {
+            let response: DescribeTransactionsResponse = reply.body()?;
+            let mut states = response.transaction_states.iter();
+            Ok(states
+                .any(|state| state.error_code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
+        });
+        if is_denied == Some(true) {
+            let reason =
+                "an open transaction is unknown; it needs Describe on all transactional ids";
+            self.skip(CHECKS, reason.to_owned());
+        }
+        is_denied == Some(false)
     }
 
     /// The open transactions, and whether every coordinator has answered.
