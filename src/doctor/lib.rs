@@ -38,7 +38,29 @@ impl Default for Options {
 /// # Errors
 /// If no broker answers with the cluster's metadata.
 pub fn examine(admin: &mut Admin, options: &Options) -> millstream_client::Result<Report> {
-    let (observation, skipped) = collect::observe(admin, options)?;
+    examine_with(admin, None, options)
+}
+
+/// [`examine`] on the machine of broker `node`, which is reached through `direct`. Its advertised address may be a port
+/// mapping that works only from outside.
+///
+/// # Errors
+/// If no broker answers with the cluster's metadata.
+pub fn examine_from_broker(
+    admin: &mut Admin,
+    node: i32,
+    direct: Admin,
+    options: &Options,
+) -> millstream_client::Result<Report> {
+    examine_with(admin, Some((node, direct)), options)
+}
+
+fn examine_with(
+    admin: &mut Admin,
+    local: Option<(i32, Admin)>,
+    options: &Options,
+) -> millstream_client::Result<Report> {
+    let (observation, skipped) = collect::observe(admin, local, options)?;
     Ok(Report {
         cluster_id: observation.cluster_id.clone(),
         brokers: observation.brokers.len(),

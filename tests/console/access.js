@@ -82,6 +82,15 @@ test("another origin or host changes nothing", async () => {
   await kill(broker.process);
 });
 
+test("behind a port mapping, the doctor examines its own broker", async () => {
+  const outside = await freePort();
+  const broker = await (await Broker.start(() => ({ "advertised.listeners": `PLAINTEXT://127.0.0.1:${outside}` }))).ready();
+  await broker.call("doctor", { start: true });
+  const report = await eventually(async () => (await broker.call("doctor", { start: false })).json.report ?? assert.fail("still running"));
+  assert.deepEqual([report.brokers, report.findings, report.skipped], [1, [], []]);
+  await kill(broker.process);
+});
+
 test("a password admits other machines, and guesses are limited", async () => {
   const broker = await start({ "millstream.console.password": "open sesame", "millstream.console.hosts": "console.example" });
   const remote = { Host: "console.example", "X-Forwarded-For": "192.0.2.1" };

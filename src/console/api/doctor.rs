@@ -32,8 +32,13 @@ pub fn examine(context: &Context, body: &[u8]) -> Result<Output> {
             .map_err(|_| busy("The doctor is busy for other users. Try again shortly.".into()))?;
         let viewer = context.viewer.clone();
         let run = move || {
-            let report =
-                millstream_doctor::examine(&mut viewer.client.admin(), &Options::default());
+            let client = &viewer.client;
+            let report = millstream_doctor::examine_from_broker(
+                &mut client.admin(),
+                client.own_node(),
+                client.own_admin(),
+                &Options::default(),
+            );
             *lock(&viewer.examination) = Examination {
                 is_running: false,
                 last: Some((wall_ms(), report)),

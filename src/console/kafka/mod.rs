@@ -72,6 +72,11 @@ impl Client {
         Admin::new(self.config.clone(), vec![self.own_address.clone()])
     }
 
+    /// A client of this node alone.
+    pub fn own_admin(&self) -> Admin {
+        Admin::pinned(self.config.clone(), self.own_address.clone())
+    }
+
     /// A new connection for a change, which must not be sent twice. The default address is this node's.
     pub fn for_change(&self, address: Option<&str>) -> Admin {
         let config = Config {

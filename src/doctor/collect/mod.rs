@@ -43,15 +43,22 @@ const DIAGNOSTIC_CHECKS: &[Check] = &[
 
 struct Collector<'a> {
     admin: &'a mut Admin,
+    /// The broker that the doctor runs in, and a client that is pinned to it.
+    local: Option<(i32, Admin)>,
     seen: Observation,
     skipped: Vec<Skipped>,
     /// Brokers that are not asked again, since each attempt may take a timeout.
     lost: Vec<i32>,
 }
 
-pub(crate) fn observe(admin: &mut Admin, options: &Options) -> Result<(Observation, Vec<Skipped>)> {
+pub(crate) fn observe(
+    admin: &mut Admin,
+    local: Option<(i32, Admin)>,
+    options: &Options,
+) -> Result<(Observation, Vec<Skipped>)> {
     let mut collector = Collector {
         admin,
+        local,
         seen: Observation::default(),
         skipped: Vec::new(),
         lost: Vec::new(),
@@ -88,7 +95,14 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Connects to each broker at its advertised address.
+    fn client(&mut self, node: Option<i32>) -> &mut Admin {
+        match &mut self.local {
+            Some((local, direct)) if node == Some(*local) => direct,
+            _ => &mut *self.admin,
+        }
+    }
+
+    /// Connects to each broker, and to all but the local one at its advertised address.
     fn find_brokers(&mut self) -> Result<()> {
         let cluster = self.admin.cluster()?;
         let request = MetadataRequest {
@@ -98,7 +112,7 @@ impl Collector<'_> {
         };
         for (node, address) in cluster.brokers {
             let cluster_id = self
-                .admin
+                .client(Some(node))
                 .call(Some(node), &request, NEWEST)
                 .and_then(|reply| {
                     let response: MetadataResponse = reply.body()?;
@@ -179,7 +193,10 @@ impl Collector<'_> {
     }
 
     fn diagnostics(&mut self, node: i32, sections: Sections) -> Option<Diagnostics> {
-        let reason = match self.admin.diagnostics(Some(node), sections, None) {
+        let reason = match self
+            .client(Some(node))
+            .diagnostics(Some(node), sections, None)
+        {
             Ok(Some(diagnostics)) => return Some(diagnostics),
             Ok(None) => format!("broker {node} does not serve Millstream's diagnostics"),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -230,7 +247,7 @@ impl Collector<'_> {
         if node.is_some_and(|node| self.lost.contains(&node)) {
             return None;
         }
-        let reply = self.admin.call(node, request, cap);
+        let reply = self.client(node).call(node, request, cap);
         match (reply.and_then(|reply| read(self, &reply)), node) {
             (Ok(value), _) => return Some(value),
             (Err(error @ (Error::Network(_) | Error::Timeout { .. })), Some(node)) => {
