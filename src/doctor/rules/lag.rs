@@ -6,7 +6,7 @@
 use crate::observation::{Group, Observation, Partition, RETENTION_WARNING, Topic};
 use crate::report::{Check, Finding};
 use crate::text::{count, duration, size};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A smaller lag is never reported as growing.
 const LAG_RECORDS_MIN: i64 = 100;
@@ -43,18 +43,43 @@ impl Position<'_> {
     }
 }
 
+/// The topics that a stable group reads. It keeps the offsets of those that it has unsubscribed from until they expire.
+fn assigned_topics(group: &Group) -> Option<BTreeSet<&str>> {
+    let members = group
+        .memberships
+        .iter()
+        .flat_map(|membership| &membership.members);
+    let partitions = members.flat_map(|member| &member.assignment);
+    let topics: BTreeSet<&str> = partitions.map(|(topic, _)| topic.as_str()).collect();
+    let is_stable = group
+        .memberships
+        .iter()
+        .any(|membership| membership.is_stable);
+    (is_stable && !topics.is_empty()).then_some(topics)
+}
+
 fn positions<'a>(seen: &'a Observation, group: &'a Group) -> impl Iterator<Item = Position<'a>> {
-    group.commits.iter().filter_map(|((name, index), commits)| {
-        let topic = seen.topics.get(name)?;
-        let partition = topic.partitions.get(index)?;
-        let is_complete = !commits.is_empty() && partition.ends.len() == commits.len();
-        is_complete.then(|| Position {
-            name: format!("{name}-{index}"),
-            topic,
-            partition,
-            commits,
+    let assigned = assigned_topics(group);
+    group
+        .commits
+        .iter()
+        .filter_map(move |((name, index), commits)| {
+            if assigned
+                .as_ref()
+                .is_some_and(|topics| !topics.contains(name.as_str()))
+            {
+                return None;
+            }
+            let topic = seen.topics.get(name)?;
+            let partition = topic.partitions.get(index)?;
+            let is_complete = !commits.is_empty() && partition.ends.len() == commits.len();
+            is_complete.then(|| Position {
+                name: format!("{name}-{index}"),
+                topic,
+                partition,
+                commits,
+            })
         })
-    })
 }
 
 pub(super) fn growing(seen: &Observation) -> Vec<Finding> {

@@ -202,6 +202,23 @@ fn stalled_group_is_reported_only_with_members() {
 }
 
 #[test]
+fn offsets_of_an_unsubscribed_topic_are_no_lag() {
+    let reading = |topic: &str| {
+        fired(|seen| {
+            seen.commit(series(|_| 500_000.0));
+            seen.first().start = Some(520_000);
+            for membership in &mut seen.group().memberships {
+                for member in &mut membership.members {
+                    member.assignment[0].0 = topic.into();
+                }
+            }
+        })
+    };
+    assert_eq!(reading("orders"), [LagNearRetention, GrowingLag]);
+    assert_eq!(reading("invoices"), NONE);
+}
+
+#[test]
 fn unread_records_near_or_past_retention() {
     let behind = |change: fn(&mut Observation)| {
         let mut seen = healthy();
