@@ -61,6 +61,11 @@ pub(super) fn stranded(seen: &Observation) -> Vec<Finding> {
         sum.add(activity);
         addresses.insert(&activity.advertised);
     }
+    let working_hosts: BTreeSet<(&String, &String)> = clients
+        .iter()
+        .filter(|(_, (sum, _))| sum.is_active)
+        .map(|(&(listener, _, host), _)| (listener, host))
+        .collect();
     let mut by_listener: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for ((listener, id, host), (sum, addresses)) in clients {
         if sum.is_active
@@ -73,8 +78,10 @@ pub(super) fn stranded(seen: &Observation) -> Vec<Finding> {
         let keeps_asking = sum.lookups >= LOOKUPS_MIN
             && span_ms >= LOOKUP_SPAN_MS_MIN
             && span_ms as u64 / (sum.lookups - 1) <= LOOKUP_GAP_MS_MAX as u64;
-        // Some clients ask only once. A remote one that is sent to a loopback address cannot arrive.
+        // Some clients ask only once. A remote one that is sent to a loopback address cannot arrive, unless it only
+        // looks remote: a container sees its own machine as another host, whose other clients then work.
         let is_misdirected = !is_loopback(host)
+            && !working_hosts.contains(&(listener, host))
             && addresses.iter().all(|address| {
                 address
                     .rsplit_once(':')

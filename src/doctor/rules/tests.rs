@@ -377,6 +377,16 @@ fn stranded_client_is_told_from_an_idle_one() {
         });
     };
     assert_eq!(with(stranded(), works_elsewhere), NONE);
+    let neighbour_works = |seen: &mut Observation| {
+        seen.reports(1)[1].clients.push(ClientActivity {
+            client_id: "neighbour".into(),
+            client_host: "10.0.0.7".into(),
+            is_active: true,
+            ..ClientActivity::default()
+        });
+    };
+    assert_eq!(with(asking(1, 20, "localhost:9092"), neighbour_works), NONE);
+    assert_eq!(with(stranded(), neighbour_works), [AdvertisedAddress]);
 }
 
 #[test]
