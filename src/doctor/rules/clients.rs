@@ -17,6 +17,8 @@ const LOOKUP_GAP_MS_MAX: i64 = 30_000;
 const QUIET_MS_MAX: i64 = 120_000;
 /// Fewer page cache misses are no pattern.
 const MISSES_MIN: u64 = 10;
+/// The console reads old records whenever somebody browses or searches them.
+const CONSOLE_CLIENT_ID: &str = "millstream-console";
 
 const ADVERTISED_LISTENERS: &[(&str, &str)] = &[("broker", "advertised.listeners")];
 
@@ -121,6 +123,7 @@ pub(super) fn reading_from_disk(seen: &Observation) -> Vec<Finding> {
     for broker in seen.diagnostics() {
         for activity in &broker.clients {
             if activity.page_cache_misses >= MISSES_MIN
+                && activity.client_id != CONSOLE_CLIENT_ID
                 && activity.last_miss_at_ms >= seen.now_ms.saturating_sub(QUIET_MS_MAX)
             {
                 let key = (&activity.client_id, &activity.client_host);

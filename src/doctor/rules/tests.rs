@@ -390,6 +390,22 @@ fn stranded_client_is_told_from_an_idle_one() {
 }
 
 #[test]
+fn reads_from_disk_are_reported_unless_they_are_the_consoles() {
+    let by = |client_id: &str| {
+        fired(|seen| {
+            seen.reports(1)[1].clients.push(ClientActivity {
+                client_id: client_id.into(),
+                page_cache_misses: 10,
+                last_miss_at_ms: NOW_MS,
+                ..ClientActivity::default()
+            });
+        })
+    };
+    assert_eq!(by("replay"), [LagBeyondPageCache]);
+    assert_eq!(by("millstream-console"), NONE);
+}
+
+#[test]
 fn transaction_is_reported_when_it_is_old_or_hangs() {
     let severities = |seconds: i64, is_listed: bool| {
         let mut seen = healthy();
