@@ -352,6 +352,7 @@ test("a reset changes nothing until its preview is confirmed", async () => {
   await equalSoon(committed, [25, 25, 25]);
   const refused = await broker.call("reset-offsets", { group: "analytics", offsets: [["clicks", 0, "0"]] });
   assert.match(refused.json.error, /the group has members/);
+  assert.equal((await broker.call("preview-reset", { group: "billing", topic: "absent", to: "earliest" })).status, 404);
 });
 
 test("a long table has pages", async () => {

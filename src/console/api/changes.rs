@@ -233,6 +233,9 @@ pub fn preview_reset(context: &Context, body: &[u8]) -> Result<Output> {
         None => committed.0.keys().map(String::as_str).collect(),
     };
     view.load(Some(&names))?;
+    if let Some(topic) = &topic {
+        view.topic(topic)?;
+    }
     let mut partitions = view.partitions_of(&names);
     partitions.retain(|(name, index)| topic.is_some() || committed.get(name, *index).is_some());
     let starts = view.offsets(&partitions, Place::Start);
