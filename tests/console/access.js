@@ -53,6 +53,8 @@ test("by default it is read-only, and only for this machine", async () => {
   }
   const extremes = { backward: [[0, "-9223372036854775808", "9223372036854775807"], [7, "0", "9223372036854775807"]] };
   assert.equal((await broker.call("records", { ...RECORDS, from: extremes })).json.records.length, 1);
+  await broker.cli("produce crowded --input json", JSON.stringify({ value: "x", headers: Array(10_001).fill({ key: "", value: null }) }));
+  assert.match((await broker.call("export", { ...READS.export, topic: "crowded" })).json.error, /too large to export/);
   await kill(broker.process);
 });
 
@@ -77,6 +79,15 @@ test("another origin or host changes nothing", async () => {
   assert.deepEqual(await topicNames(broker), ["secret-topic"]);
   assert.equal(await status(broker.call("create-topic", NEW_TOPIC, { Origin: broker.url })), 200);
   assert.match(broker.process.errors + (await topicNames(broker)), /intruder/);
+  await kill(broker.process);
+});
+
+test("behind a port mapping, the doctor examines its own broker", async () => {
+  const outside = await freePort();
+  const broker = await (await Broker.start(() => ({ "advertised.listeners": `PLAINTEXT://127.0.0.1:${outside}` }))).ready();
+  await broker.call("doctor", { start: true });
+  const report = await eventually(async () => (await broker.call("doctor", { start: false })).json.report ?? assert.fail("still running"));
+  assert.deepEqual([report.brokers, report.findings, report.skipped], [1, [], []]);
   await kill(broker.process);
 });
 
@@ -150,6 +161,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",
   }), { KAFKA_OPTS: `-Djava.security.auth.login.config=${jaas}` });
+  const secured = broker.address;
   Object.assign(broker, { ca: certificate, address: internal });
   await broker.ready();
   await broker.cli("produce secret-topic", "hidden-value\n");
@@ -215,5 +227,22 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
       if (hash === "cluster") await tab.shoot("no-rights");
     }
     assert.deepEqual(tab.problems, []);
+  });
+
+  await t.test("the doctor does not take a transaction that the user may not describe for a hanging one", async () => {
+    const properties = Object.entries({
+      ...trust,
+      "security.protocol": "SASL_SSL",
+      "sasl.mechanism": "SCRAM-SHA-512",
+      "sasl.jaas.config": 'org.apache.kafka.common.security.scram.ScramLoginModule required username="reader" password="reader-pw";',
+    });
+    const config = file("reader.properties", properties.map((pair) => pair.join("=")).join("\n"));
+    const producer = broker.spawn(..."bench -t shared -r 5 --mode produce --transaction-records 100000 --warmup 0 -d 10m".split(" "));
+    await eventually(async () => {
+      const { findings, skipped } = await broker.json(["doctor", "-i", "1", "-b", secured, "--command-config", config]);
+      assert.deepEqual(findings, []);
+      assert.match(skipped.find(({ check }) => check === "blocking_transaction").reason, /Describe on all transactional ids/);
+    });
+    await kill(producer);
   });
 });

@@ -17,6 +17,8 @@ const LOOKUP_GAP_MS_MAX: i64 = 30_000;
 const QUIET_MS_MAX: i64 = 120_000;
 /// Fewer page cache misses are no pattern.
 const MISSES_MIN: u64 = 10;
+/// The console reads old records whenever somebody browses or searches them.
+const CONSOLE_CLIENT_ID: &str = "millstream-console";
 
 const ADVERTISED_LISTENERS: &[(&str, &str)] = &[("broker", "advertised.listeners")];
 
@@ -61,6 +63,11 @@ pub(super) fn stranded(seen: &Observation) -> Vec<Finding> {
         sum.add(activity);
         addresses.insert(&activity.advertised);
     }
+    let working_hosts: BTreeSet<(&String, &String)> = clients
+        .iter()
+        .filter(|(_, (sum, _))| sum.is_active)
+        .map(|(&(listener, _, host), _)| (listener, host))
+        .collect();
     let mut by_listener: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for ((listener, id, host), (sum, addresses)) in clients {
         if sum.is_active
@@ -73,8 +80,10 @@ pub(super) fn stranded(seen: &Observation) -> Vec<Finding> {
         let keeps_asking = sum.lookups >= LOOKUPS_MIN
             && span_ms >= LOOKUP_SPAN_MS_MIN
             && span_ms as u64 / (sum.lookups - 1) <= LOOKUP_GAP_MS_MAX as u64;
-        // Some clients ask only once. A remote one that is sent to a loopback address cannot arrive.
+        // Some clients ask only once. A remote one that is sent to a loopback address cannot arrive, unless it only
+        // looks remote: a container sees its own machine as another host, whose other clients then work.
         let is_misdirected = !is_loopback(host)
+            && !working_hosts.contains(&(listener, host))
             && addresses.iter().all(|address| {
                 address
                     .rsplit_once(':')
@@ -114,6 +123,7 @@ pub(super) fn reading_from_disk(seen: &Observation) -> Vec<Finding> {
     for broker in seen.diagnostics() {
         for activity in &broker.clients {
             if activity.page_cache_misses >= MISSES_MIN
+                && activity.client_id != CONSOLE_CLIENT_ID
                 && activity.last_miss_at_ms >= seen.now_ms.saturating_sub(QUIET_MS_MAX)
             {
                 let key = (&activity.client_id, &activity.client_host);

@@ -202,6 +202,23 @@ fn stalled_group_is_reported_only_with_members() {
 }
 
 #[test]
+fn offsets_of_an_unsubscribed_topic_are_no_lag() {
+    let reading = |topic: &str| {
+        fired(|seen| {
+            seen.commit(series(|_| 500_000.0));
+            seen.first().start = Some(520_000);
+            for membership in &mut seen.group().memberships {
+                for member in &mut membership.members {
+                    member.assignment[0].0 = topic.into();
+                }
+            }
+        })
+    };
+    assert_eq!(reading("orders"), [LagNearRetention, GrowingLag]);
+    assert_eq!(reading("invoices"), NONE);
+}
+
+#[test]
 fn unread_records_near_or_past_retention() {
     let behind = |change: fn(&mut Observation)| {
         let mut seen = healthy();
@@ -360,6 +377,32 @@ fn stranded_client_is_told_from_an_idle_one() {
         });
     };
     assert_eq!(with(stranded(), works_elsewhere), NONE);
+    let neighbour_works = |seen: &mut Observation| {
+        seen.reports(1)[1].clients.push(ClientActivity {
+            client_id: "neighbour".into(),
+            client_host: "10.0.0.7".into(),
+            is_active: true,
+            ..ClientActivity::default()
+        });
+    };
+    assert_eq!(with(asking(1, 20, "localhost:9092"), neighbour_works), NONE);
+    assert_eq!(with(stranded(), neighbour_works), [AdvertisedAddress]);
+}
+
+#[test]
+fn reads_from_disk_are_reported_unless_they_are_the_consoles() {
+    let by = |client_id: &str| {
+        fired(|seen| {
+            seen.reports(1)[1].clients.push(ClientActivity {
+                client_id: client_id.into(),
+                page_cache_misses: 10,
+                last_miss_at_ms: NOW_MS,
+                ..ClientActivity::default()
+            });
+        })
+    };
+    assert_eq!(by("replay"), [LagBeyondPageCache]);
+    assert_eq!(by("millstream-console"), NONE);
 }
 
 #[test]
