@@ -101,7 +101,10 @@ connector() { # NAME CLASS SETTING...
     soon "the connector $name is there" curl -sf -o "$WORK/answer" -X PUT -H 'Content-Type: application/json' --data "@$WORK/$name.json" "http://127.0.0.1:$rest/connectors/$name/config"
 }
 connector sunk org.apache.kafka.connect.file.FileStreamSinkConnector topics=sunk file="$WORK/sunk"
-connector idle org.apache.kafka.connect.file.FileStreamSinkConnector 'topics.regex=idle-.*' file="$WORK/idle"
+# A consumer that refreshes its metadata between the deletion and the creation drops the topic from its pattern, and finds it
+# again only at its next refresh.
+connector idle org.apache.kafka.connect.file.FileStreamSinkConnector 'topics.regex=idle-.*' file="$WORK/idle" \
+    consumer.override.metadata.max.age.ms=30000
 connector mirror org.apache.kafka.connect.mirror.MirrorSourceConnector source.cluster.alias=far target.cluster.alias=near \
     source.cluster.bootstrap.servers="${address[far]}" target.cluster.bootstrap.servers="${address[near]}" topics='mirrored.*' \
     replication.factor=1 offset-syncs.topic.replication.factor=1 refresh.topics.interval.seconds=2 \
