@@ -33,6 +33,7 @@ func main() {
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.MaxBufferedRecords(flag.NArg()**partitions),
 		kgo.ManualFlushing(),
+		kgo.UnknownTopicRetries(-1),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }),
 		kgo.MetadataMinAge(100*time.Millisecond),
 	)
