@@ -214,7 +214,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     await tab.open("topics/shared");
     assert.equal((await tab.rows("Records"))[0].Value, "shared-value");
     await tab.open("security/acls");
-    assert.deepEqual((await tab.rows("ACLs")).map((row) => Object.values(row).join(" ")), [
+    assert.deepEqual((await tab.rows("ACLs")).map((row) => Object.values(row).toSpliced(1, 1).join(" ")), [
       "User:reader Allow Read Topic shared Literal *", "User:reader Allow Describe Cluster kafka-cluster Literal *",
     ]);
     await tab.shoot("acls");

@@ -29,6 +29,12 @@ async function tabTo(locator) {
   }
 }
 
+async function assertFitsPhone(label) {
+  await page.setViewportSize({ width: 380, height: 800 });
+  assert.ok(await page.getByRole("group", { name: label, exact: true }).evaluate((box) => box.scrollWidth <= box.clientWidth), label);
+  await page.setViewportSize({ width: 1440, height: 900 });
+}
+
 async function download(name) {
   const [file] = await Promise.all([page.waitForEvent("download"), press(name)]);
   return fs.readFileSync(await file.path(), "utf8");
@@ -225,9 +231,23 @@ test("transactions and users", async () => {
     async () => (await broker.json("txns list")).transactions.map((row) => [row.transactional_id, row.state, row.producer_id, row.producer_epoch, row.coordinator]));
   assert.equal((await tab.rows("Transactions")).length, 1);
   await tab.shoot("transactions");
+  await assertFitsPhone("Transactions");
   await tab.open("security");
   assert.deepEqual((await tab.rows("Users")).map((row) => row.User), ["alice"]);
   await tab.shoot("users");
+  await assertFitsPhone("Users");
+});
+
+test("ACLs are text, and whole on a phone", async () => {
+  // This cluster has no authorizer.
+  const acl = { principal: "User:billing", permission: "Allow", operation: "Read", resource_type: "Topic", resource: "orders", pattern: "Literal", host: "*" };
+  const rows = [acl, { ...acl, permission: "Deny", operation: "DescribeConfigs", resource: MARKUP, pattern: "Prefixed", host: "192.0.2.1" }];
+  await page.route("**/api/acls", (route) => route.fulfill({ json: { rows, page: 0, page_rows: 50, total: 2, enforced: true } }));
+  await tab.open("security/acls");
+  assert.deepEqual((await tab.rows("ACLs")).map((row) => row.Rule), ["Allow ReadTopic orders", `Deny DescribeConfigsTopic prefix ${MARKUP}from 192.0.2.1`]);
+  await tab.shoot("acl-rules");
+  await assertFitsPhone("ACLs");
+  await page.unroute("**/api/acls");
 });
 
 test("latency", async () => {

@@ -18,7 +18,8 @@ import { UNKNOWN, bytes, count } from "./format.js";
  * @typedef {object} Column
  * @property {string} title
  * @property {(row: Row) => Child} cell
- * @property {string} [class] `number` aligns to the right; `optional` hides the column in narrow windows.
+ * @property {string} [class] `number` aligns to the right; `optional` hides the column in narrow windows, and
+ *   `summary` in wide ones.
  * @property {string} [sort]
  */
 

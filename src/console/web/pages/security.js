@@ -34,7 +34,7 @@ export function security(page) {
 function users(page, selection) {
   return pagedTable(page, "Users", [
     { title: "User", cell: (user) => h("b", { class: "name" }, user.name) },
-    { title: "Credentials", cell: (user) => user.credentials.map(([name, rounds]) => h("div", {}, badge("info", name), h("small", {}, `${count(rounds)} iterations`))) },
+    { title: "Credentials", cell: (user) => user.credentials.map(([name, rounds]) => h("div", {}, badge("info", name), h("small", { class: "optional" }, `${count(rounds)} iterations`))) },
     { title: "Rights", class: "number", cell: (user) => h("a", { href: `#/security/acls?${new URLSearchParams({ filter: `User:${user.name}` })}` }, "ACLs") },
   ], selection, empty("security", "No SCRAM users", "Add one with ", h("code", {}, "millstream users set NAME")));
 }
@@ -46,13 +46,21 @@ function users(page, selection) {
 function acls(page, selection) {
   const nothing = selection.enforced ? empty("security", "No ACLs", "Add one with ", h("code", {}, "millstream acls add"))
     : empty("security", "ACLs are off", "Every client may do everything. To change that, set ", h("code", {}, "authorizer.class.name"));
+  const permission = (/** @type {Acl} */ acl) => badge(acl.permission === "Allow" ? "good" : "bad", acl.permission);
+  const resource = (/** @type {Acl} */ acl) => h("code", { class: "name" }, acl.resource);
+  const rule = (/** @type {Acl} */ acl) => [
+    h("div", {}, permission(acl), ` ${acl.operation}`),
+    h("div", {}, `${acl.resource_type} ${acl.pattern === "Prefixed" ? "prefix " : ""}`, resource(acl)),
+    acl.host !== "*" && h("div", { class: "name muted" }, `from ${acl.host}`),
+  ];
   return pagedTable(page, "ACLs", [
     { title: "Principal", cell: (acl) => h("b", { class: "name" }, acl.principal) },
-    { title: "Permission", cell: (acl) => badge(acl.permission === "Allow" ? "good" : "bad", acl.permission) },
-    { title: "Operation", cell: (acl) => acl.operation },
-    { title: "Resource type", cell: (acl) => acl.resource_type },
-    { title: "Resource", cell: (acl) => h("code", { class: "name" }, acl.resource) },
-    { title: "Pattern", cell: (acl) => acl.pattern },
-    { title: "Host", cell: (acl) => h("code", {}, acl.host) },
+    { title: "Rule", class: "summary", cell: rule },
+    { title: "Permission", class: "optional", cell: permission },
+    { title: "Operation", class: "optional", cell: (acl) => acl.operation },
+    { title: "Resource type", class: "optional", cell: (acl) => acl.resource_type },
+    { title: "Resource", class: "optional", cell: resource },
+    { title: "Pattern", class: "optional", cell: (acl) => acl.pattern },
+    { title: "Host", class: "optional", cell: (acl) => h("code", {}, acl.host) },
   ], selection, nothing);
 }

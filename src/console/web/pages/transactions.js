@@ -24,10 +24,10 @@ export function transactions(page) {
       header("Transactions", { note: "An open transaction holds back read_committed consumers of its partitions." }),
       warnings(selection.warnings),
       h("section", { class: "card" },
-        h("div", { class: "toolbar" }, filter(page, "Filter transactional ids"), toggle(page, "all", "Ids without an open transaction")),
+        h("div", { class: "toolbar" }, filter(page, "Filter transactional ids"), toggle(page, "all", "Include ids without an open transaction")),
         pagedTable(page, "Transactions", [
           { title: "Transactional id", cell: (row) => h("b", { class: "name" }, row.id) },
-          { title: "State", cell: ({ state, started_ms: started }) => state && badge(started === null ? "plain" : "info", state) },
+          { title: "State", class: "optional", cell: ({ state, started_ms: started }) => state && badge(started === null ? "plain" : "info", state) },
           { title: "Open for", class: "number", cell: ({ started_ms: started }) => duration(started && Math.max(selection.now_ms - started, 0)) },
           { title: "Timeout", class: "number optional", cell: (row) => duration(row.timeout_ms) },
           { title: "Partitions", cell: (row) => (row.partitions.length ? partitions(row) : UNKNOWN) },
