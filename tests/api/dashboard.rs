@@ -6,6 +6,7 @@ use crate::client::{PRODUCE, produce_request};
 use crate::command_line::run_at;
 use crate::metrics::ask;
 use crate::records::{batch, batch_at, large, now_ms};
+use crate::voters::Voters;
 use millstream::batch::Codec;
 use millstream::wire::ProduceResponse;
 use regex::Regex;
@@ -171,7 +172,11 @@ fn busy(directory: &Directory) -> Broker {
 #[test]
 fn dashboard_and_alerts_name_only_what_is_served() {
     let directory = Directory::new();
-    let served = Served::by(&busy(&directory));
+    let mut served = Served::by(&busy(&directory));
+    // Some metrics exist only in a quorum.
+    for (name, series) in Served::by(Voters::three().node(1)).0 {
+        served.0.entry(name).or_insert(series);
+    }
     let dashboard = of_dashboard(include_str!("../../docs/monitoring/dashboard.json"));
     let alerts = of_alerts(include_str!("../../docs/monitoring/alerts.yaml"));
     assert!(dashboard.len() > 20 && alerts.len() >= 5, "they were read");
