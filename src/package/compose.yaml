@@ -1,8 +1,9 @@
 # Three nodes on one machine, each both broker and controller. Build the image and seccomp.json as
 # docs/operations.md#containers describes, put seccomp.json beside this file, and run `docker compose up -d`.
 #
-# Clients on the host connect to localhost:9092, containers of this project to millstream-1:9092. The consoles are on
-# ports 9644 to 9646. No listener has encryption or authentication: see docs/security.md.
+# Clients on the host connect to localhost:9092, containers of this project to millstream-1:9092. Metrics are on
+# ports 9644 to 9646, and so are the consoles once you set millstream.console.password below: a published port is not
+# loopback to a container. No listener has encryption or authentication: see docs/security.md.
 name: millstream
 
 x-node: &node

@@ -39,7 +39,7 @@ spec:
     - {name: kafka, port: 9092}
     - {name: controller, port: 9093}
 ---
-# The bootstrap address, and the console.
+# The bootstrap address. The console needs millstream.console.password here, but not through `kubectl port-forward`.
 apiVersion: v1
 kind: Service
 metadata:
