@@ -112,7 +112,7 @@ connector mirror org.apache.kafka.connect.mirror.MirrorSourceConnector source.cl
 
 # Sends the lines of its standard input, however long the broker is away.
 sender=(kcat -E -P -X enable.idempotence=true -X linger.ms=10)
-put() { "${sender[@]}" -b "${address[$1]}" -t "$2" 2>>"$WORK/put.err" || fail "records of $2"; } # BROKER TOPIC
+put() { "${sender[@]}" -b "${address[$1]}" -t "$2" "${@:3}" 2>>"$WORK/put.err" || fail "records of $2"; } # BROKER TOPIC [FLAG...]
 # What arrived: lines of a sink's file, records of a mirrored topic, words that were counted. Each once, as a repetition is allowed.
 in_file() { [ "$(sort -u "$WORK/$1" 2>/dev/null | grep -c "$2")" = "$3" ]; }
 values() { # TOPIC FORMAT
@@ -166,9 +166,7 @@ beside far '{"delete": "mirrored-remade"}'
 sleep 1
 beside near '{"create": "idle-remade", "partitions": 2, "config": {}}'
 beside far '{"create": "mirrored-remade", "partitions": 2, "config": {}}'
-# Fewer than the first ones, so that none of them lies where the consumer has been.
-for topic in kept remade; do seq 20 | sed "s/^/second $topic /" | put near idle-$topic; done
-seq 20 | sed "s/^/second /" | put far mirrored-remade
+seq 20 | sed "s/^/second kept /" | put near idle-kept
 
 rm "$WORK/feeding"
 for sending in $feeder "${senders[@]}"; do wait "$sending" || fail "not every number was sent"; done
@@ -179,8 +177,21 @@ soon "the busy sink has every number" in_file sunk . "$count"
 soon "the mirrored topic has every number" mirrored "$count"
 soon "the word count has every number" counted
 soon "the idle sink has the records of the topic beside the deleted one" in_file idle '^second kept' 20
+
+# A Java consumer takes a re-created topic for a truncated one and resumes at its log end offset, also with Apache Kafka. It
+# therefore skips what was written before it noticed, and only records written after a delivered probe are due.
+# probe_arrived BROKER TOPIC CHECK...: writes a probe to each partition, then runs the check.
+probe_arrived() {
+    local partition
+    for partition in 0 1; do echo "probe $partition" | put "$1" "$2" -p $partition; done
+    "${@:3}"
+}
+soon "the idle sink follows the topic that was made again" probe_arrived near idle-remade in_file idle '^probe ' 2
+soon "the mirror follows the topic that was made again" probe_arrived far mirrored-remade mirrored 102 -remade
+seq 20 | sed "s/^/second remade /" | put near idle-remade
+seq 20 | sed "s/^/second /" | put far mirrored-remade
 soon "the idle sink has the records of the topic that was made again" in_file idle '^second remade' 20
-soon "the records of the topic that was made again are mirrored" mirrored 120 -remade
+soon "the records of the topic that was made again are mirrored" mirrored 122 -remade
 
 after=$(fetch_rate)
 say "$SECONDS s: idle, the clients fetch $after times a second"
