@@ -1,13 +1,13 @@
 //! Replica fetches between real brokers: divergence, deletions, tombstones, identity and latency.
 
-use crate::broker::Topic;
+use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::{Client, fetch_request};
 use crate::compaction::log_bytes;
 use crate::delete_records::{delete, earliest};
 use crate::members::until;
 use crate::records::{batch, builder, large, now_ms, sequenced, values};
 use crate::settings::{BROKER, TOPIC, set};
-use crate::three::{Three, partition, reassign};
+use crate::three::{Three, partition, reassign, topic_on};
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use std::fs;
@@ -84,6 +84,81 @@ fn deleted_records_stay_deleted_when_all_replicas_are_killed() {
         three.wait_for_leader(&topic, id as i32);
         assert_eq!(earliest(&mut three.client(id), &topic).0, 2, "broker {id}");
         three.take(id).kill();
+    }
+}
+
+/// A controller that is also broker 1, with the given log directories, and broker 2.
+fn start_two(directories: &[Directory; 2], log_dirs: &[PathBuf; 2]) -> [Broker; 2] {
+    let controller = format!("127.0.0.1:{}", free_port());
+    let common = [
+        "num.shards=1",
+        "controller.listener.names=CONTROLLER",
+        "broker.session.timeout.ms=3600000",
+        "replica.fetch.wait.max.ms=1",
+    ];
+    let [first, second] = log_dirs.each_ref().map(|dir| dir.display());
+    let combined = [
+        "node.id=1",
+        "process.roles=broker,controller",
+        &format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}"),
+        &format!("log.dirs={first},{second}"),
+    ];
+    let broker_only = [
+        "node.id=2",
+        "process.roles=broker",
+        &format!("controller.quorum.bootstrap.servers={controller}"),
+    ];
+    let brokers = [
+        Broker::start(&directories[0], &[&common[..], &combined].concat()),
+        Broker::start(&directories[1], &[&common[..], &broker_only].concat()),
+    ];
+    let mut client = brokers[0].client();
+    until(
+        || client.call(1, &DescribeClusterRequest::default()),
+        |cluster: &DescribeClusterResponse| cluster.brokers.len() == 2,
+    );
+    brokers
+}
+
+#[test]
+fn a_follower_deletes_records_while_it_changes_its_log_directory() {
+    let directories = [(); 2].map(|()| Directory::new());
+    let log_dirs = [directories[0].data(), directories[0].path().join("second")];
+    let brokers = start_two(&directories, &log_dirs);
+    let [mut follower, mut leader] = brokers.each_ref().map(Broker::client);
+    let topic = topic_on(&mut follower, "t", &[2, 1]);
+    until(
+        || partition(&mut leader, &topic).map(|found| found.leader_id),
+        |id| *id == Some(2),
+    );
+    let has_log = |log_dir: &Path| log_dir.join("t-0").exists();
+    for _ in 0..4 {
+        let end = leader.append(&topic, 0, batch(&["a"])) + 1;
+        let target = log_dirs.iter().find(|dir| !has_log(dir)).unwrap();
+        let request = AlterReplicaLogDirsRequest {
+            dirs: vec![AlterReplicaLogDir {
+                path: target.display().to_string().into(),
+                topics: vec![AlterReplicaLogDirTopic {
+                    name: "t".into(),
+                    partitions: vec![0],
+                }],
+            }],
+        };
+        let moved: AlterReplicaLogDirsResponse = follower.call(2, &request);
+        assert_eq!(moved.results[0].partitions[0].error_code, ErrorCode::NONE);
+        let mut fetch = || follower.fetch(&topic, 0, end).response;
+        // The log is closed only briefly, so this polls without pauses.
+        until(
+            || (0..200).any(|_| fetch().error_code != ErrorCode::NONE || has_log(target)),
+            |has_closed| *has_closed,
+        );
+        assert_eq!(delete(&mut leader, &topic, end), (ErrorCode::NONE, end));
+        until(|| has_log(target), |has_moved| *has_moved);
+        let reopened = until(fetch, |response| response.error_code == ErrorCode::NONE);
+        assert_eq!(
+            (reopened.log_start_offset, reopened.high_watermark),
+            (end, end)
+        );
     }
 }
 

@@ -71,7 +71,7 @@ impl Led {
         }
         let mut plan = self.fetcher.next_request(now)?;
         for partition in &mut plan.partitions {
-            let durable = shard.lagging_durable_start(partition.id);
+            let durable = shard.durable_log_start(partition.id);
             if let Some(durable) = durable.filter(|start| *start < partition.log_start) {
                 partition.log_start = durable;
                 plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
@@ -202,8 +202,13 @@ impl Followers {
                 fetcher.append_failed(context.now, id, None);
             }
             ReplicaNews::Moved { id, position } => {
-                if let Some(fetcher) = self.fetcher(id) {
-                    fetcher.moved(id, position);
+                let Some(fetcher) = self.fetcher(id) else {
+                    return;
+                };
+                fetcher.moved(id, position);
+                // A closed log ignores the leader's offsets, and a session reports each change only once.
+                if let Some(marks) = fetcher.marks(id) {
+                    shard.follow_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::Change { .. }

@@ -633,6 +633,15 @@ impl Fetcher {
         }
     }
 
+    /// The offsets that the partition's log should have taken over from the leader by now.
+    pub(crate) fn marks(&self, id: PartitionId) -> Option<Marks> {
+        let position = self.partitions.get(&id)?.position;
+        Some(Marks {
+            high_watermark: position.high_watermark,
+            log_start: position.log_start,
+        })
+    }
+
     /// Where the leader's log begins and ends; nothing if it did not say.
     ///
     /// A log that ends before ours was led by a broker that did not have all of ours: ours is cut. One that begins

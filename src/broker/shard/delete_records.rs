@@ -124,7 +124,7 @@ impl Deletions {
 
 impl Partitions {
     /// Where a log would start after a crash, if that is before its present start.
-    pub(super) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
+    fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
         let slot = self.roster.get(id)?;
         let store = &self.slots[slot as usize].as_ref()?.store;
         Some(store.durable_log_start()).filter(|start| *start < store.log().log_start())
@@ -164,8 +164,10 @@ impl Partitions {
 }
 
 impl Shard {
-    /// Where a log would start after a crash, if that is before its present start.
-    pub(crate) fn lagging_durable_start(&self, id: PartitionId) -> Option<Offset> {
-        self.partitions.lagging_durable_start(id)
+    /// Where a log would start after a crash.
+    pub(crate) fn durable_log_start(&self, id: PartitionId) -> Option<Offset> {
+        let slot = self.partitions.roster.get(id)?;
+        let partition = self.partitions.slots[slot as usize].as_ref()?;
+        Some(partition.store.durable_log_start())
     }
 }
