@@ -18,7 +18,7 @@ use millstream::types::{
     Uuid,
 };
 use millstream::wire::{ErrorCode, MetadataRecord, PartitionRecord, TopicRecord};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const TOPIC: Uuid = Uuid([7; 16]);
@@ -75,9 +75,16 @@ pub struct Alone {
 
 impl Alone {
     pub fn new(disk: Arc<SimDisk>) -> Alone {
-        let settings = [("log.dirs", "/data"), ("num.shards", "1")];
+        Alone::with_log_dirs(disk, &[("/data", Uuid([1; 16]))])
+    }
+
+    /// A shard with these log directories, each with its id.
+    pub fn with_log_dirs(disk: Arc<SimDisk>, log_dirs: &[(&str, Uuid)]) -> Alone {
+        let paths: Vec<&str> = log_dirs.iter().map(|(path, _)| *path).collect();
+        let paths = paths.join(",");
+        let settings = [("log.dirs", paths.as_str()), ("num.shards", "1")];
         let config = BrokerConfig::of(&settings).unwrap_or_else(|error| panic!("{error}"));
-        let none = |name| Checkpoint::new(name, vec![Known::new()]);
+        let none = |name| Checkpoint::new(name, log_dirs.iter().map(|_| Known::new()).collect());
         let checkpoints = Checkpoints::new(
             none(RECOVERY_POINTS),
             none("starts"),
@@ -85,7 +92,10 @@ impl Alone {
             none("marks"),
         );
         let placement = Placement {
-            log_dirs: vec![("/data".into(), Uuid([1; 16]))],
+            log_dirs: log_dirs
+                .iter()
+                .map(|(path, id)| (PathBuf::from(path), *id))
+                .collect(),
         };
         let image = (Arc::new(Image::new()), Offset(0));
         let shard = Shard::new(
@@ -163,11 +173,15 @@ impl Alone {
     }
 
     pub fn produce_value(&mut self, acks: i16, value: &[u8]) -> u64 {
+        self.produce_to(PARTITION, acks, value)
+    }
+
+    pub fn produce_to(&mut self, partition: PartitionId, acks: i16, value: &[u8]) -> u64 {
         let mut builder = Builder::new(Offset(0), LeaderEpoch::UNKNOWN);
         builder.push(self.now.wall, None, Some(value), &[]);
         let part = ProducePart {
             index: 0,
-            partition: PARTITION,
+            partition,
             records: Pieces::from(&builder.finish()[..]),
         };
         self.ask(Ask::Produce(ProduceAsk {

@@ -71,6 +71,8 @@ impl Closer for Closed {
 
 struct State {
     weather: DiskWeather,
+    /// The directory to which ENOSPC and EIO are confined, if any.
+    faulty: Option<u64>,
     random: Random,
     now_us: u64,
     wall_ms: i64,
@@ -117,6 +119,7 @@ impl SimDisk {
         SimDisk {
             state: Mutex::new(State {
                 weather: crate::weather::Weather::calm().disk,
+                faulty: None,
                 random,
                 now_us: 0,
                 wall_ms: 0,
@@ -138,6 +141,13 @@ impl SimDisk {
     /// Changes delays and faults.
     pub fn set_weather(&self, weather: DiskWeather) {
         self.state().weather = weather;
+    }
+
+    /// Confines the weather's ENOSPC and EIO to one directory, as if it were a disk of its own.
+    pub fn confine_faults(&self, directory: &Path) {
+        let mut state = self.state();
+        let inode = state.find(directory).expect("the directory exists");
+        state.faulty = Some(inode);
     }
 
     /// Sets the clocks: faults come at moments, files note the calendar.
@@ -389,7 +399,9 @@ impl Disk for SimDisk {
     fn allocate(&self, file: &File, length: u64) -> Result<()> {
         let mut state = self.state();
         state.tick()?;
-        if state.weather.full.holds(state.now_us) && length > state.file(file).written.len() as u64
+        if state.weather.full.holds(state.now_us)
+            && state.is_file_faulty(file)
+            && length > state.file(file).written.len() as u64
         {
             state.errors += 1;
             return Err(errno(libc::ENOSPC));
@@ -408,7 +420,7 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.tick()?;
         let fails = match state.weather.sync_error_at_us {
-            Some(at_us) => at_us <= state.now_us,
+            Some(at_us) => at_us <= state.now_us && state.is_file_faulty(file),
             None => false,
         };
         if !fails {
@@ -601,6 +613,26 @@ impl State {
         }
     }
 
+    fn is_faulty(&self, inode: u64) -> bool {
+        self.faulty.is_none_or(|root| self.is_within(inode, root))
+    }
+
+    fn is_file_faulty(&self, file: &File) -> bool {
+        let inode = self.handles.get(&file.number());
+        inode.is_none_or(|inode| self.is_faulty(*inode))
+    }
+
+    fn is_within(&self, inode: u64, root: u64) -> bool {
+        match &self.inodes[&root] {
+            _ if inode == root => true,
+            Inode::Directory(directory) => {
+                let mut children = directory.entries.values();
+                children.any(|child| self.is_within(inode, *child))
+            }
+            Inode::File(_) => false,
+        }
+    }
+
     fn file(&mut self, file: &File) -> &mut FileNode {
         let inode = self.handles.get(&file.number());
         let inode = inode.unwrap_or_else(|| panic!("{file:?} is not open"));
@@ -641,7 +673,7 @@ impl State {
 
     fn make(&mut self, path: &Path, what: Inode) -> Result<u64> {
         let (directory, name) = self.place(path)?;
-        if self.weather.full.holds(self.now_us) {
+        if self.weather.full.holds(self.now_us) && self.is_faulty(directory) {
             self.errors += 1;
             return Err(errno(libc::ENOSPC));
         }
@@ -659,6 +691,9 @@ impl State {
 
     /// How much of a write of `length` bytes the weather lets through.
     fn write_limit(&mut self, file: &File, position: u64, length: usize) -> Result<usize> {
+        if !self.is_file_faulty(file) {
+            return Ok(length);
+        }
         if let Some(at_us) = self.weather.write_error_at_us
             && at_us <= self.now_us
         {

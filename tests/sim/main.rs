@@ -55,6 +55,7 @@ mod disk_faults;
 mod failed_sync;
 mod following;
 mod history;
+mod log_directories;
 mod months;
 mod network;
 mod pipes;

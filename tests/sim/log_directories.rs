@@ -1,0 +1,177 @@
+//! A shard with two log directories, the second of which is full or fails: the first goes on.
+
+use crate::alone::{Alone, PARTITION, disk, topic};
+use crate::disk::SimDisk;
+use crate::weather::{DiskWeather, Weather};
+use millstream::io::Disk;
+use millstream::log::Cut;
+use millstream::shard::{Answer, Ask, DeletePart, MovePart};
+use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
+use millstream::wire::{ErrorCode, MetadataRecord, PartitionRecord};
+use std::path::Path;
+use std::sync::Arc;
+
+const FIRST_ID: Uuid = Uuid([1; 16]);
+const SECOND_ID: Uuid = Uuid([2; 16]);
+
+/// The partition in the second directory. [`PARTITION`] is in the first.
+const IN_SECOND: PartitionId = PartitionId {
+    topic: PARTITION.topic,
+    index: PartitionIndex(1),
+};
+
+fn only_replica(id: PartitionId, directory: Uuid) -> MetadataRecord<'static> {
+    MetadataRecord::Partition(PartitionRecord {
+        partition_id: id.index.0,
+        topic_id: id.topic,
+        replicas: vec![1],
+        isr: vec![1],
+        leader: 1,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: vec![directory],
+        ..Default::default()
+    })
+}
+
+/// Each directory has a partition with two records. Faults of the disk reach only the second.
+fn two_directories() -> (Arc<SimDisk>, Alone) {
+    let disk = disk();
+    disk.create_directory(Path::new("/second")).unwrap();
+    disk.confine_faults(Path::new("/second"));
+    let log_dirs = [("/data", FIRST_ID), ("/second", SECOND_ID)];
+    let mut alone = Alone::with_log_dirs(disk.clone(), &log_dirs);
+    alone.take_records(&[
+        topic(),
+        only_replica(PARTITION, FIRST_ID),
+        only_replica(IN_SECOND, SECOND_ID),
+    ]);
+    alone.settle();
+    for id in [PARTITION, IN_SECOND] {
+        for offset in 0..2 {
+            assert_eq!(produce(&mut alone, id), (ErrorCode::NONE, offset));
+        }
+    }
+    assert!(exists(&disk, "/data/t-0") && exists(&disk, "/second/t-1"));
+    (disk, alone)
+}
+
+/// The same with a full second directory, where the returned DeleteRecords request waits for its checkpoint.
+fn second_is_full() -> (Arc<SimDisk>, Alone, u64) {
+    let (disk, mut alone) = two_directories();
+    let deletion = delete_first_record(&mut alone, IN_SECOND);
+    // Checkpoints begin with the next timeout. The log's own writes end here.
+    alone.finish();
+    alone.fill_disk(true);
+    (disk, alone, deletion)
+}
+
+fn exists(disk: &SimDisk, directory: &str) -> bool {
+    disk.list(Path::new(directory)).is_ok()
+}
+
+/// A directory's checkpoint of log starts, if it has one.
+fn log_starts(disk: &SimDisk, log_dir: &str) -> Option<String> {
+    let content = disk.content(&Path::new(log_dir).join("starts")).ok()?;
+    Some(String::from_utf8(content).unwrap())
+}
+
+fn produce(alone: &mut Alone, id: PartitionId) -> (ErrorCode, i64) {
+    let ticket = alone.produce_to(id, 1, b"value");
+    alone.settle();
+    alone.produced(ticket)
+}
+
+fn delete_first_record(alone: &mut Alone, partition: PartitionId) -> u64 {
+    let part = DeletePart {
+        index: 0,
+        partition,
+        offset: 1,
+    };
+    alone.ask(Ask::DeleteRecords(vec![part], 0))
+}
+
+fn deleted(alone: &mut Alone, ticket: u64) -> Result<Offset, ErrorCode> {
+    match alone.answer(ticket) {
+        Answer::RecordsDeleted(results) => results[0].1,
+        other => panic!("{other:?} is no response to DeleteRecords"),
+    }
+}
+
+#[test]
+fn a_full_disk_does_not_block_a_truncation_on_another() {
+    let (disk, mut alone, _) = second_is_full();
+    alone.settle();
+    assert!(disk.errors() > 0, "a checkpoint of the full disk fails");
+    let cut = Cut::From(Offset(1));
+    assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
+    alone.settle();
+    assert_eq!(alone.said_at_cut, ["0\n1\nt 0 1\n"]);
+    assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 1));
+    assert_eq!(log_starts(&disk, "/second"), None);
+}
+
+#[test]
+fn a_replica_moves_off_a_full_disk() {
+    let (disk, mut alone, _) = second_is_full();
+    alone.settle();
+    assert!(disk.errors() > 0, "a checkpoint of the full disk fails");
+    alone.ask(Ask::MoveReplicas(vec![MovePart {
+        index: 0,
+        partition: IN_SECOND,
+        log_dir: 0,
+    }]));
+    alone.settle();
+    assert!(exists(&disk, "/data/t-1") && !exists(&disk, "/second/t-1"));
+    assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn a_checkpoint_without_space_is_retried_and_delays_no_other_directory() {
+    let (disk, mut alone, waiting) = second_is_full();
+    let other = delete_first_record(&mut alone, PARTITION);
+    alone.settle();
+    assert_eq!(deleted(&mut alone, other), Ok(Offset(1)));
+    assert_eq!(log_starts(&disk, "/data").unwrap(), "0\n1\nt 0 1\n");
+    assert!(alone.shard.failed_directories().is_empty());
+    assert!(!alone.is_answered(waiting));
+    assert_eq!(log_starts(&disk, "/second"), None);
+
+    alone.fill_disk(false);
+    alone.settle();
+    assert_eq!(deleted(&mut alone, waiting), Ok(Offset(1)));
+    assert_eq!(log_starts(&disk, "/second").unwrap(), "0\n1\nt 1 1\n");
+    assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn an_io_error_in_a_checkpoint_fails_only_its_log_directory() {
+    let failed_write = DiskWeather {
+        write_error_at_us: Some(0),
+        ..Weather::calm().disk
+    };
+    let failed_sync = DiskWeather {
+        sync_error_at_us: Some(0),
+        ..Weather::calm().disk
+    };
+    for weather in [failed_write, failed_sync] {
+        let (disk, mut alone) = two_directories();
+        let failing = delete_first_record(&mut alone, IN_SECOND);
+        let other = delete_first_record(&mut alone, PARTITION);
+        // Checkpoints begin with the next timeout. The logs' own writes end here, before the error.
+        alone.finish();
+        disk.set_weather(weather);
+        alone.settle();
+
+        let offline = ErrorCode::KAFKA_STORAGE_ERROR;
+        assert_eq!(alone.shard.failed_directories(), [SECOND_ID]);
+        assert_eq!(deleted(&mut alone, failing), Err(offline));
+        assert_eq!(produce(&mut alone, IN_SECOND).0, offline);
+        // The disk fails only once, so a retry would have written the file.
+        assert_eq!(log_starts(&disk, "/second"), None);
+
+        assert_eq!(alone.shard.failure(), None);
+        assert_eq!(deleted(&mut alone, other), Ok(Offset(1)));
+        assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 2));
+    }
+}
