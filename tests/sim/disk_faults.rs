@@ -10,7 +10,7 @@ use millstream::shard::{
 };
 use millstream::store::Remembered;
 use millstream::types::{Few, LeaderEpoch, Offset, Timestamp};
-use millstream::wire::ErrorCode;
+use millstream::wire::{ConfigRecord, ErrorCode};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -66,6 +66,65 @@ fn a_truncation_needs_no_free_space() {
     alone.fill_disk(true);
     truncate(&mut alone, 80);
     assert_eq!(alone.said_at_cut, ["0\n1\nt 0 90\n", "0\n1\nt 0 80\n"]);
+}
+
+fn configure(alone: &mut Alone, name: &'static str, value: &'static str) {
+    let setting = ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    alone.take_records(&[setting.into()]);
+    alone.settle();
+}
+
+#[test]
+fn retention_goes_on_while_a_truncation_waits_for_space() {
+    let disk = disk();
+    let has_first_segment = || {
+        let segment = Path::new("/data/t-0/00000000000000000000.log");
+        disk.content(segment).is_ok()
+    };
+    let mut alone = Alone::new(disk.clone());
+    alone.install();
+    configure(&mut alone, "segment.bytes", "1048576");
+    // Four committed records in two segments, and one that the next leader does not have.
+    for _ in 0..4 {
+        alone.produce_value(1, &vec![7; 300_000]);
+        alone.settle();
+    }
+    alone.take_records(&[partition(&[1, 2], &[1, 2], 1, 1)]);
+    alone.settle();
+    alone.produce(1);
+    alone.settle();
+    alone.take_records(&[partition(&[1, 2], &[2], 2, 2)]);
+    alone.settle();
+
+    // The recovery point has to be lowered, and there is no older file whose blocks could be reused.
+    let checkpoint = Path::new("/data").join(RECOVERY_POINTS);
+    assert!(disk.content(&checkpoint).is_err());
+    #[allow(deprecated, reason = "its successor is private to the broker")]
+    let entry = Mail::Durable {
+        log_dir: 0,
+        topic: "t".into(),
+        partition: PARTITION,
+        recovery_point: Offset(5),
+    };
+    alone.shard.handle_mail(alone.now, entry, &mut alone.out);
+    alone.fill_disk(true);
+    let cut = Cut::From(Offset(4));
+    assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
+    alone.settle();
+    assert!(has_first_segment());
+
+    configure(&mut alone, "retention.bytes", "1");
+    assert!(!has_first_segment());
+    assert!(!alone.shard.is_served(PARTITION));
+    alone.fill_disk(false);
+    alone.settle();
+    assert!(alone.shard.is_served(PARTITION));
+    assert_eq!(alone.said_at_cut, ["0\n1\nt 0 4\n"]);
 }
 
 #[test]
