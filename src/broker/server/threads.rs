@@ -78,3 +78,6 @@ fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {
         handshake: cpus.max(2),
     }
 }
+
+#[cfg(test)]
+mod tests;

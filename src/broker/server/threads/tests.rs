@@ -1,0 +1,215 @@
+//! The broker's tasks on real pools, with a name server or a disk that does not respond.
+
+use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Operation, Space, Token};
+use crate::log::{Cut, LogConfig, Sealed};
+use crate::store::{LogToLoad, Remembered, Seal, Task};
+use crate::sys::{Kernel, KernelConfig, TaskThreads, monotonic_us};
+use crate::types::{Offset, Timestamp, Uuid};
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, unbounded};
+use std::io::{Error, Result};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+/// How long a task that nothing holds up may take, in microseconds.
+const PATIENCE_US: u64 = 30_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Service {
+    Names,
+    Files,
+}
+
+/// Fails every call. Those of one service first block until the sender of `released` is dropped.
+struct StalledDisk {
+    stalled: Service,
+    released: Receiver<()>,
+}
+
+impl StalledDisk {
+    fn call<T>(&self, service: Service) -> Result<T> {
+        if service == self.stalled {
+            let _ = self.released.recv();
+        }
+        Err(Error::other("no response"))
+    }
+}
+
+impl Disk for StalledDisk {
+    fn resolve(&self, _: &str, _: u16) -> Result<Vec<SocketAddr>> {
+        self.call(Service::Names)
+    }
+
+    fn open(&self, _: &Path, _: OpenMode) -> Result<File> {
+        self.call(Service::Files)
+    }
+
+    fn read_at(&self, _: &File, _: u64, _: &mut [u8]) -> Result<usize> {
+        self.call(Service::Files)
+    }
+
+    fn write_at(&self, _: &File, _: u64, _: &[u8]) -> Result<usize> {
+        self.call(Service::Files)
+    }
+
+    fn info(&self, _: &File) -> Result<FileInfo> {
+        self.call(Service::Files)
+    }
+
+    fn truncate(&self, _: &File, _: u64) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn allocate(&self, _: &File, _: u64) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn set_modified(&self, _: &File, _: i64) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn sync(&self, _: &File) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn sync_directory(&self, _: &Path) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn rename(&self, _: &Path, _: &Path) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn unlink(&self, _: &Path) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn create_directory(&self, _: &Path) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn remove_directory(&self, _: &Path) -> Result<()> {
+        self.call(Service::Files)
+    }
+
+    fn list(&self, _: &Path) -> Result<Vec<Entry>> {
+        self.call(Service::Files)
+    }
+
+    fn lock(&self, _: &Path) -> Result<File> {
+        self.call(Service::Files)
+    }
+
+    fn space(&self, _: &Path) -> Result<Space> {
+        self.call(Service::Files)
+    }
+}
+
+/// The files of a [`StalledDisk`] have no descriptor to close.
+struct NoDescriptor;
+
+impl Closer for NoDescriptor {
+    fn close(&self, _: i32) {}
+}
+
+fn lookups() -> Vec<Task> {
+    vec![Task::Resolve {
+        host: "broker.invalid".into(),
+        port: 9092,
+    }]
+}
+
+/// A seal, a truncation, both kinds of checkpoint, and the syncs that produces and metadata changes wait for.
+fn disk_tasks() -> Vec<Task> {
+    let file = File::new(-1, Arc::new(NoDescriptor));
+    let seal = Seal {
+        directory: "t-0".into(),
+        sealed: Sealed {
+            base: Offset(0),
+            size: 0,
+            modified: Timestamp(0),
+            index: Bytes::new(),
+            timeindex: Bytes::new(),
+            txnindex: None,
+            snapshot: None,
+        },
+        file: file.clone(),
+        doubted: 0..0,
+    };
+    let truncation = LogToLoad {
+        directory: "t-0".into(),
+        topic: Uuid([7; 16]),
+        config: LogConfig {
+            segment_bytes: 1 << 20,
+            segment_ms: i64::MAX,
+            segment_jitter_ms: 0,
+            jitter_seed: 0,
+            index_interval_bytes: 4096,
+            index_bytes_max: 1 << 20,
+            compact: false,
+            producer_expiration_ms: i64::MAX,
+            flush_messages: i64::MAX,
+            recent_batches: 4,
+            index_cache_bytes: 1 << 20,
+        },
+        remembered: Remembered::default(),
+        is_replicated: true,
+        cut: Some(Cut::From(Offset(0))),
+        now: Timestamp(0),
+    };
+    vec![
+        Task::Seal(Arc::new(seal)),
+        Task::Load(Box::new(truncation)),
+        Task::Replace {
+            files: vec![("checkpoint".into(), Vec::new())],
+            unlink: Vec::new(),
+        },
+        Task::LowerCheckpoint {
+            path: "checkpoint".into(),
+            content: Vec::new(),
+        },
+        Task::Flush {
+            file: file.clone(),
+            doubted: 0..0,
+            names: None,
+        },
+        Task::Sync { file },
+    ]
+}
+
+/// Submits `blocked`, then `others`, and expects all of those to complete. Each pool has one thread and takes its tasks
+/// in order, so a task that shares a pool with a blocked one never completes.
+fn assert_overtaken(stalled: Service, blocked: Vec<Task>, others: Vec<Task>) {
+    const BLOCKED: Token = Token::Ticket(1);
+    const OTHER: Token = Token::Ticket(2);
+    let (release, released) = unbounded();
+    let disk = Arc::new(StalledDisk { stalled, released });
+    let pools = TaskThreads::<Task>::start(1, disk).unwrap();
+    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let expected = vec![OTHER; others.len()];
+    for (token, tasks) in [(BLOCKED, blocked), (OTHER, others)] {
+        for task in tasks {
+            kernel.submit(token, Operation::Task(task));
+        }
+    }
+    let mut completions = Vec::new();
+    let deadline_us = monotonic_us() + PATIENCE_US;
+    while completions.len() < expected.len() && monotonic_us() < deadline_us {
+        kernel.poll(Some(deadline_us), &mut || false, &mut completions);
+    }
+    // Before the assertion, because dropping the pools joins their threads.
+    drop(release);
+    let completed: Vec<Token> = completions.iter().map(|it| it.token).collect();
+    assert_eq!(completed, expected);
+}
+
+#[test]
+fn a_silent_name_server_holds_up_no_disk_task() {
+    assert_overtaken(Service::Names, lookups(), disk_tasks());
+}
+
+#[test]
+fn a_stalled_disk_holds_up_no_name_lookup() {
+    assert_overtaken(Service::Files, disk_tasks(), lookups());
+}
