@@ -99,6 +99,7 @@ mod public_paths;
 mod quarantine;
 mod records;
 mod recover;
+mod refused_brokers;
 mod registration;
 mod released;
 mod released_cluster;
