@@ -56,6 +56,17 @@ impl Client {
         self.receive(version).0
     }
 
+    /// Like [`Client::call`], but `None` if the broker closes the connection instead of responding.
+    pub fn try_call<'a, R: Body<'static>>(
+        &mut self,
+        version: i16,
+        request: &impl Body<'a>,
+    ) -> Option<R> {
+        self.send(version, request);
+        let frame = self.frame()?;
+        Some(self.decode(version, self.correlation_id, frame).0)
+    }
+
     /// Sends a request; its correlation id is one more than that of the one before.
     pub fn send<'a>(&mut self, version: i16, request: &impl Body<'a>) {
         self.correlation_id += 1;

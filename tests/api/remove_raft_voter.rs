@@ -1,7 +1,6 @@
 //! RemoveRaftVoter: a voter becomes an observer, if the quorum survives that.
 
 use crate::broker;
-use crate::client::Client;
 use crate::members::until;
 use crate::records::now_ms;
 use crate::voters::Voters;
@@ -9,21 +8,28 @@ use millstream::wire::{
     DescribeQuorumPartitionResult, ErrorCode, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
 
-fn remove(client: &mut Client, voter_id: usize) -> ErrorCode {
-    let request = RemoveRaftVoterRequest {
+fn request(voter_id: usize) -> RemoveRaftVoterRequest<'static> {
+    RemoveRaftVoterRequest {
         voter_id: voter_id as i32,
         ..Default::default()
-    };
-    client
-        .call::<RemoveRaftVoterResponse<'_>>(0, &request)
-        .error_code
+    }
+}
+
+fn remove(voters: &Voters, voter_id: usize) -> ErrorCode {
+    let response: RemoveRaftVoterResponse<'_> = voters.call(1, 0, &request(voter_id));
+    response.error_code
 }
 
 #[test]
 fn single_controller_keeps_its_only_voter() {
     let mut client = broker::shared().client();
-    assert_eq!(remove(&mut client, 9), ErrorCode::VOTER_NOT_FOUND);
-    assert_eq!(remove(&mut client, 1), ErrorCode::INVALID_REQUEST);
+    for (id, error) in [
+        (9, ErrorCode::VOTER_NOT_FOUND),
+        (1, ErrorCode::INVALID_REQUEST),
+    ] {
+        let response: RemoveRaftVoterResponse<'_> = client.call(0, &request(id));
+        assert_eq!(response.error_code, error);
+    }
 }
 
 #[test]
@@ -31,9 +37,10 @@ fn leader_is_removed_by_its_successor() {
     let voters = Voters::three();
     voters.wait_for_voters(&[1, 2, 3]);
     let leader = voters.leader(1);
-    assert_eq!(remove(&mut voters.client(1), 9), ErrorCode::VOTER_NOT_FOUND);
+    assert_eq!(remove(&voters, 9), ErrorCode::VOTER_NOT_FOUND);
+    // The successor refuses until it has heard from the other voters, and a repeated request finds the voter gone.
     until(
-        || remove(&mut voters.client(1), leader),
+        || remove(&voters, leader),
         |error| matches!(*error, ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND),
     );
     let others: Vec<usize> = (1..=3).filter(|id| *id != leader).collect();
@@ -50,7 +57,7 @@ fn removal_that_would_cost_the_majority_is_refused() {
         now_ms() - quorum.current_voters[2].last_fetch_timestamp
     };
     until(|| voters.describe(1), |quorum| silent_ms(quorum) > 1000);
-    assert_eq!(remove(&mut voters.client(1), 2), ErrorCode::INVALID_REQUEST);
-    assert_eq!(remove(&mut voters.client(1), 3), ErrorCode::NONE);
+    assert_eq!(remove(&voters, 2), ErrorCode::INVALID_REQUEST);
+    assert_eq!(remove(&voters, 3), ErrorCode::NONE);
     voters.wait_for_voters(&[1, 2]);
 }

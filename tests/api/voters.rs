@@ -10,6 +10,7 @@ use crate::recover::nodes::{copy, from_directory, recover};
 use crate::three::{partition, topic_on};
 use millstream::metadata;
 use millstream::wire::*;
+use std::fmt::Debug;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -132,7 +133,19 @@ impl Voters {
         until(|| self.node(id).said(), |said| said.contains(text));
     }
 
-    /// The quorum, asked through that node's broker. A request that is forwarded during a failover may end its connection.
+    /// Sends a request to the controller through that node's broker. A broker closes the connection if the leader changes
+    /// while the request is in flight, so it is repeated as clients do, and may be applied twice.
+    pub fn call<'a, R: Body<'static> + Debug>(
+        &self,
+        id: usize,
+        version: i16,
+        request: &impl Body<'a>,
+    ) -> R {
+        let attempt = || self.client(id).try_call::<R>(version, request);
+        until(attempt, Option::is_some).unwrap()
+    }
+
+    /// The quorum, asked through that node's broker.
     pub fn describe(&self, id: usize) -> DescribeQuorumPartitionResult<'static> {
         let request = DescribeQuorumRequest {
             topics: vec![DescribeQuorumTopic {
@@ -140,13 +153,7 @@ impl Voters {
                 partitions: vec![DescribeQuorumPartition::default()],
             }],
         };
-        let ask = || {
-            let mut client = self.client(id);
-            client.send(2, &request);
-            client.frame()
-        };
-        let frame: &'static [u8] = until(ask, Option::is_some).unwrap().leak();
-        let (_, mut response) = decode_response::<DescribeQuorumResponse<'_>>([frame], 2).unwrap();
+        let mut response: DescribeQuorumResponse<'static> = self.call(id, 2, &request);
         response.topics.remove(0).partitions.remove(0)
     }
 
@@ -380,7 +387,7 @@ fn erased_voter_is_refilled_by_a_snapshot_that_takes_longer_than_a_request_may()
     voters.erase(3);
     assert_ne!(voters.leader(1), 3);
     // 7.5 MB, which take almost twice controller.quorum.request.timeout.ms.
-    let (mut client, padding) = (voters.client(1), "x".repeat(10_000));
+    let padding = "x".repeat(10_000);
     for round in 0..15 {
         let entries = (0..50).map(|index| AlterQuotaEntry {
             entity: vec![QuotaEntityPart {
@@ -393,7 +400,7 @@ fn erased_voter_is_refilled_by_a_snapshot_that_takes_longer_than_a_request_may()
             entries: entries.collect(),
             validate_only: false,
         };
-        let response: AlterClientQuotasResponse<'_> = client.call(1, &request);
+        let response: AlterClientQuotasResponse<'_> = voters.call(1, 1, &request);
         assert_eq!(response.entries[0].error_code, ErrorCode::NONE);
     }
     voters.start(&[3]);
