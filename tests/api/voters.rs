@@ -83,14 +83,15 @@ impl Voters {
         [&own[..], &self.settings].concat()
     }
 
-    /// Starts a node without waiting for it.
-    pub fn spawn(&mut self, id: usize) {
+    fn launch(&self, id: usize) -> Broker {
         let (settings, directory) = (self.settings_of(id), &self.directories[id - 1]);
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-        self.nodes[id - 1] = Some(Broker::spawn(
-            directory,
-            command(&directory.data(), &settings),
-        ));
+        Broker::spawn(directory, command(&directory.data(), &settings))
+    }
+
+    /// Starts a node without waiting for it.
+    pub fn spawn(&mut self, id: usize) {
+        self.nodes[id - 1] = Some(self.launch(id));
     }
 
     pub fn start(&mut self, ids: &[usize]) {
@@ -353,6 +354,18 @@ fn new_node_that_waits_for_the_other_voters_sends_kafka_clients_nothing() {
     let mut client = voters.controller_client(1);
     client.send(0, &ApiVersionsRequest::default());
     client.expect_end();
+}
+
+#[test]
+fn new_node_retries_a_controller_port_that_is_in_use() {
+    let voters = Voters::new(3);
+    let port = voters.ports[0].1;
+    let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let began = Instant::now();
+    assert!(!voters.launch(1).ended().success());
+    assert!(began.elapsed() >= Duration::from_millis(400));
+    let said = fs::read_to_string(voters.directories[0].path().join("stderr")).unwrap();
+    assert!(said.contains(&format!("port {port} is in use")), "{said}");
 }
 
 #[test]

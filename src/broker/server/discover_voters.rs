@@ -133,13 +133,15 @@ fn bind(config: &BrokerConfig, voter: &VoterConfig) -> Result<TcpListener, Start
         .find(|listener| listener.name == voter.listener)
         .expect("a voter has that listener");
     let address = serve::resolve(listener)?;
-    let dual_stack = listener
-        .host
-        .is_empty()
-        .then(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port())).ok());
-    let socket = dual_stack
-        .flatten()
-        .map_or_else(|| TcpListener::bind(address), Ok);
+    let socket = serve::retry_while_in_use(|| {
+        let dual_stack = listener
+            .host
+            .is_empty()
+            .then(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, address.port())).ok());
+        dual_stack
+            .flatten()
+            .map_or_else(|| TcpListener::bind(address), Ok)
+    });
     socket
         .and_then(|socket| socket.set_nonblocking(true).map(|()| socket))
         .map_err(|error| serve::listen_error(address, &error))

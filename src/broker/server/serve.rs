@@ -311,13 +311,16 @@ fn open_listener(
     })
 }
 
-/// Listens. The kernel takes some milliseconds to end a process that was killed, and its sockets are
-/// the last to go: a port in use is asked for a few times.
 fn listen(address: SocketAddr, everywhere: bool, backlog: u32) -> std::io::Result<Socket> {
-    let listen = || match everywhere {
+    retry_while_in_use(|| match everywhere {
         true => listen_everywhere(address, backlog),
         false => sys::listen(address, backlog),
-    };
+    })
+}
+
+/// The kernel takes some milliseconds to end a process that was killed, and its sockets are
+/// the last to go: a port in use is asked for a few times.
+pub(super) fn retry_while_in_use<T>(listen: impl Fn() -> std::io::Result<T>) -> std::io::Result<T> {
     for _ in 0..LISTEN_AGAIN {
         match listen() {
             Err(error) if error.kind() == ErrorKind::AddrInUse => std::thread::sleep(LISTEN_PAUSE),
