@@ -2,7 +2,7 @@
 //! its own.
 
 use crate::client::Client;
-use crate::members::HASTY;
+use crate::members::{HASTY, until};
 use millstream::types::{PartitionIndex, Uuid};
 use millstream::wire::{
     CreateTopic, CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use std::fs::File;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -344,6 +344,14 @@ pub fn shard_of(topic: &Topic, index: i32, shards: u16) -> u16 {
         index: PartitionIndex(index),
     };
     millstream::shard::owner_of(partition, shards).0
+}
+
+/// Waits until nothing listens on a port. The kernel closes a broker's listeners some time after its process has ended.
+pub fn wait_until_closed(port: u16) {
+    until(
+        || TcpStream::connect(("127.0.0.1", port)).is_err(),
+        |is_closed| *is_closed,
+    );
 }
 
 /// A port that is free, and stays so until it is bound: it lies below those that the kernel gives out, and no other test

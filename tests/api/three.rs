@@ -1,6 +1,6 @@
 //! A cluster of three real brokers, the first of which is their controller, and requests about replicas.
 
-use crate::broker::{Broker, Directory, Topic, free_port};
+use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::command_line::{Ran, run_at};
 use crate::members::until;
@@ -47,6 +47,9 @@ impl Three {
 
     fn spawn_broker(&mut self, id: usize) {
         let port = self.controller_port;
+        if id == 1 {
+            wait_until_closed(port);
+        }
         let (roles, controller) = match id {
             1 => (
                 "process.roles=broker,controller",

@@ -1,7 +1,7 @@
 //! A metadata quorum of real Millstream nodes: founding, failover, lost disks, growth and recovery.
 
 use crate::alter_client_quotas::set;
-use crate::broker::{Broker, Directory, Topic, command, free_port};
+use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::members::until;
 use crate::metrics::ask;
@@ -91,6 +91,9 @@ impl Voters {
 
     /// Starts a node without waiting for it.
     pub fn spawn(&mut self, id: usize) {
+        let (port, controller_port) = self.ports[id - 1];
+        wait_until_closed(port);
+        wait_until_closed(controller_port);
         self.nodes[id - 1] = Some(self.launch(id));
     }
 
