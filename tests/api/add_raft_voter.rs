@@ -38,7 +38,7 @@ fn single_controller_says_how_to_become_a_quorum() {
 
 #[test]
 fn new_controller_observes_until_it_is_added() {
-    let mut voters = Voters::new(3);
+    let mut voters = Voters::new(3).steady();
     voters.quorum = voters.bootstrap_servers(&[1, 2]);
     voters.start(&[1, 2]);
     voters.wait_for_voters(&[1, 2]);

@@ -50,7 +50,8 @@ fn leader_is_removed_by_its_successor() {
 
 #[test]
 fn removal_that_would_cost_the_majority_is_refused() {
-    let mut voters = Voters::three();
+    let mut voters = Voters::new(3).steady();
+    voters.start(&[1, 2, 3]);
     voters.wait_for_voters(&[1, 2, 3]);
     voters.take(3).stop();
     let silent_ms = |quorum: &DescribeQuorumPartitionResult<'_>| {

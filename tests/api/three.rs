@@ -147,9 +147,9 @@ impl Three {
     }
 }
 
-/// A topic of one partition on these brokers, the first of which leads it.
-pub fn topic_on(client: &mut Client, name: &str, replicas: &[i32]) -> Topic {
-    let request = CreateTopicsRequest {
+/// The request for a topic of one partition on these brokers, the first of which leads it.
+pub fn topic_request(name: &str, replicas: &[i32]) -> CreateTopicsRequest<'static> {
+    CreateTopicsRequest {
         topics: vec![CreateTopic {
             name: name.to_string().into(),
             num_partitions: -1,
@@ -161,8 +161,12 @@ pub fn topic_on(client: &mut Client, name: &str, replicas: &[i32]) -> Topic {
             ..Default::default()
         }],
         ..Default::default()
-    };
-    let response: CreateTopicsResponse = client.call(7, &request);
+    }
+}
+
+/// Creates such a topic.
+pub fn topic_on(client: &mut Client, name: &str, replicas: &[i32]) -> Topic {
+    let response: CreateTopicsResponse = client.call(7, &topic_request(name, replicas));
     let made = &response.topics[0];
     assert_eq!(made.error_code, ErrorCode::NONE, "{:?}", made.error_message);
     Topic {

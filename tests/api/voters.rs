@@ -7,7 +7,7 @@ use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, values};
 use crate::recover::nodes::{copy, from_directory, recover};
-use crate::three::{partition, topic_on};
+use crate::three::{partition, topic_request};
 use millstream::metadata;
 use millstream::wire::*;
 use std::fmt::Debug;
@@ -56,6 +56,13 @@ impl Voters {
         let mut voters = Voters::new(3);
         voters.start(&[3, 1, 2]);
         voters
+    }
+
+    /// Keeps the leader unless the test moves it. With the default election timeout, an fsync of a second may depose it.
+    pub fn steady(mut self) -> Voters {
+        self.settings
+            .push("controller.quorum.election.timeout.ms=10000".into());
+        self
     }
 
     /// `controller.quorum.bootstrap.servers` with these nodes.
@@ -191,6 +198,32 @@ impl Voters {
         metadata::MetaProperties::parse(&text).unwrap()
     }
 
+    /// Creates a topic of one partition on these brokers, and waits until the broker that was asked knows it.
+    fn topic_on(&self, asked: usize, name: &str, replicas: &[i32]) -> Topic {
+        let response: CreateTopicsResponse<'_> =
+            self.call(asked, 7, &topic_request(name, replicas));
+        // A deposed leader's change may be committed all the same, and then the retry finds the topic.
+        let error = response.topics[0].error_code;
+        assert!(
+            matches!(error, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS),
+            "{response:?}"
+        );
+        let request = MetadataRequest {
+            topics: None,
+            ..Default::default()
+        };
+        let find = || {
+            let response: MetadataResponse<'_> = self.client(asked).call(12, &request);
+            let mut topics = response.topics.into_iter();
+            let topic = topics.find(|topic| topic.name.as_deref() == Some(name))?;
+            Some(topic.topic_id)
+        };
+        Topic {
+            name: name.into(),
+            id: until(find, Option::is_some).unwrap(),
+        }
+    }
+
     /// Waits for a leader that is running, with that many replicas in sync.
     fn partition_leader(&self, asked: usize, topic: &Topic, in_sync: usize) -> Client {
         let is_running = |id: i32| id > 0 && self.nodes[id as usize - 1].is_some();
@@ -278,8 +311,8 @@ fn quorum_survives_the_kill_of_each_leader() {
         let before = voters.describe(1);
         let (leader, [other, third]) =
             (before.leader_id as usize, others(before.leader_id as usize));
-        let topic = topic_on(
-            &mut voters.client(other),
+        let topic = voters.topic_on(
+            other,
             &format!("t{round}"),
             &[leader as i32, other as i32, third as i32],
         );
@@ -299,7 +332,8 @@ fn quorum_survives_the_kill_of_each_leader() {
 
 #[test]
 fn sigterm_hands_the_leadership_over_and_the_last_node_does_not_wait() {
-    let mut voters = Voters::three();
+    let mut voters = Voters::new(3).steady();
+    voters.start(&[1, 2, 3]);
     voters.wait_for_voters(&[1, 2, 3]);
     let leader = voters.leader(1);
     let said = voters.directories[leader - 1].path().join("stderr");
@@ -335,10 +369,11 @@ fn request_that_waits_for_a_controller_does_not_hold_up_the_shutdown() {
     client.stream.write_all(&both).unwrap();
     client.frame().unwrap();
     let began = Instant::now();
-    voters.take(last).stop();
-    // Connections that are not drained are closed after 10 s.
-    assert!(began.elapsed() < Duration::from_secs(9));
+    voters.node(last).terminate();
     client.expect_end();
+    // Connections that are not drained are closed after 10 s. The fsyncs of the shutdown come after that.
+    assert!(began.elapsed() < Duration::from_secs(9));
+    assert!(voters.take(last).ended().success());
 }
 
 #[test]
@@ -378,7 +413,7 @@ fn erased_voter_is_refilled_and_votes_again() {
         .settings
         .push("metadata.log.max.record.bytes.between.snapshots=1000".into());
     voters.start(&[1, 2, 3]);
-    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    let topic = voters.topic_on(1, "t", &[1, 2, 3]);
     voters.append(1, &topic, 3, "kept");
     for id in 1..=3 {
         voters.erase(id);
@@ -426,7 +461,7 @@ fn erased_voter_is_refilled_by_a_snapshot_that_takes_longer_than_a_request_may()
 #[test]
 fn erased_voter_neither_votes_nor_founds_a_cluster() {
     let mut voters = Voters::three();
-    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    let topic = voters.topic_on(1, "t", &[1, 2, 3]);
     voters.append(1, &topic, 3, "kept");
     voters.wait_for_voters(&[1, 2, 3]);
     voters.take(3).kill();
@@ -449,7 +484,7 @@ fn voter_that_is_restored_from_a_backup_catches_up() {
     voters.take(id).stop();
     copy(&data, &backup.data());
     voters.start(&[id]);
-    let topic = topic_on(&mut voters.client(other), "t", &[1, 2, 3]);
+    let topic = voters.topic_on(other, "t", &[1, 2, 3]);
     voters.append(other, &topic, 3, "kept");
     voters.wait_for_voters(&[1, 2, 3]);
     voters.erase(id);
@@ -464,7 +499,7 @@ fn single_node_grows_to_three_voters() {
     let mut voters = Voters::new(3);
     let quorum = std::mem::replace(&mut voters.quorum, "controller.quorum.voters=".into());
     voters.start(&[1]);
-    let topic = topic_on(&mut voters.client(1), "t", &[1]);
+    let topic = voters.topic_on(1, "t", &[1]);
     voters.append(1, &topic, 1, "alone");
     voters.take(1).stop();
     voters.quorum = quorum;
@@ -505,7 +540,7 @@ fn controllers_without_brokers_serve_a_separate_broker() {
     );
     voters.nodes.push(Some(broker));
     for round in 0..2 {
-        let topic = topic_on(&mut voters.client(4), &format!("t{round}"), &[4]);
+        let topic = voters.topic_on(4, &format!("t{round}"), &[4]);
         voters.append(4, &topic, 1, "x");
         let quorum = until(
             || voters.describe(4),
@@ -581,7 +616,7 @@ fn malformed_voter_requests_change_nothing() {
 #[test]
 fn lost_majority_is_recovered_from_the_surviving_voter() {
     let mut voters = Voters::three();
-    let topic = topic_on(&mut voters.client(1), "t", &[1, 2, 3]);
+    let topic = voters.topic_on(1, "t", &[1, 2, 3]);
     voters.append(1, &topic, 3, "kept");
     voters.wait_for_voters(&[1, 2, 3]);
     (1..=3).for_each(|id| voters.take(id).kill());
