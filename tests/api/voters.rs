@@ -473,6 +473,10 @@ fn erased_voter_neither_votes_nor_founds_a_cluster() {
     voters.wait_until_ready(2);
     voters.wait_for_voters(&[1, 2, 3]);
     voters.expect_records(2, &topic, 3, &["kept"]);
+    // Its warning about the admission does not hold back the next one.
+    voters.take(1).kill();
+    voters.take(3).kill();
+    voters.wait_for_log(2, "the metadata quorum has no leader");
 }
 
 #[test]

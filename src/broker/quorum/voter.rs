@@ -754,6 +754,8 @@ impl Voter {
                     "installing the leader's metadata snapshot at offset {}",
                     checkpoint.state.position.end
                 );
+                // The wait for admission is over, and its warning must not hold back the next one.
+                self.warning = None;
                 self.events.push(Event::Restored(checkpoint.state.position));
                 *self.node.mut_store() = MemoryLog::new(checkpoint, HardState::default());
                 self.writer.stage_checkpoint();
