@@ -52,6 +52,13 @@ impl Guest {
         };
         guest.register();
         until(|| guest.beat(|_| {}).is_fenced, |is_fenced| !is_fenced);
+        // The controller responds to a broker before the host's shards have the change.
+        until(
+            || guest.client.call(1, &DescribeClusterRequest::default()),
+            |cluster: &DescribeClusterResponse| {
+                cluster.brokers.iter().any(|it| it.broker_id == GUEST)
+            },
+        );
         guest
     }
 
@@ -176,7 +183,7 @@ fn a_broker_joins_leads_and_leaves_in_order() {
         || guest.beat(|it| it.want_shut_down = true).should_shut_down,
         |may_stop| *may_stop,
     );
-    assert_eq!(guest.partition(&topic).leader_id, 1);
+    until(|| guest.partition(&topic).leader_id, |leader| *leader == 1);
 }
 
 #[test]
@@ -237,7 +244,7 @@ fn a_partition_moves_when_its_new_replica_is_in_sync() {
     let altered = guest.alter(&topic, &[GUEST, 1]);
     // The move ends with that set, and with it the guest's leadership.
     assert_eq!(altered.error_code, ErrorCode::NEW_LEADER_ELECTED);
-    let moved = guest.partition(&topic);
+    let moved = until(|| guest.partition(&topic), |it| it.leader_id != GUEST);
     assert_eq!((moved.leader_id, moved.replica_nodes), (1, vec![1]));
     assert!(list(&mut guest.client).topics.is_empty());
 }
