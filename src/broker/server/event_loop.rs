@@ -136,6 +136,8 @@ impl Round {
         while received < limits::MAIL_AT_ONCE
             && let Ok((from, batch)) = inbox.try_recv()
         {
+            // Another shard may have received the request after this one last read the clock.
+            self.now = sys::clock();
             let count = batch.len();
             self.worker
                 .handle_batch(self.now, from, batch, &mut self.out);
