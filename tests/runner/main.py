@@ -7,6 +7,7 @@ installed are skipped; with CI=true they fail. MILLSTREAM names a binary for the
 import argparse
 import contextlib
 import os
+import re
 import shutil
 import signal
 import sys
@@ -16,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from crates import CrateCache
-from scheduler import Level, Outcome, Result, Scheduler, Step
+from scheduler import Level, Outcome, Result, Scheduler, Step, log_of
 from steps import KAFKA_SECTIONS, all_steps, plan, select
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or "target").resolve()
@@ -26,6 +27,9 @@ RUN_VARIABLE = "MILLSTREAM_TEST_RUN"
 STEP_TIMEOUT_SECONDS = 20 * 60
 LOG_RETENTION_SECONDS = 7 * 24 * 3600
 SLOWEST_SHOWN = 12
+# How Rust, Python, Go and the shell suites name a failed test, and how many such lines a step gets in the summary.
+FAILURE_LINE = re.compile(r"panicked at|^FAILED|^(FAIL|ERROR):|^\s*--- FAIL|^error")
+FAILURE_LINES_SHOWN = 5
 
 
 def argument_parser() -> argparse.ArgumentParser:
@@ -95,13 +99,22 @@ def execute(steps: list[Step], logs: Path, timeout_seconds: int) -> list[Result]
     return results
 
 
+def failure_lines(log: Path) -> list[str]:
+    """The first lines of a step's log that name a failure. A step that never started has no log."""
+    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+    return [line[:200] for line in lines if FAILURE_LINE.search(line)][:FAILURE_LINES_SHOWN]
+
+
 def summarize(results: list[Result], logs: Path, wall_seconds: float) -> int:
-    """Prints the slowest steps and the tally, and returns the exit status."""
+    """Prints the slowest steps, the failed tests and the tally, and returns the exit status."""
     total = Result("whole run", Outcome.PASSED, "", wall_seconds, sum(result.cpu_seconds for result in results))
     lines = [timing(result) for result in sorted(results, key=lambda result: -result.wall_seconds)]
     (logs / "times.txt").write_text("\n".join([*lines, timing(total), ""]))
     print("\nslowest steps:", *lines[:SLOWEST_SHOWN], timing(total), sep="\n         ")
     passed, failed, skipped = ([result.name for result in results if result.outcome is kind] for kind in Outcome)
+    for name in failed:
+        for line in failure_lines(log_of(logs, name)):
+            print(f"{name}: {line}")
     if failed:
         print(f"failed: {','.join(failed)}")
     print(f"{len(passed)} passed, {len(failed)} failed, {len(skipped)} skipped")

@@ -79,6 +79,10 @@ class Job:
     started: float
 
 
+def log_of(logs: Path, step_name: str) -> Path:
+    return logs / f"{step_name.replace('/', '-')}.log"
+
+
 def startable(ready: list[Step], running: list[Step]) -> list[Step]:
     """The steps to start now. Shares are granted in order, so small steps cannot starve a large one."""
     chosen: list[Step] = []
@@ -127,7 +131,7 @@ class Scheduler:
         return None
 
     def start(self, step: Step) -> None:
-        log = self.logs / f"{step.name.replace('/', '-')}.log"
+        log = log_of(self.logs, step.name)
         limit = self.timeout_seconds if step.share else 0
         # `timeout` gives the step a process group and forwards signals to all of it. The step stays in this
         # session, because Linux compares nice values only within one.

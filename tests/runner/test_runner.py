@@ -41,6 +41,13 @@ class RunnerTest(unittest.TestCase):
             self.assertEqual(summarize([Result("a", PASSED), Result("b", FAILED)], self.directory, 1), 1)
         self.assertEqual(output.getvalue().splitlines()[-1], "1 passed, 1 failed, 0 skipped")
 
+    def test_summary_names_the_failed_test(self):
+        step = Step("a/b", "echo \"thread 'fetch::waits' panicked at fetch.rs:7\"; seq 100; exit 1")
+        results = list(Scheduler(self.directory, False).run([step]))
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            summarize(results, self.directory, 1)
+        self.assertEqual(output.getvalue().splitlines()[-3], "a/b: thread 'fetch::waits' panicked at fetch.rs:7")
+
     def test_shares_are_granted_in_order(self):
         half, whole, build = Step("half", "", share=CAPACITY // 2), Step("whole", "", share=CAPACITY), Step("build", "")
         self.assertEqual(startable([half, half, half], []), [half, half])
