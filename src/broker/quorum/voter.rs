@@ -426,9 +426,11 @@ impl Voter {
                 has_entry
             }
             MessageType::MsgAppend | MessageType::MsgSnapshot if message.term >= raft.term => {
-                let snapshot = message.get_snapshot().get_metadata();
                 let base = match message.msg_type {
-                    MessageType::MsgSnapshot => (snapshot.index, snapshot.term),
+                    MessageType::MsgSnapshot => {
+                        let snapshot = message.get_snapshot().get_metadata();
+                        (snapshot.index, snapshot.term)
+                    }
                     _ => (message.index, message.log_term),
                 };
                 let claims = message
