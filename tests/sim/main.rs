@@ -56,6 +56,7 @@ mod failed_sync;
 mod following;
 mod history;
 mod log_directories;
+mod long_polls;
 mod months;
 mod network;
 mod pipes;

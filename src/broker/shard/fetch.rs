@@ -383,7 +383,8 @@ impl Partitions {
         }
     }
 
-    /// Registers a long poll. If there is more to read than it has seen, it is woken at once.
+    /// Registers a long poll. It is woken at once if, since its read, a partition has got more records, a new leader
+    /// epoch or a closed log.
     pub(super) fn watch(
         &mut self,
         from: ReturnTo,
@@ -398,17 +399,17 @@ impl Partitions {
         let follows_commits =
             isolation == Isolation::Replica && self.config.replication.sends_to_racks;
         for (id, seen) in seen {
-            match self.find(id) {
-                Some((slot, partition)) => {
+            match self.serving(id) {
+                Ok((slot, partition)) => {
                     let log = partition.store.log();
                     let mut progress = log.bound(isolation);
                     if follows_commits {
                         progress = replication_progress(progress, log.high_watermark());
                     }
-                    moved |= progress != seen;
+                    moved |= seen != progress && seen != in_epoch(progress, partition.epoch);
                     slots.push(slot);
                 }
-                None => moved = true,
+                Err(_) => moved = true,
             }
         }
         if moved && !planted(Mutation::LostWakeUp) {
@@ -502,6 +503,12 @@ impl Partitions {
 /// sum changes whenever one of them does.
 pub(crate) fn replication_progress(log_end: Offset, high_watermark: Offset) -> Offset {
     Offset(log_end.0.wrapping_add(high_watermark.0))
+}
+
+/// What [`Mail::Watch`] names as seen if the fetch is valid in one leader epoch only. The value differs between epochs
+/// unless the log has moved by 2^40 offsets since the read. [`LeaderEpoch::UNKNOWN`] leaves `seen` as it is.
+pub fn in_epoch(seen: Offset, epoch: LeaderEpoch) -> Offset {
+    Offset(seen.0.wrapping_add((i64::from(epoch.0) + 1) << 40))
 }
 
 /// There is more to read.

@@ -53,7 +53,7 @@ pub enum Mail {
         from: ReturnTo,
         /// Up to where it reads.
         isolation: Isolation,
-        /// The partitions, each with the end of what was readable, as last seen.
+        /// The partitions, each with the end of what was readable, as last seen; see also [`super::in_epoch`].
         seen: Few<(PartitionId, Offset)>,
         /// How many bytes more are worth the message.
         bytes: u64,

@@ -73,6 +73,7 @@ pub use controller::{Controller, ControllerSeed};
 pub use delete_records::DeletePart;
 pub use directories::by_directory;
 pub(crate) use feed::{FetchParams, PartitionChange, SessionFeed};
+pub use fetch::in_epoch;
 pub(crate) use fetch::replication_progress;
 pub use inspect::{EpochEnd, EpochPart, InspectAsk, Inspected, LogSize, QuorumState, TimePart};
 pub use install::{FoundPartition, Placement, emptiest, log_config, topic_config};

@@ -31,7 +31,8 @@ use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
 use crate::shard::{
-    Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, replication_progress,
+    Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, in_epoch,
+    replication_progress,
 };
 use crate::sorted::{Entry, SortedMap, SortedSet};
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
@@ -637,13 +638,15 @@ impl Fetch {
         let bytes = if follows_commits { 1 } else { bytes };
         let seen = { self.parts.iter() }.filter(|part| !part.is_held_back);
         let seen = seen.filter_map(|part| {
-            let partition = part.target.as_ref().ok()?.partition;
+            let ReadPart {
+                partition, epoch, ..
+            } = *part.target.as_ref().ok()?;
             let result = part.result.as_ref()?;
             let mut seen = result.readable_to;
             if follows_commits {
                 seen = replication_progress(seen, result.high_watermark);
             }
-            Some((partition, (partition, seen)))
+            Some((partition, (partition, in_epoch(seen, epoch))))
         });
         let owners = by_owner(context, seen);
         let share = bytes.div_ceil(owners.len().max(1) as u64);
