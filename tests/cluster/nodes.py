@@ -38,6 +38,9 @@ AS_SHIPPED = """-server -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:I
 
 KAFKA_PROTOCOLS = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 
+# What `free_ports` has returned, and a node may not have bound yet.
+GIVEN_PORTS: set[int] = set()
+
 
 class Failed(Exception):
     """The cluster does not do what is expected of it."""
@@ -51,10 +54,14 @@ def free_ports(count: int) -> list[int]:
     """Ports below the range from which the kernel serves outgoing connections."""
     held: list[socket.socket] = []
     while len(held) < count:
+        port = random.randrange(15000, 32000)
+        if port in GIVEN_PORTS:
+            continue
         tried = socket.socket()
         try:
-            tried.bind(("127.0.0.1", random.randrange(15000, 32000)))
+            tried.bind(("127.0.0.1", port))
             held.append(tried)
+            GIVEN_PORTS.add(port)
         except OSError:
             tried.close()
     ports = [it.getsockname()[1] for it in held]
