@@ -8,9 +8,11 @@ MILLSTREAM is the binary (default target/dist/millstream), CACHE holds Kafka's j
 Every process ends with the cluster.
 """
 
+import errno
 import json
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -94,6 +96,24 @@ def wait(what: str, is_so: Callable[[], bool], seconds: float = 60, pause: float
     return time.monotonic() - began
 
 
+def wait_until_released(addresses: str) -> None:
+    """Waits until nothing listens at any IPv4 `host:port` in the text. The kernel closes a broker's listeners some time
+    after its process has ended."""
+
+    def is_released(host: str, port: str) -> bool:
+        with socket.socket() as tried:
+            tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                tried.bind((host, int(port)))
+            except OSError as error:
+                # An address of another network namespace cannot be tried.
+                return error.errno != errno.EADDRINUSE
+        return True
+
+    found = re.findall(r"(\d+\.\d+\.\d+\.\d+):(\d+)", addresses)
+    wait(f"the ports of {addresses} are released", lambda: all(is_released(*it) for it in found), pause=0.005)
+
+
 def stop_together(nodes: list["Node"], seconds: float = 60) -> None:
     """Sends SIGTERM to all before it waits for any."""
     for node in nodes:
@@ -121,6 +141,7 @@ class Node:
         self.java_options = QUICK
         self.properties = {"node.id": str(number), "log.dirs": str(directory / "data"), **properties}
         self.process: subprocess.Popen[bytes] | None = None
+        self.has_run = False
         directory.mkdir(parents=True, exist_ok=True)
 
     def __str__(self) -> str:
@@ -147,6 +168,10 @@ class Node:
         return java("kafka.Kafka", str(path), options=self.java_options)
 
     def start(self, wait_for_port: bool = True) -> None:
+        if self.has_run:
+            for name in "listeners", "millstream.metrics.listener":
+                wait_until_released(self.properties.get(name, ""))
+        self.has_run = True
         with (self.directory / "log").open("ab") as log:
             self.process = subprocess.Popen(self.before + self.command(), stdout=log, stderr=log)
         if wait_for_port:
