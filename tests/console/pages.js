@@ -91,6 +91,8 @@ test("load and data", async () => {
   broker.spawn("consume", "odd", "--group", MARKUP, "--client-id", MARKUP, "--group-protocol", "classic");
   broker.spawn("consume", "clicks", "--group", "analytics", "--client-id", "analytics-1", "--format", "");
   await eventually(async () => assert.equal((await broker.json("groups list")).groups.filter(({ state }) => state === "Stable").length, 3));
+  // Its first transaction creates a topic, which must not appear between a page and the command that it is compared with.
+  await eventually(async () => assert.equal((await broker.json("txns list")).transactions.length, 1));
   await tab.open("doctor");
   await tab.shoot("doctor-running");
 });
@@ -345,6 +347,8 @@ test("alter a topic, and produce into the live tail", async () => {
   await press("Add partitions");
   await page.keyboard.press("Enter");
   await equalSoon(() => tab.figure("Partitions"), "3");
+  // The console sends a record only once, so every leader must know its partition.
+  await equalSoon(async () => (await broker.json("topics offsets made")).offsets.map(({ end }) => end), [0, 0, 0]);
 
   await tab.open("topics/made?from=live");
   await press("Produce record");
@@ -406,8 +410,11 @@ test("a broker that is down", async () => {
   await tab.shoot("down-topics");
   await tab.open("topics/scratch");
   assert.match(await tab.text(), /without a reachable leader are left out: 1 of 3/);
-  await tab.open("topics/orders");
-  assert.deepEqual(await places(), orders(ORDERS - 1, 50, -1));
+  // The new leader may learn of its election after the console's broker.
+  await eventually(async () => {
+    await tab.open("topics/orders");
+    assert.deepEqual(await places(), orders(ORDERS - 1, 50, -1));
+  });
   await kill(broker.process);
   await page.getByText("The figures below are out of date.").waitFor();
 });
