@@ -154,7 +154,8 @@ impl Audit {
     pub fn recovered(&mut self, world: &mut World<Worker>) {
         let disk = &world.machines[CONTROLLER].disk;
         self.metadata = MetadataLog::load(disk);
-        self.elections.recover(&self.ledger.borrow().image);
+        self.elections
+            .recover(&self.ledger.borrow().image, self.metadata.image());
         self.install(world, self.metadata.image().clone());
     }
 

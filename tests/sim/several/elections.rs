@@ -60,7 +60,15 @@ impl Elections {
     }
 
     /// The metadata is lost, and `cluster recover` chooses new candidates by their logs.
-    pub fn recover(&mut self, lost: &Image) {
+    pub fn recover(&mut self, lost: &Image, recovered: &Image) {
+        // A deleted topic that no copy of the metadata remembers returns from the directory of a broker that missed the
+        // deletion. It has no records to lose.
+        for (topic, index, _) in recovered.partitions() {
+            if lost.topic_by_id(topic.id).is_none() {
+                let history = self.partitions.entry((topic.id, index.0)).or_default();
+                history.has_survivor = Some(false);
+            }
+        }
         for (topic, index, partition) in lost.partitions() {
             let history = self.partitions.entry((topic.id, index.0)).or_default();
             let has_survivor = candidates(partition).any(|node| !history.damaged.contains(&node));
