@@ -88,6 +88,8 @@ pub enum Mutation {
     ResponseBeforeCommit,
     /// A deposed controller responds as if its successor's commits were its own.
     DeposedControllerResponds,
+    /// A leader applies an ISR shrink before it has the `min.insync.replicas` that the controller decided it under.
+    ShrunkBeforeImage,
 }
 
 #[cfg(feature = "mutations")]

@@ -538,6 +538,9 @@ impl Leadership {
     }
 
     /// The change that was made on `partition_epoch` is answered. An answer that comes after a newer image is ignored.
+    ///
+    /// A shrink takes effect only with its image. The controller may have moved the removed followers to the ELR under
+    /// a `min.insync.replicas` that this leader has not received yet, and the ELR must have every committed record.
     pub fn change_answered(
         &mut self,
         now: Now,
@@ -558,8 +561,12 @@ impl Leadership {
                 isr,
             } => {
                 if leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch {
-                    self.partition_epoch = partition_epoch;
                     followers.count(isr.len());
+                    if followers.loses_member(&isr) && !planted(Mutation::ShrunkBeforeImage) {
+                        followers.change = Progress::AwaitsImage;
+                        return self.raise(now);
+                    }
+                    self.partition_epoch = partition_epoch;
                     followers.settle(|id| isr.contains(&id));
                     return self.raise(now);
                 }
@@ -720,6 +727,13 @@ impl Followers {
         {
             self.count(isr.len());
         }
+    }
+
+    /// Whether `isr` lacks a follower that is in the ISR now.
+    fn loses_member(&self, isr: &[NodeId]) -> bool {
+        self.all
+            .iter()
+            .any(|follower| follower.in_sync && !isr.contains(&follower.id))
     }
 
     /// The in-sync set is this one, and no change is open.

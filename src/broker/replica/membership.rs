@@ -83,7 +83,7 @@ pub(super) enum Progress {
     Asked(IsrChange),
     /// It is asked for again at this time.
     Again(u64, IsrChange),
-    /// Only an image tells how it went.
+    /// Only an image tells how it went, or puts it into effect.
     AwaitsImage,
 }
 

@@ -56,6 +56,27 @@ fn changed(partition_epoch: i32, isr: &[i32]) -> ChangeAnswer {
     }
 }
 
+/// The controller's response to the open change, and then its image.
+fn shrink(
+    leader: &mut Leadership,
+    ms: u64,
+    replicas: &[i32],
+    partition_epoch: i32,
+    isr: &[i32],
+) -> Offset {
+    leader.change_answered(
+        at_ms(ms),
+        partition_epoch - 1,
+        changed(partition_epoch, isr),
+    );
+    let shrunk = Partition {
+        isr: isr.iter().copied().map(NodeId).collect(),
+        partition_epoch,
+        ..partition(replicas)
+    };
+    leader.install(at_ms(ms), &shrunk, &brokers())
+}
+
 #[test]
 fn with_one_replica_written_is_committed() {
     let mut leader = lead(&partition(&[0]), 5, 0);
@@ -114,9 +135,8 @@ fn a_follower_that_lags_leaves_and_comes_back_when_it_has_all_that_is_committed(
         (leader.poll_timeout(), leader.high_watermark()),
         (None, Offset(0))
     );
-    let now = at_ms(61_010);
     assert_eq!(
-        leader.change_answered(now, 0, changed(1, &[0, 1])),
+        shrink(&mut leader, 61_010, &[0, 1, 2], 1, &[0, 1]),
         Offset(5)
     );
     assert!(leader.is_under_replicated() && leader.in_sync() == MinInSync::At);
@@ -142,7 +162,7 @@ fn a_follower_that_is_gone_does_not_join_though_nothing_is_committed_without_it(
     leader.handle_timeout(at_ms(2_000));
     let change = leader.change_wanted(at_ms(2_000)).unwrap();
     assert_eq!(ids(&change), [(0, 100)]);
-    leader.change_answered(at_ms(2_010), 0, changed(1, &[0]));
+    shrink(&mut leader, 2_010, &[0, 1], 1, &[0]);
     assert_eq!(leader.in_sync(), MinInSync::Under);
     assert_eq!(
         (leader.poll_timeout(), leader.change_wanted(at_ms(2_010))),
@@ -358,7 +378,7 @@ fn each_change_of_the_in_sync_set_is_counted_once() {
     assert!(leader.change_wanted(at_ms(2_000)).is_some());
     leader.change_answered(at_ms(2_001), 0, ChangeAnswer::Refused(41));
     assert!(leader.change_wanted(at_ms(3_000)).is_some());
-    leader.change_answered(at_ms(3_001), 0, changed(1, &[0]));
+    shrink(&mut leader, 3_001, &[0, 1], 1, &[0]);
     assert_eq!(leader.take_changes(), changes(1, 0, 1));
     leader.fetched(at_ms(3_002), fetch(1, 5)).unwrap();
     assert!(leader.change_wanted(at_ms(3_002)).is_some());
@@ -435,8 +455,32 @@ fn an_added_replica_is_missed_once_its_reassignment_is_complete() {
     leader.install(at_ms(3), &complete, &brokers());
     leader.appended(at_ms(4), Offset(4));
     leader.change_wanted(at_ms(2_000)).unwrap();
-    leader.change_answered(at_ms(2_001), 1, changed(2, &[0]));
+    shrink(&mut leader, 2_001, &[0, 1], 2, &[0]);
     assert!(leader.is_under_replicated());
+}
+
+#[test]
+fn a_shrink_commits_nothing_under_an_outdated_min_insync_replicas() {
+    let mut leader = lead(&partition(&[0, 1, 2]), 3, 3);
+    leader.fetched(at_ms(0), fetch(2, 3)).unwrap();
+    leader.appended(at_ms(1), Offset(5));
+    leader.fetched(at_ms(2), fetch(1, 5)).unwrap();
+    leader.change_wanted(at_ms(2_000)).unwrap();
+    let high_watermark = leader.change_answered(at_ms(2_001), 0, changed(1, &[0, 1]));
+    assert_eq!(high_watermark, Offset(3));
+    assert_eq!(leader.change_wanted(at_ms(9_000)), None);
+    // The controller had a minimum of 3, so follower 2 is in the ELR.
+    let raised = LeadershipConfig {
+        min_insync: 3,
+        ..CONFIG
+    };
+    leader.configure(at_ms(9_001), raised);
+    assert_eq!(
+        shrink(&mut leader, 9_001, &[0, 1, 2], 1, &[0, 1]),
+        Offset(3)
+    );
+    assert_eq!(leader.in_sync(), MinInSync::Under);
+    assert_eq!(leader.take_changes().shrinks, 1);
 }
 
 /// Its log may have been lost and created anew in the same broker epoch.
