@@ -1,16 +1,20 @@
 //! Every broker registers and is checked in the same way, also the one in the controller's process.
 
-use crate::broker::{Broker, Directory, Topic, free_port};
+use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::command_line::run_at;
+use crate::lifecycle::failure;
 use crate::members::until;
 use crate::metadata_log::format;
 use crate::three::{Three, partition, topic_on};
 use millstream::metadata::State;
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+const REGISTRATION_TIMEOUT: &str = "initial.broker.registration.timeout.ms";
 
 /// The port of node 1, the controller.
-struct Quorum(u16);
+pub struct Quorum(pub u16);
 
 impl Quorum {
     fn settings(&self, id: i32) -> Vec<String> {
@@ -29,10 +33,20 @@ impl Quorum {
         ]
     }
 
-    fn start(&self, id: i32, directory: &Directory, more: &[&str]) -> Broker {
+    pub fn start(&self, id: i32, directory: &Directory, more: &[&str]) -> Broker {
+        let mut node = self.spawn(id, directory, more);
+        node.wait_until_ready();
+        node
+    }
+
+    /// Starts a node without waiting for it.
+    pub fn spawn(&self, id: i32, directory: &Directory, more: &[&str]) -> Broker {
         let settings = self.settings(id);
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-        Broker::start(directory, &[&settings, more].concat())
+        Broker::spawn(
+            directory,
+            command(&directory.data(), &[&settings, more].concat()),
+        )
     }
 }
 
@@ -174,4 +188,39 @@ fn a_directory_formatted_without_initial_controllers_keeps_a_static_quorum() {
     state.replay_log(&fs::read(log).unwrap()).unwrap();
     assert_eq!(state.image.metadata_version(), 33);
     assert_eq!((state.quorum.kraft_version, state.quorum.voters), (0, None));
+}
+
+#[test]
+fn a_broker_waits_for_a_late_controller_as_long_as_the_manual_says() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+    let mut broker = quorum.spawn(2, &homes[1], &[]);
+    let announced_seconds = || {
+        let log = broker.said();
+        let (_, rest) = log.split_once("giving up after ")?;
+        rest.split_once(" s")?.0.parse::<u32>().ok()
+    };
+    let seconds = until(announced_seconds, Option::is_some).unwrap();
+    let limit = format!("`{REGISTRATION_TIMEOUT}` ({seconds} s)");
+    for page in ["docs/clusters.md", "docs/operations.md"] {
+        let text = fs::read_to_string(page).expect("tests run at the root");
+        let words: Vec<&str> = text.split_whitespace().collect();
+        assert!(words.join(" ").contains(&limit), "{page} lacks {limit}");
+    }
+    let _controller = quorum.start(1, &homes[0], &[]);
+    broker.wait_until_ready();
+}
+
+#[test]
+fn a_broker_without_a_controller_exits_after_the_registration_timeout() {
+    let home = Directory::new();
+    let mut settings = Quorum(free_port()).settings(2);
+    settings.push(format!("{REGISTRATION_TIMEOUT}=1000"));
+    let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+    let began = Instant::now();
+    let error = failure(&home.data(), &settings);
+    assert!(began.elapsed() >= Duration::from_secs(1));
+    assert!(
+        error.contains("no controller answers") && error.contains(REGISTRATION_TIMEOUT),
+        "{error}"
+    );
 }
