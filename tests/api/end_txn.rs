@@ -2,9 +2,10 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::members::until;
-use crate::records::{builder, now_ms};
+use crate::records::{batch, builder, headers, now_ms};
 use crate::three::{Three, partition};
 use crate::transactor::{Transactor, fenced};
+use crate::write_txn_markers::{aborted, read_committed};
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use std::os::unix::fs::FileExt;
@@ -163,4 +164,44 @@ fn coordinator_with_a_corrupt_log_hands_over_to_a_replica_that_returns() {
     until(|| producer.describe().error_code, |error| *error == OK);
     assert_eq!(producer.end(5, true), OK);
     assert_eq!(producer.stable(&topic), (2, vec![]));
+}
+
+#[test]
+fn transaction_committed_across_a_leader_change_is_visible_to_read_committed() {
+    let mut three = Three::start(&["offsets.topic.num.partitions=1"]);
+    three.topic_on("__transaction_state", &[1]);
+    let topic = three.topic_on("t", &[2, 3]);
+    // The last stable offset, and the number of batches that a consumer gets.
+    let visible = |three: &Three, leader: usize, high_watermark: i64| {
+        let mut client = three.client(leader);
+        let fetched = until(
+            || read_committed(&mut client, &topic, 0),
+            |fetched| fetched.response.high_watermark == high_watermark,
+        );
+        assert!(aborted(&fetched).is_empty(), "{fetched:?}");
+        (
+            fetched.response.last_stable_offset,
+            headers(fetched.records).len(),
+        )
+    };
+    let mut producer = Transactor::new(three.broker(1), "a");
+    producer.client = three.client(2);
+    assert_eq!(producer.produce(12, &topic, 0), OK);
+
+    three.take(2).stop();
+    three.wait_for_leader(&topic, 3);
+    three.client(3).append(&topic, 0, batch(&["plain"]));
+    assert_eq!(visible(&three, 3, 2), (0, 0));
+    producer.client = three.client(1);
+    assert_eq!(producer.end(5, true), OK);
+    assert_eq!(visible(&three, 3, 3), (3, 3));
+
+    // The first leader stopped with the transaction open, and learns of the commit by replication.
+    three.start_broker(2);
+    until(
+        || partition(&mut three.client(1), &topic).map(|partition| partition.isr_nodes.len()),
+        |in_sync| *in_sync == Some(2),
+    );
+    three.move_to(&topic, &[2]);
+    assert_eq!(visible(&three, 2, 3), (3, 3));
 }
