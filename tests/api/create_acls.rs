@@ -3,7 +3,9 @@
 
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
+use crate::members::until;
 use crate::records::batch;
+use crate::three::{Three, partition};
 use millstream::metadata::Acl;
 use millstream::security::{AclFilter, CLUSTER_NAME, Operation, ResourceType};
 use millstream::wire::{
@@ -11,13 +13,13 @@ use millstream::wire::{
     DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, ErrorCode,
 };
 
-const AUTHORIZER: [&str; 3] = [
+pub const AUTHORIZER: [&str; 3] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found=true",
     "num.shards=2",
 ];
 
-fn topic_acl(name: &str, operation: Operation, permission_type: i8) -> AclCreation<'static> {
+pub fn topic_acl(name: &str, operation: Operation, permission_type: i8) -> AclCreation<'static> {
     AclCreation {
         resource_type: ResourceType::Topic.code(),
         resource_name: name.to_owned().into(),
@@ -29,7 +31,7 @@ fn topic_acl(name: &str, operation: Operation, permission_type: i8) -> AclCreati
     }
 }
 
-fn create(client: &mut Client, version: i16, acls: &[AclCreation<'static>]) -> Vec<ErrorCode> {
+pub fn create(client: &mut Client, version: i16, acls: &[AclCreation<'static>]) -> Vec<ErrorCode> {
     let creations = acls.to_vec();
     let response: CreateAclsResponse = client.call(version, &CreateAclsRequest { creations });
     let results = response.results.iter();
@@ -155,6 +157,37 @@ fn a_change_applies_to_the_next_produce_and_fetch_of_open_connections() {
     }
     assert_eq!(delete(&mut admin, 3, "orders", Acl::DENY), Ok(1));
     expect(allowed, allowed);
+}
+
+#[test]
+fn a_new_replica_enforces_acls_as_follower_and_as_leader() {
+    let three = Three::start(&AUTHORIZER);
+    let topic = three.topic_on("closed", &[1]);
+    three.client(1).append(&topic, 0, batch(&["secret"]));
+    let acls = [
+        topic_acl("closed", Operation::All, Acl::ALLOW),
+        topic_acl("closed", Operation::Read, Acl::DENY),
+        topic_acl("closed", Operation::Write, Acl::DENY),
+    ];
+    assert_eq!(create(&mut three.client(1), 3, &acls), [ErrorCode::NONE; 3]);
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    for replicas in [&[1, 2][..], &[2]] {
+        three.move_to(&topic, replicas);
+        let client = &mut three.client(2);
+        // The connection's shard has the ACLs once it has the later reassignment.
+        until(
+            || partition(client, &topic),
+            |state| {
+                state
+                    .as_ref()
+                    .is_some_and(|state| state.replica_nodes == replicas)
+            },
+        );
+        let fetched = client.fetch(&topic, 0, 0);
+        assert_eq!(fetched.response.error_code, denied, "{replicas:?}");
+        assert!(fetched.records.is_empty());
+        assert_eq!(client.produce(&topic, 0, batch(&["a"])).error_code, denied);
+    }
 }
 
 #[test]

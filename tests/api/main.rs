@@ -121,6 +121,7 @@ mod transactor;
 mod txn_commands;
 mod txn_offset_commit;
 mod unregister_broker;
+mod unsupported_features;
 mod update_features;
 mod voters;
 mod write_txn_markers;
