@@ -108,6 +108,7 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
     (Mutation::BrokerEpochFromImage, Theme::Duplicates),
     (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),
     (Mutation::ElectedWithoutCandidates, Theme::Reassignments),
+    (Mutation::ShrunkBeforeImage, Theme::Reassignments),
 ];
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.

@@ -79,7 +79,7 @@ impl Replicas {
             .map(|(disk, log)| stored::read(disk, log))
     }
 
-    /// Checks where all logs end: what is committed stays so, and is on every replica in sync.
+    /// Checks where all logs end: what is committed stays so, and is on every replica in the ISR or the ELR.
     pub fn check_ends(&self, elections: &Elections, ledger: &mut Ledger) {
         for ((machine, key), log) in &self.logs {
             let epoch = ledger.views[*machine].epoch(*key);
@@ -91,11 +91,11 @@ impl Replicas {
         for (_, key, partition) in partitions(&self.image) {
             let promises = ledger.promises(key);
             let committed = promises.high_watermark.max(promises.end());
-            for node in &partition.isr {
+            for node in partition.isr.iter().chain(&partition.elr) {
                 if let Some((_, log)) = self.log(*node, key) {
                     assert!(
                         log.log_end.0 >= committed || !elections.is_accountable(*node),
-                        "{} is committed up to {committed}, and ends at {} on in-sync broker {node}",
+                        "{} is committed up to {committed}, and ends at {} on broker {node} of its ISR or ELR",
                         promises.name,
                         log.log_end
                     );
