@@ -113,11 +113,11 @@ fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
 
 fn acls(config: &BrokerConfig, image: &Image) -> Option<Finding> {
     (config.authorizer.is_none() && !image.acls().is_empty()).then(|| Finding {
-feature: "acls",
-cause: "the cluster has ACLs".into(),
-harm: "this node has no authorizer: every client can read, write and delete everything through it",
-remedy: "Set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-})
+        feature: "acls",
+        cause: "the cluster has ACLs".into(),
+        harm: "this node has no authorizer: every client can read, write and delete everything through it",
+        remedy: "Set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    })
 }
 
 #[cfg(test)]
