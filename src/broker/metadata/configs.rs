@@ -67,16 +67,19 @@ pub fn alter_configs(
     validate_only: bool,
     rules: &ConfigRules<'_>,
 ) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
-    let mut records = Vec::new();
+    let (mut records, mut cleared) = (Vec::new(), Vec::new());
     let mut outcome = Vec::with_capacity(changes.len());
     for change in changes {
         let result = alter_one(image, change, rules).and_then(|new| {
-            // Each may clear eligible leaders besides.
-            if records.len() + 2 * new.len() > limits::METADATA_BATCH_RECORDS_MAX {
+            // A new minimum and its ClearElr record must commit in one batch.
+            if records.len() + cleared.len() + 2 * new.len() > limits::METADATA_BATCH_RECORDS_MAX {
                 return Err(Refusal::new(
                     ErrorCode::POLICY_VIOLATION,
                     "Unable to perform excessively large batch operation.",
                 ));
+            }
+            if image.keeps_elr() {
+                cleared.extend(new.iter().filter_map(clear_elr));
             }
             records.extend(new);
             Ok(())
@@ -85,9 +88,7 @@ pub fn alter_configs(
     }
     if validate_only {
         records.clear();
-    }
-    if image.keeps_elr() {
-        let cleared: Vec<_> = records.iter().filter_map(clear_elr).collect();
+    } else {
         records.extend(cleared);
         records.extend(restore_candidates(image, &records));
     }

@@ -2,13 +2,15 @@
 //! request or none. A metadata.version goes down only where no level between has changed the records;
 //! kraft.version, which is not a record but a control record of the quorum, stays as it is.
 
-use super::image::{Broker, ELR_VERSION, METADATA_VERSION, Resource};
+use super::image::{Broker, ELR_VERSION, Image, METADATA_VERSION, NO_LEADER, Resource};
 use super::log::State;
 use super::topics::{Decision, Refusal};
 use super::versions::{self, FEATURES, KRAFT_VERSION};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
-use crate::wire::{ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord};
+use crate::wire::{
+    ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
+};
 
 /// In which direction a level may go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +102,7 @@ pub(crate) fn update_features_for(
 
 /// Refuses a level that one of these controllers could not replay. Before controllers register, none can be checked.
 pub(crate) fn check_controller_support(
-    image: &super::Image,
+    image: &Image,
     controllers: &[NodeId],
     updates: &[FeatureUpdate],
 ) -> Result<(), Refusal> {
@@ -254,9 +256,12 @@ fn put(
     min_isr: u32,
     records: &mut Vec<MetadataRecord<'static>>,
 ) {
-    let enables_elr = update.name == ELR_VERSION && update.level > 0;
-    let is_news = state.image.feature(ELR_VERSION) == 0;
-    if enables_elr && is_news {
+    let toggles_elr =
+        update.name == ELR_VERSION && (update.level > 0) != (state.image.feature(ELR_VERSION) > 0);
+    if toggles_elr {
+        records.extend(clear_elr_of_online_partitions(&state.image));
+    }
+    if toggles_elr && update.level > 0 {
         // With ELR the minimum must be the cluster's, known to the controller (KIP-966).
         let set_min_isr = |broker: &str, value: Option<String>| {
             MetadataRecord::Config(ConfigRecord {
@@ -282,6 +287,22 @@ fn put(
         name: update.name.clone().into(),
         feature_level: update.level,
     }));
+}
+
+/// While the feature is disabled, a lower `min.insync.replicas` lets a leader commit without its ELR, and nothing records
+/// that. Apache Kafka's controllers leave the ELR in place, so it is also cleared when the feature is enabled.
+fn clear_elr_of_online_partitions(image: &Image) -> impl Iterator<Item = MetadataRecord<'static>> {
+    image
+        .partitions()
+        .filter(|(.., partition)| partition.leader != NO_LEADER && !partition.elr.is_empty())
+        .map(|(topic, index, _)| {
+            MetadataRecord::PartitionChange(PartitionChangeRecord {
+                partition_id: index.0,
+                topic_id: topic.id,
+                eligible_leader_replicas: Some(Vec::new()),
+                ..Default::default()
+            })
+        })
 }
 
 #[cfg(test)]

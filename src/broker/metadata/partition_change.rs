@@ -97,10 +97,13 @@ impl<'a> PartitionChange<'a> {
     /// The record that makes the change; nothing if nothing changes.
     pub fn record(mut self) -> Option<MetadataRecord<'static>> {
         let before = self.before;
-        let keeps_elr = self.image.keeps_elr();
+        let keeps_elr = self.keeps_elr();
         self.complete_reassignment();
         self.settle_eligible();
         let leader = self.elect();
+        if leader != NO_LEADER && !self.image.keeps_elr() {
+            self.elr.clear();
+        }
         if !keeps_elr && self.isr.is_empty() {
             // Without eligible replicas, the last in-sync set tells who may lead.
             self.isr = self.without_removed(&before.isr);
@@ -145,6 +148,14 @@ impl<'a> PartitionChange<'a> {
         (record != nothing).then_some(MetadataRecord::PartitionChange(record))
     }
 
+    /// Whether the ELR rules apply. A partition that was offline when the feature was disabled has no ISR to elect from,
+    /// so it keeps its ELR until it has a leader.
+    fn keeps_elr(&self) -> bool {
+        let before = self.before;
+        let has_candidates = !before.elr.is_empty() || !before.last_known_elr.is_empty();
+        self.image.keeps_elr() || before.isr.is_empty() && has_candidates
+    }
+
     /// Ends a reassignment when all that it adds is in sync. One that reduces the replicas waits for all
     /// that are to stay, so that it does not reduce the in-sync set besides.
     fn complete_reassignment(&mut self) {
@@ -169,7 +180,7 @@ impl<'a> PartitionChange<'a> {
 
     /// Replicas that may lead without being in sync: those that were in sync when the set fell below the minimum.
     fn settle_eligible(&mut self) {
-        if !self.image.keeps_elr() || self.isr.len() >= self.in_sync_min() {
+        if !self.keeps_elr() || self.isr.len() >= self.in_sync_min() {
             self.elr.clear();
             return;
         }
@@ -242,7 +253,7 @@ impl<'a> PartitionChange<'a> {
                 || planted(Mutation::ElectedWithoutCandidates) && last_known.is_empty()
         };
         let mut candidates = self.replicas.iter().copied().filter(is_candidate);
-        if self.image.keeps_elr()
+        if self.keeps_elr()
             && nobody_is_whole
             && let Some(leader) = candidates.find(|id| self.may_lead(*id))
         {

@@ -2,13 +2,16 @@
 
 use super::{World, directory, nodes, registration};
 use crate::controller::{NO_LOG_DIRECTORY, Reassignment};
+use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
-    ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, OFFSETS_TOPIC_NAME, Resource,
-    alter_configs, registration_change,
+    ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
+    OFFSETS_TOPIC_NAME, Refusal, Resource, State, UpgradeType, alter_configs, registration_change,
+    update_features,
 };
 use crate::types::{NodeId, Offset, PartitionIndex};
 use crate::wire::{
     AssignReplicasToDirsRequest, AssignedDirectory, AssignedPartition, AssignedTopic, ErrorCode,
+    FeatureLevelRecord, MetadataRecord,
 };
 
 fn reassign(world: &mut World, replicas: Option<&[i32]>) -> Result<(), ErrorCode> {
@@ -53,6 +56,106 @@ fn restart_without_log(world: &mut World, id: i32) {
     world.beat(id, |_| {}).expect("unfenced");
 }
 
+fn set_min_isr(
+    world: &World,
+    resources: impl IntoIterator<Item = Resource>,
+    value: &str,
+) -> Decision<Vec<(Resource, Result<(), Refusal>)>> {
+    let change = |resource| ConfigChange {
+        resource,
+        edit: ConfigEdit::Each(vec![(
+            "min.insync.replicas".into(),
+            ConfigStep::Set(value.into()),
+        )]),
+    };
+    let rules = ConfigRules {
+        list: &|_, _| None,
+        check: &|_, _| Ok(()),
+    };
+    let changes: Vec<_> = resources.into_iter().map(change).collect();
+    alter_configs(&world.image, &changes, false, &rules)
+}
+
+fn set_elr_version(world: &mut World, level: i16) {
+    let mut state = State::new();
+    state.image = world.image.clone();
+    let update = FeatureUpdate {
+        name: ELR_VERSION.into(),
+        level,
+        upgrade: if level == 0 {
+            UpgradeType::SafeDowngrade
+        } else {
+            UpgradeType::Upgrade
+        },
+    };
+    world
+        .apply(update_features(&state, NodeId(0), &[update], false))
+        .expect("updated");
+}
+
+#[test]
+fn a_replica_is_not_eligible_after_the_leader_committed_alone_with_elr_disabled() {
+    let mut world = World::of(2);
+    world.configure("min.insync.replicas", "2");
+    world.lose(&[2]);
+    assert_eq!(world.standing(), (1, vec![1], vec![2]));
+    set_elr_version(&mut world, 0);
+    assert_eq!(world.standing(), (1, vec![1], vec![]));
+    world.apply(set_min_isr(&world, [Resource::topic("t")], "1"));
+    set_elr_version(&mut world, 1);
+    world.lose(&[1]);
+    restart(&mut world, 2, 2, true);
+    assert_eq!(world.standing(), (-1, vec![], vec![1]));
+}
+
+#[test]
+fn enabling_elr_clears_what_another_controller_left_when_it_disabled_it() {
+    let mut world = World::of(2);
+    world.configure("min.insync.replicas", "2");
+    world.lose(&[2]);
+    let disabled = MetadataRecord::FeatureLevel(FeatureLevelRecord {
+        name: ELR_VERSION.into(),
+        feature_level: 0,
+    });
+    world.image.replay(&disabled).unwrap();
+    set_elr_version(&mut world, 1);
+    assert_eq!(world.standing(), (1, vec![1], vec![]));
+}
+
+#[test]
+fn disabling_elr_keeps_the_candidates_of_an_offline_partition() {
+    let mut world = World::of(3);
+    world.configure("min.insync.replicas", "3");
+    for id in [3, 2, 1] {
+        world.lose(&[id]);
+    }
+    set_elr_version(&mut world, 0);
+    restart(&mut world, 1, 1, false);
+    assert_eq!(world.standing(), (-1, vec![], vec![2, 3]));
+    restart(&mut world, 2, 2, true);
+    assert_eq!(world.standing(), (2, vec![2], vec![]));
+    assert!(!world.partition().recovering && world.partition().last_known_elr.is_empty());
+}
+
+#[test]
+fn min_isr_changes_fit_into_one_batch_with_their_clear_elr_records() {
+    let mut world = World::of(1);
+    let names: Vec<_> = (0..METADATA_BATCH_RECORDS_MAX / 2 + 1)
+        .map(|n| format!("t{n}"))
+        .collect();
+    for name in &names {
+        world.create(name, &[&[1]]);
+    }
+    let decision = set_min_isr(&world, names.iter().map(|name| Resource::topic(name)), "1");
+    assert_eq!(decision.records.len(), METADATA_BATCH_RECORDS_MAX);
+    let refusals = decision
+        .outcome
+        .iter()
+        .filter_map(|(_, result)| result.as_ref().err());
+    let codes: Vec<_> = refusals.map(|refusal| refusal.code).collect();
+    assert_eq!(codes, [ErrorCode::POLICY_VIOLATION]);
+}
+
 #[test]
 fn cancelling_a_reassignment_is_refused_while_only_an_added_replica_is_eligible() {
     let mut world = World::of(1);
@@ -77,20 +180,7 @@ fn changing_min_isr_keeps_the_candidates_of_a_leaderless_partition() {
         let mut world = World::of(2);
         world.lose(&[1]);
         world.lose(&[2]);
-        let edit = ConfigEdit::Each(vec![(
-            "min.insync.replicas".into(),
-            ConfigStep::Set("2".into()),
-        )]);
-        let rules = ConfigRules {
-            list: &|_, _| None,
-            check: &|_, _| Ok(()),
-        };
-        let decision = alter_configs(
-            &world.image,
-            &[ConfigChange { resource, edit }],
-            false,
-            &rules,
-        );
+        let decision = set_min_isr(&world, [resource], "2");
         assert_eq!(world.apply(decision)[0].1, Ok(()));
         restart(&mut world, 1, 1, true);
         assert_eq!(world.standing(), (-1, vec![], vec![2]));
