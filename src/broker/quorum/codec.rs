@@ -2,11 +2,13 @@
 //!
 //! The library trusts its input and panics on an impossible message, so everything is validated here.
 
+use super::history::EpochHistory;
 use super::members::{self, Member, MemberId};
 use super::storage::Applied;
 use crate::limits::METADATA_BYTES_MAX;
 use crate::metadata::State;
 use crate::sorted::SortedMap;
+use crate::types::LeaderEpoch;
 use crate::wire::{
     self, QuorumMembers, QuorumRequest, RaftBundle, RaftEntry, RaftMessage, Reader, Writer,
 };
@@ -27,6 +29,15 @@ const REMOTE_TYPES: [MessageType; 10] = [
     MessageType::MsgRequestPreVote,
     MessageType::MsgRequestPreVoteResponse,
 ];
+
+/// A message from another voter, with what travels beside it.
+pub(super) struct Received {
+    pub(super) message: Message,
+    /// The checkpoint of a snapshot.
+    pub(super) checkpoint: Option<Applied>,
+    /// The CRC of the first batch of the message's `log_term` in the sender's log.
+    pub(super) epoch_crc: Option<u32>,
+}
 
 pub(super) fn encode<'a, M: wire::Message<'a>>(message: &M) -> Vec<u8> {
     let mut writer = Writer::new();
@@ -94,7 +105,7 @@ pub(super) fn entry_from_wire(wire: &RaftEntry<'_>) -> Option<Entry> {
     Some(entry)
 }
 
-pub(super) fn encode_bundle(to: MemberId, messages: &[Message]) -> Vec<u8> {
+pub(super) fn encode_bundle(to: MemberId, messages: &[Message], epochs: &EpochHistory) -> Vec<u8> {
     let messages = messages.iter().map(|message| RaftMessage {
         kind: message.msg_type as i8,
         term: message.term as i32,
@@ -107,6 +118,10 @@ pub(super) fn encode_bundle(to: MemberId, messages: &[Message]) -> Vec<u8> {
         is_transfer: message.context == CAMPAIGN_TRANSFER,
         entries: message.entries.iter().map(entry_to_wire).collect(),
         checkpoint: message.get_snapshot().get_data().into(),
+        epoch_crc: (message.msg_type == MessageType::MsgAppend)
+            .then_some(LeaderEpoch(message.log_term as i32))
+            .and_then(|epoch| epochs.crc(epoch))
+            .map_or(-1, i64::from),
     });
     encode(&RaftBundle {
         to: to as i64,
@@ -114,11 +129,8 @@ pub(super) fn encode_bundle(to: MemberId, messages: &[Message]) -> Vec<u8> {
     })
 }
 
-/// The messages of a bundle, each with the checkpoint that it carries; `None` if any is malformed.
-pub(super) fn decode_bundle(
-    from: MemberId,
-    bytes: &[u8],
-) -> Option<Vec<(Message, Option<Applied>)>> {
+/// The messages of a bundle; `None` if any is malformed.
+pub(super) fn decode_bundle(from: MemberId, bytes: &[u8]) -> Option<Vec<Received>> {
     let bundle: RaftBundle<'_> = decode(bytes)?;
     bundle
         .messages
@@ -127,11 +139,7 @@ pub(super) fn decode_bundle(
         .collect()
 }
 
-fn message_from_wire(
-    from: MemberId,
-    to: MemberId,
-    wire: &RaftMessage<'_>,
-) -> Option<(Message, Option<Applied>)> {
+fn message_from_wire(from: MemberId, to: MemberId, wire: &RaftMessage<'_>) -> Option<Received> {
     let mut message = Message {
         msg_type: REMOTE_TYPES
             .into_iter()
@@ -175,7 +183,11 @@ fn message_from_wire(
         }
         _ => {}
     }
-    Some((message, checkpoint))
+    Some(Received {
+        message,
+        checkpoint,
+        epoch_crc: u32::try_from(wire.epoch_crc).ok(),
+    })
 }
 
 /// Puts bundles together that arrive in several requests.

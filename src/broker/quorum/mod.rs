@@ -14,10 +14,12 @@
 //! - Raft knows a controller by a random member id that is drawn with its journal. A node that has lost its disk is
 //!   therefore another member, which cannot vote until the leader has refilled and admitted it ([`admission`]).
 //! - A quorum is founded only when all of its voters report that they belong to none ([`founding`]).
+//! - A voter stops rather than follow a leader whose log lacks what it has committed ([`history`]).
 
 mod admission;
 mod codec;
 mod founding;
+mod history;
 mod journal;
 mod members;
 mod peers;

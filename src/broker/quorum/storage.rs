@@ -1,6 +1,7 @@
 //! The Raft log in memory, and the state that its applied entries lead to.
 
 use super::codec;
+use super::history::EpochHistory;
 use super::members::{self, Member};
 use crate::batch;
 use crate::metadata::{LogPosition, State};
@@ -19,6 +20,7 @@ pub struct Applied {
     pub(super) term: u64,
     pub(super) members: Vec<Member>,
     pub(super) state: State,
+    pub(super) epochs: EpochHistory,
 }
 
 impl Applied {
@@ -32,6 +34,7 @@ impl Applied {
             log_end: self.state.position.end.0,
             log_epoch: self.state.position.epoch.0,
             snapshot: snapshot.into(),
+            epochs: self.epochs.to_wire(),
         })
     }
 
@@ -51,12 +54,26 @@ impl Applied {
                 position,
                 ..State::new()
             },
+            epochs: EpochHistory::from_wire(&checkpoint.epochs),
         };
         let is_valid = applied.quorum_id != Uuid::ZERO
             && applied.index > 0
             && (1..=checkpoint.term).contains(&position.epoch.0)
             && (Offset(1)..=Offset::MAX).contains(&position.end);
         is_valid.then(|| (applied, checkpoint.snapshot.to_vec()))
+    }
+
+    /// Whether the two are known to be of different logs: the one with the higher index lacks metadata of the other.
+    pub(super) fn diverges_from(&self, other: &Applied) -> bool {
+        let (earlier, later) = if self.index <= other.index {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        let end = later.state.position;
+        later
+            .epochs
+            .lacks(end, &earlier.epochs, earlier.state.position)
     }
 
     /// What Raft needs to know of a checkpoint.

@@ -1,7 +1,8 @@
 //! One controller's Raft node: steps messages, applies committed entries, and says what to write and to send.
 
-use super::codec;
+use super::codec::{self, Received};
 use super::founding::{self, FoundLog};
+use super::history::EpochHistory;
 use super::journal::Journal;
 use super::members::{self, Member, MemberId, Role};
 use super::peers::{Peers, Probe, Status};
@@ -399,16 +400,21 @@ impl Voter {
                 ),
             );
         };
-        for (mut message, checkpoint) in messages {
-            if message.to == self.own.id && self.may_step(&mut message) {
-                self.step(now, message, checkpoint);
+        for mut received in messages {
+            if received.message.to == self.own.id && self.may_step(&mut received) {
+                self.step(now, received.message, received.checkpoint);
             }
         }
     }
 
-    /// Keeps out the messages that contradict this node's log, on which the library would panic.
-    fn may_step(&mut self, message: &mut Message) -> bool {
-        let raft = &self.node.raft;
+    /// Keeps out the messages that contradict this node's log. The library would panic, or give up committed entries.
+    fn may_step(&mut self, received: &mut Received) -> bool {
+        let Received {
+            message,
+            checkpoint,
+            epoch_crc,
+        } = received;
+        let (raft, applied) = (&self.node.raft, &self.node.store().applied);
         let last_index = raft.raft_log.last_index();
         match message.msg_type {
             // The leader names an index that this voter has acknowledged. After a restore, another entry may be there.
@@ -444,14 +450,24 @@ impl Voter {
                             .term(index)
                             .is_ok_and(|own| own != 0 && own != term)
                 };
-                if claims.chain([base]).any(contradicts) {
+                // Terms show neither a fork before the leader's snapshot nor one that has used a term again.
+                let own_crc = applied.epochs.crc(LeaderEpoch(message.log_term as i32));
+                let is_forked = match checkpoint.as_ref() {
+                    Some(offered) => self.is_member() && applied.diverges_from(offered),
+                    None => own_crc
+                        .zip(*epoch_crc)
+                        .is_some_and(|(own, leaders)| own != leaders),
+                };
+                // A snapshot is checked against the applied entries, so it waits for all that are committed.
+                let is_early = checkpoint.is_some() && applied.index < raft.raft_log.committed;
+                if is_forked || claims.chain([base]).any(contradicts) {
                     self.failure = Some(format!(
                         "the quorum's leader lacks metadata that this voter has committed, as after a voter was restored from a \
                          backup. Run `millstream cluster recover` on this node; to give up that metadata instead, remove its {}",
                         metadata::DIRECTORY
                     ));
                 }
-                self.failure.is_none()
+                self.failure.is_none() && !is_early
             }
             MessageType::MsgAppendResponse => {
                 message.term != raft.term || message.index <= last_index
@@ -695,6 +711,7 @@ impl Voter {
                     term,
                     members,
                     state,
+                    epochs: EpochHistory::default(),
                 },
                 hard_state,
             ),
@@ -824,6 +841,7 @@ impl Voter {
         let mut replayed = 0;
         for (start, header) in batch::scan(storage::batches(entry)) {
             let bytes = entry.data.slice(start..start + header.size());
+            let begins_epoch = header.leader_epoch != applied.state.position.epoch;
             let follows = header.base_offset == applied.state.position.end
                 && header.leader_epoch.0 as u64 == entry.term;
             if !follows
@@ -834,6 +852,9 @@ impl Voter {
                     < bytes.len()
             {
                 break;
+            }
+            if begins_epoch {
+                applied.epochs.begin(&header);
             }
             replayed += bytes.len();
             self.writer.stage_committed(&bytes);
@@ -914,9 +935,10 @@ impl Voter {
             }
             by_member.entry(message.to).or_default().push(message);
         }
+        let epochs = &self.node.store().applied.epochs;
         let bundles = by_member.into_iter().map(|(to, messages)| Bundle {
             to,
-            bytes: codec::encode_bundle(to, &messages),
+            bytes: codec::encode_bundle(to, &messages, epochs),
             has_snapshot: messages
                 .iter()
                 .any(|message| message.msg_type == MessageType::MsgSnapshot),

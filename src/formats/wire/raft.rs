@@ -102,6 +102,18 @@ message! {
         log_epoch:   i32                    [0+];
         /// The metadata snapshot. Empty in a journal, which has the file beside it.
         snapshot:    Octets<'a>             [0+];
+        /// The latest epochs of the metadata log, in order.
+        epochs:      Vec<QuorumEpochStart>  [0+]  tag 0;
+    }
+
+    /// The first batch of a leader epoch.
+    struct QuorumEpochStart {
+        /// The epoch.
+        epoch:   i32  [0+];
+        /// The batch's base offset.
+        offset:  i64  [0+];
+        /// Its CRC.
+        crc:     i32  [0+];
     }
 }
 
@@ -138,6 +150,8 @@ message! {
         entries:      Vec<RaftEntry<'a>>  [0+];
         /// A [`QuorumCheckpoint`] to install.
         checkpoint:   Octets<'a>          [0+];
+        /// The unsigned CRC of the first batch of `log_term`, if the sender knows it and has committed it; else -1.
+        epoch_crc:    i64                 [0+]  tag 0 = -1;
     }
 
     /// An entry of the Raft log.

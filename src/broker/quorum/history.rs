@@ -1,0 +1,149 @@
+//! The leader epochs of the committed metadata log, by which a voter tells a fork from a log that continues its own.
+//!
+//! Voters that have forgotten an election may hold it again, so an epoch's number does not identify it. The CRC of its
+//! first batch does, because it covers the leader and the time of the election. Within an epoch the log only grows.
+
+use crate::batch::Header;
+use crate::metadata::LogPosition;
+use crate::types::{LeaderEpoch, Offset};
+use crate::wire::QuorumEpochStart;
+
+/// How many epochs are remembered.
+const EPOCHS_MAX: usize = 1000;
+
+#[derive(Clone, Copy, Debug)]
+struct EpochStart {
+    epoch: LeaderEpoch,
+    offset: Offset,
+    crc: u32,
+}
+
+/// The latest epochs of a log, in order and without gaps. A checkpoint may have none, and then they begin after it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EpochHistory(Vec<EpochStart>);
+
+impl EpochHistory {
+    /// Records the first batch of an epoch.
+    pub(super) fn begin(&mut self, first: &Header) {
+        self.push(EpochStart {
+            epoch: first.leader_epoch,
+            offset: first.base_offset,
+            crc: first.crc,
+        });
+    }
+
+    fn push(&mut self, start: EpochStart) {
+        self.0.push(start);
+        self.0.drain(..self.0.len().saturating_sub(EPOCHS_MAX));
+    }
+
+    /// The CRC of that epoch's first batch, if it is known.
+    pub(super) fn crc(&self, epoch: LeaderEpoch) -> Option<u32> {
+        let start = self.0.iter().rfind(|start| start.epoch == epoch)?;
+        Some(start.crc)
+    }
+
+    /// Whether this history shows that its log, which ends at `end`, lacks the log of `other` up to `position`.
+    /// What it does not remember is no evidence.
+    pub(super) fn lacks(
+        &self,
+        end: LogPosition,
+        other: &EpochHistory,
+        position: LogPosition,
+    ) -> bool {
+        let epoch = position.epoch;
+        let next = self.0.iter().find(|start| start.epoch > epoch);
+        let last = self.0.iter().rfind(|start| start.epoch <= epoch);
+        let differs = |start: &EpochStart| {
+            start.epoch != epoch || other.crc(epoch).is_some_and(|crc| crc != start.crc)
+        };
+        epoch > end.epoch
+            || position.end > next.map_or(end.end, |next| next.offset)
+            || last.is_some_and(differs)
+    }
+
+    pub(super) fn to_wire(&self) -> Vec<QuorumEpochStart> {
+        let starts = self.0.iter().map(|start| QuorumEpochStart {
+            epoch: start.epoch.0,
+            offset: start.offset.0,
+            crc: start.crc as i32,
+        });
+        starts.collect()
+    }
+
+    pub(super) fn from_wire(starts: &[QuorumEpochStart]) -> EpochHistory {
+        let starts = starts.iter().map(|start| EpochStart {
+            epoch: LeaderEpoch(start.epoch),
+            offset: Offset(start.offset),
+            crc: start.crc as u32,
+        });
+        EpochHistory(starts.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// From the epoch, the offset and the CRC of each first batch.
+    fn history(starts: &[(i32, i64, u32)]) -> EpochHistory {
+        let mut history = EpochHistory::default();
+        for &(epoch, offset, crc) in starts {
+            history.push(EpochStart {
+                epoch: LeaderEpoch(epoch),
+                offset: Offset(offset),
+                crc,
+            });
+        }
+        history
+    }
+
+    fn at(end: i64, epoch: i32) -> LogPosition {
+        LogPosition {
+            end: Offset(end),
+            epoch: LeaderEpoch(epoch),
+        }
+    }
+
+    #[test]
+    fn a_fork_is_told_from_a_continuation() {
+        let own = history(&[(2, 5, 20), (4, 10, 40)]);
+        for (starts, end, is_fork) in [
+            (vec![(2, 5, 20), (4, 10, 40)], at(15, 4), false),
+            (vec![(4, 10, 40), (5, 15, 50)], at(99, 5), false),
+            // Epoch 4 is shorter.
+            (vec![(2, 5, 20), (4, 10, 40)], at(14, 4), true),
+            (vec![(4, 10, 40), (5, 14, 50)], at(99, 5), true),
+            (vec![(5, 14, 50)], at(99, 5), true),
+            // It is missing.
+            (vec![(2, 5, 20), (5, 30, 50)], at(99, 5), true),
+            (vec![], at(99, 3), true),
+            // It was elected a second time.
+            (vec![(2, 5, 20), (4, 10, 41)], at(99, 4), true),
+            (vec![(4, 10, 41), (5, 30, 50)], at(99, 5), true),
+        ] {
+            let lacks = history(&starts).lacks(end, &own, at(15, 4));
+            assert_eq!(lacks, is_fork, "{starts:?} up to {end:?}");
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_without_epochs_is_no_evidence() {
+        let (none, some) = (history(&[]), history(&[(4, 10, 40)]));
+        assert!(!none.lacks(at(99, 7), &some, at(15, 4)));
+        assert!(!some.lacks(at(99, 4), &none, at(15, 4)));
+    }
+
+    #[test]
+    fn forgotten_epochs_are_no_evidence() {
+        let starts: Vec<_> = (1..=EPOCHS_MAX as i32 + 5)
+            .map(|epoch| (epoch, 10 * i64::from(epoch), epoch as u32))
+            .collect();
+        let (long, end) = (history(&starts), at(99_999, EPOCHS_MAX as i32 + 5));
+        assert_eq!(long.0.len(), EPOCHS_MAX);
+        for known in 1..10_usize {
+            let position = at(10 * known as i64 + 10, known as i32);
+            assert!(!long.lacks(end, &history(&starts[..known]), position));
+        }
+    }
+}
