@@ -32,7 +32,8 @@
 //!    journals. The quorum then stays unavailable until `cluster recover`. Removing or replacing a voter lowers the
 //!    tolerance for a moment, so those seeds lose no disk.
 //! 2. A restored voter keeps its identity and has forgotten votes and acknowledgements. That is safe only if a majority
-//!    without it has committed all that it had, and the voters have not changed since the backup.
+//!    without it has committed all that it had, and the voters have not changed since the backup. Otherwise the
+//!    log may fork, and a voter that has the lost commits has to stop and keep them (`forks.rs`).
 //! 3. Two processes have the same `node.id` before the quorum is founded: each may found one.
 //!
 //! # Not modelled
@@ -42,6 +43,7 @@
 mod audit;
 mod connections;
 mod fleet;
+mod forks;
 mod incidents;
 mod journal;
 mod ledger;

@@ -1,0 +1,200 @@
+//! Scripted scenes in which a voter returns to a quorum that has gone on without it, with or without its commits.
+
+use super::nodes::{LOG_DIR, Launcher};
+use super::plan::{Machine, Plan, Theme};
+use super::writer::Writer;
+use crate::disk::Crash;
+use crate::trace::{Detail, Trace};
+use crate::weather::Weather;
+use crate::world::{Clock, World};
+use millstream::metadata::LogPosition;
+use millstream::server::{VoterProbe, VoterProgress, Worker};
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+
+const TIMEOUT_US: u64 = 200_000;
+const SEEDS: u64 = 4;
+
+/// Three controllers, and a client that keeps changing the metadata.
+struct Scene(World<Worker>);
+
+impl Scene {
+    /// With `compacts`, every voter takes a snapshot after each change; otherwise never.
+    fn new(seed: u64, compacts: bool) -> Scene {
+        let machine = Machine {
+            shards: 1,
+            clock: Clock::default(),
+            is_broker: false,
+            is_controller: true,
+            start_us: None,
+        };
+        let snapshot_bytes: u64 = if compacts { 1 } else { 20 << 20 };
+        let settings = [
+            ("controller.quorum.election.timeout.ms", TIMEOUT_US / 1_000),
+            (
+                "metadata.log.max.record.bytes.between.snapshots",
+                snapshot_bytes,
+            ),
+        ];
+        let plan = Plan {
+            seed,
+            theme: Theme::Backups,
+            voters: 3,
+            machines: vec![machine; 3],
+            is_static: true,
+            timeout_us: TIMEOUT_US,
+            settings: Vec::from(settings.map(|(name, value)| (name, value.to_string()))),
+            weather: Weather::calm(),
+            growth_us: None,
+            incidents: Vec::new(),
+            duration_us: 0,
+            audits_journals: false,
+        };
+        let trace = Rc::new(RefCell::new(Trace::new(Detail::Count)));
+        let mut world: World<Worker> = World::without_machines(seed, Weather::calm(), trace);
+        Launcher::build(&mut world, &plan);
+        let now_us = world.now_us();
+        world.add_actor(Box::new(Writer::new(0, &plan, Rc::default())), now_us);
+        let mut scene = Scene(world);
+        scene.start(&[0, 1, 2]);
+        scene.commit(&[0, 1, 2], 10);
+        scene
+    }
+
+    fn start(&mut self, machines: &[usize]) {
+        for machine in machines {
+            self.0.boot(*machine, None).expect("it starts");
+        }
+    }
+
+    fn kill(&mut self, machines: &[usize]) {
+        for machine in machines {
+            self.0.crash(*machine, Crash::Kill);
+        }
+    }
+
+    fn progress(&self, machine: usize) -> VoterProgress {
+        probe(&self.0, machine).progress
+    }
+
+    fn position(&self, machine: usize) -> LogPosition {
+        probe(&self.0, machine).state.position
+    }
+
+    /// The leader, then the other two.
+    fn roles(&self) -> [usize; 3] {
+        let is_leader = |machine: &usize| {
+            self.0.machines[*machine].is_up() && self.progress(*machine).is_leader
+        };
+        let leader = (0..3).find(is_leader).expect("a voter leads");
+        [leader, (leader + 1) % 3, (leader + 2) % 3]
+    }
+
+    /// Runs until these voters have applied that index. Returns why one of them has stopped instead.
+    fn run_to(&mut self, machines: &[usize], index: u64) -> Option<String> {
+        let failure = |world: &World<Worker>| {
+            machines
+                .iter()
+                .find_map(|machine| Some(world.machines[*machine].first()?.failure()?.to_owned()))
+        };
+        let until_us = self.0.now_us() + 1_000 * TIMEOUT_US;
+        let has_ended = self.0.run_while(until_us, |world| {
+            let lags = |machine: &usize| probe(world, *machine).progress.applied < index;
+            failure(world).is_none() && machines.iter().any(lags)
+        });
+        assert!(has_ended, "machines {machines:?} do not reach {index}");
+        failure(&self.0)
+    }
+
+    /// Runs until these voters have applied so many more entries. Returns the last index.
+    fn commit(&mut self, machines: &[usize], entries: u64) -> u64 {
+        let applied = machines.iter().map(|it| self.progress(*it).applied);
+        let index = applied.max().expect("some voter runs") + entries;
+        assert_eq!(self.run_to(machines, index), None);
+        index
+    }
+}
+
+fn probe(world: &World<Worker>, machine: usize) -> VoterProbe<'_> {
+    let worker = world.machines[machine].first().expect("it runs");
+    worker.voter_probe().expect("it is a voter")
+}
+
+/// Two voters commit changes, after an election if `elects`. Then one of them is restored, and goes on with the third.
+/// Returns whether those have used the epoch of the lost changes again.
+fn survivor_meets_a_fork(seed: u64, compacts: bool, elects: bool) -> bool {
+    let (mut scene, log_dir) = (Scene::new(seed, compacts), Path::new(LOG_DIR));
+    let [survivor, restored, lagging] = scene.roles();
+    scene.kill(&[lagging]);
+    let backup = scene.0.machines[restored].disk.copy(log_dir);
+    let shared = scene.position(survivor);
+    if elects {
+        scene.kill(&[survivor]);
+        scene.start(&[survivor]);
+    }
+    let index = scene.commit(&[survivor, restored], 20);
+    let lost = scene.position(survivor);
+    scene.kill(&[survivor, restored]);
+
+    scene.0.machines[restored].disk.replace(log_dir, &backup);
+    scene.start(&[restored, lagging]);
+    assert_eq!(scene.run_to(&[restored, lagging], index + 20), None);
+    let forked = scene.position(restored);
+
+    // The refusal leaves the survivor's files as they are, so a restart does not get past it.
+    for _ in 0..2 {
+        scene.start(&[survivor]);
+        let failure = scene.run_to(&[survivor], index + 20).unwrap_or_default();
+        assert!(
+            failure.contains("lacks metadata that this voter has committed"),
+            "seed {seed}: the survivor of {lost:?} meets {forked:?} with {failure:?}"
+        );
+        let kept = scene.position(survivor);
+        assert!(
+            shared < kept && kept.end <= lost.end && kept.epoch == lost.epoch,
+            "seed {seed}: the survivor of {lost:?} has {kept:?}"
+        );
+        scene.kill(&[survivor]);
+    }
+    forked.epoch == lost.epoch
+}
+
+#[test]
+fn a_voter_refuses_a_leader_that_lacks_its_commits() {
+    for compacts in [true, false] {
+        for seed in 0..SEEDS {
+            assert!(!survivor_meets_a_fork(seed, compacts, false));
+        }
+    }
+}
+
+#[test]
+fn a_voter_refuses_a_fork_that_reuses_its_epoch() {
+    for compacts in [true, false] {
+        let reuses = (0..SEEDS).filter(|seed| survivor_meets_a_fork(*seed, compacts, true));
+        assert!(reuses.count() > 0, "no seed has used an epoch twice");
+    }
+}
+
+#[test]
+fn a_long_absent_voter_catches_up_by_snapshot_across_elections() {
+    for seed in 0..SEEDS {
+        let mut scene = Scene::new(seed, true);
+        let [first, second, absent] = scene.roles();
+        let before = scene.progress(absent);
+        scene.kill(&[absent]);
+        for _ in 0..5 {
+            let [leader, ..] = scene.roles();
+            scene.kill(&[leader]);
+            scene.start(&[leader]);
+            scene.commit(&[first, second], 10);
+        }
+        // Both others have restarted from a snapshot or compacted their logs since.
+        scene.start(&[absent]);
+        scene.commit(&[first, second, absent], 10);
+        let after = scene.progress(absent);
+        assert_eq!(after.member, before.member, "seed {seed}");
+        assert!(after.applied_term >= before.term + 5, "seed {seed}");
+    }
+}
