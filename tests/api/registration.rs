@@ -224,3 +224,20 @@ fn a_broker_without_a_controller_exits_after_the_registration_timeout() {
         "{error}"
     );
 }
+
+#[test]
+fn a_new_voter_applies_an_explicit_registration_timeout() {
+    let (home, [own, absent]) = (Directory::new(), [(); 2].map(|()| free_port()));
+    let mut settings = Quorum(own).settings(1);
+    settings.push(format!(
+        "controller.quorum.voters=1@127.0.0.1:{own},2@127.0.0.1:{absent}"
+    ));
+    settings.push(format!("{REGISTRATION_TIMEOUT}=200"));
+    let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+    let error = failure(&home.data(), &settings);
+    assert!(
+        error.contains("timed out waiting for the other controllers")
+            && error.contains(REGISTRATION_TIMEOUT),
+        "{error}"
+    );
+}

@@ -57,6 +57,9 @@ pub(super) fn find_cluster_id(
             .map(|()| cluster_id);
     }
     let socket = bind(config, voter)?;
+    let deadline_us = config
+        .is_broker()
+        .then(|| sys::monotonic_us() + config.registration_timeout_ms() * 1000);
     let is_done = AtomicBool::new(false);
     let own = Waiter {
         node: config.node_id,
@@ -66,13 +69,18 @@ pub(super) fn find_cluster_id(
         thread::Builder::new()
             .spawn_scoped(scope, || greet(&socket, own, &is_done))
             .map_err(|error| StartError(format!("cannot start a thread: {error}")))?;
-        let cluster_id = agree(own, &voter.servers, listener);
+        let cluster_id = agree(own, &voter.servers, listener, deadline_us);
         is_done.store(true, Ordering::Relaxed);
         cluster_id
     })
 }
 
-fn agree(own: Waiter, servers: &[Address], listener: &ListenerSpec) -> Result<String, StartError> {
+fn agree(
+    own: Waiter,
+    servers: &[Address],
+    listener: &ListenerSpec,
+    deadline_us: Option<u64>,
+) -> Result<String, StartError> {
     let (mut warn_us, mut pause) = (sys::monotonic_us() + WARN_AFTER_US, PAUSE);
     loop {
         let (mut waiting, mut failures) = (Vec::new(), Vec::new());
@@ -112,6 +120,13 @@ fn agree(own: Waiter, servers: &[Address], listener: &ListenerSpec) -> Result<St
                 )),
                 None => {}
             }
+        }
+        if deadline_us.is_some_and(|deadline_us| sys::monotonic_us() >= deadline_us) {
+            return Err(StartError(format!(
+                "timed out waiting for the other controllers ({}): start them all, or raise or remove \
+                 initial.broker.registration.timeout.ms",
+                failures.join("; ")
+            )));
         }
         if sys::monotonic_us() >= warn_us {
             warn_us = sys::monotonic_us() + WARN_AGAIN_US;
