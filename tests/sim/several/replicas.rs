@@ -10,7 +10,7 @@ use crate::disk::SimDisk;
 use crate::world::World;
 use millstream::batch::scan;
 use millstream::log::Epochs;
-use millstream::metadata::{Image, OFFSETS_TOPIC_NAME, Partition};
+use millstream::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Partition};
 use millstream::metrics::LogReport;
 use millstream::server::Worker;
 use millstream::store::files::LEADER_EPOCHS;
@@ -91,7 +91,12 @@ impl Replicas {
         for (_, key, partition) in partitions(&self.image) {
             let promises = ledger.promises(key);
             let committed = promises.high_watermark.max(promises.end());
-            for node in partition.isr.iter().chain(&partition.elr) {
+            // Without a leader, the ELR may hold a damaged replica for want of a better one. Its election is judged instead.
+            let elr = partition
+                .elr
+                .iter()
+                .filter(|_| partition.leader != NO_LEADER);
+            for node in partition.isr.iter().chain(elr) {
                 if let Some((_, log)) = self.log(*node, key) {
                     assert!(
                         log.log_end.0 >= committed || !elections.is_accountable(*node),
