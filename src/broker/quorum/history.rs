@@ -52,14 +52,28 @@ impl EpochHistory {
         position: LogPosition,
     ) -> bool {
         let epoch = position.epoch;
-        let next = self.0.iter().find(|start| start.epoch > epoch);
-        let last = self.0.iter().rfind(|start| start.epoch <= epoch);
-        let differs = |start: &EpochStart| {
-            start.epoch != epoch || other.crc(epoch).is_some_and(|crc| crc != start.crc)
-        };
+        let (found, epoch_end) = self.end_offset_for(epoch, end.end);
+        let crcs = self.crc(epoch).zip(other.crc(epoch));
         epoch > end.epoch
-            || position.end > next.map_or(end.end, |next| next.offset)
-            || last.is_some_and(differs)
+            || found != epoch
+            || position.end > epoch_end
+            || crcs.is_some_and(|(own, others)| own != others)
+    }
+
+    /// The largest epoch up to `epoch` and its end offset, as in OffsetForLeaderEpoch. An epoch before the history is
+    /// assumed to have lasted until the history begins.
+    pub(super) fn end_offset_for(
+        &self,
+        epoch: LeaderEpoch,
+        log_end: Offset,
+    ) -> (LeaderEpoch, Offset) {
+        let (older, newer) = self
+            .0
+            .split_at(self.0.partition_point(|start| start.epoch <= epoch));
+        (
+            older.last().map_or(epoch, |start| start.epoch),
+            newer.first().map_or(log_end, |start| start.offset),
+        )
     }
 
     pub(super) fn to_wire(&self) -> Vec<QuorumEpochStart> {

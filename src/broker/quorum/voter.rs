@@ -14,7 +14,7 @@ use crate::limits;
 use crate::metadata::{self, Endpoint, LogPosition, Quorum, State};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
-use crate::types::{LeaderEpoch, NodeId, Now, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, Uuid};
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState, Message, MessageType};
 use raft::{INVALID_ID, RawNode, SnapshotStatus, StateRole};
@@ -151,6 +151,14 @@ impl Voter {
     /// The committed metadata.
     pub fn state(&self) -> &State {
         &self.node.store().applied.state
+    }
+
+    /// The largest committed epoch up to `epoch`, and its end offset.
+    pub(crate) fn end_offset_for(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        let applied = &self.node.store().applied;
+        applied
+            .epochs
+            .end_offset_for(epoch, applied.state.position.end)
     }
 
     pub fn members(&self) -> &[Member] {

@@ -5,10 +5,9 @@
 
 use super::{Answer, ControlPlane, Controller, Outbox, ReturnTo};
 use crate::limits;
-use crate::log::Epochs;
 use crate::metadata::{self, LogPosition, State};
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, Offset, Timestamp, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -148,8 +147,13 @@ impl Published {
         now_us - first_us
     }
 
-    /// If a log that ends at `after` is no prefix of this one: the last position that both may share.
-    fn divergence(&self, after: LogPosition, epochs: &Epochs) -> Option<LogPosition> {
+    /// If a log that ends at `after` is no prefix of this one: the last position that both may share. `epoch_end` is
+    /// where the epoch of `after`, or the one before it, ends in this log.
+    fn divergence(
+        &self,
+        after: LogPosition,
+        epoch_end: (LeaderEpoch, Offset),
+    ) -> Option<LogPosition> {
         let last = self.end();
         if after.end <= Offset(0) || after.epoch.0 < 0 || after == self.begin {
             return None;
@@ -163,7 +167,7 @@ impl Published {
         if after.epoch > last.epoch {
             return Some(last);
         }
-        let (epoch, end) = epochs.end_offset_for(after.epoch, last.end);
+        let (epoch, end) = epoch_end;
         let differs = epoch != after.epoch || end < after.end;
         (end != Offset::UNKNOWN && differs).then_some(LogPosition { end, epoch })
     }
@@ -261,7 +265,14 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         let controller = self.controller.as_mut().expect("shard 0 is asked");
-        let log = (&controller.active.state, controller.store.log().epochs());
+        let (epochs, log_end) = (
+            controller.store.log().epochs(),
+            controller.published.end().end,
+        );
+        let log = (
+            &controller.active.state,
+            epochs.end_offset_for(ask.after.epoch, log_end),
+        );
         if let Err(why) = controller
             .published
             .serve_log(now, from, ask, reader, log, out)
@@ -301,10 +312,10 @@ impl Published {
         from: ReturnTo,
         ask: LogAsk,
         reader: Option<LogReader>,
-        (state, epochs): (&State, &Epochs),
+        (state, epoch_end): (&State, (LeaderEpoch, Offset)),
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let divergence = self.divergence(ask.after, epochs);
+        let divergence = self.divergence(ask.after, epoch_end);
         let shows_loss = |committed: Offset| {
             committed == HISTORY_REJECTED
                 || divergence

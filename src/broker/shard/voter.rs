@@ -10,7 +10,7 @@ use super::{
 };
 use crate::config::BrokerConfig;
 use crate::controller::Rules;
-use crate::log::{self, Epochs, FileKind};
+use crate::log::{self, FileKind};
 use crate::metadata::{self, Image, LogPosition, QuorumState, Refusal, State};
 use crate::quorum::{
     DiskWrite, Event, JOURNAL_NAME, JournalWrite, Member, Reassembly, ReplicaView, Seed, Status,
@@ -218,7 +218,10 @@ impl VoterHost {
                     from,
                     ask,
                     reader,
-                    (self.voter.state(), &Epochs::default()),
+                    (
+                        self.voter.state(),
+                        self.voter.end_offset_for(ask.after.epoch),
+                    ),
                     out,
                 );
                 return served.or_else(|why| {

@@ -15,8 +15,10 @@ use std::rc::Rc;
 
 const TIMEOUT_US: u64 = 200_000;
 const SEEDS: u64 = 4;
+/// The machine of a broker that is no controller.
+const BROKER: usize = 3;
 
-/// Three controllers, and a client that keeps changing the metadata.
+/// Three controllers, a broker that is not started, and a client that keeps changing quotas.
 struct Scene(World<Worker>);
 
 impl Scene {
@@ -37,7 +39,7 @@ impl Scene {
                 snapshot_bytes,
             ),
         ];
-        let plan = Plan {
+        let mut plan = Plan {
             seed,
             theme: Theme::Backups,
             voters: 3,
@@ -53,9 +55,14 @@ impl Scene {
         };
         let trace = Rc::new(RefCell::new(Trace::new(Detail::Count)));
         let mut world: World<Worker> = World::without_machines(seed, Weather::calm(), trace);
+        let writer = Writer::new(0, &plan, Rc::default());
+        plan.machines.push(Machine {
+            is_broker: true,
+            is_controller: false,
+            ..machine
+        });
         Launcher::build(&mut world, &plan);
-        let now_us = world.now_us();
-        world.add_actor(Box::new(Writer::new(0, &plan, Rc::default())), now_us);
+        world.add_actor(Box::new(writer), world.now_us());
         let mut scene = Scene(world);
         scene.start(&[0, 1, 2]);
         scene.commit(&[0, 1, 2], 10);
@@ -174,6 +181,37 @@ fn a_voter_refuses_a_fork_that_reuses_its_epoch() {
     for compacts in [true, false] {
         let reuses = (0..SEEDS).filter(|seed| survivor_meets_a_fork(*seed, compacts, true));
         assert!(reuses.count() > 0, "no seed has used an epoch twice");
+    }
+}
+
+/// Only quotas are lost, which no comparison of two snapshots shows.
+#[test]
+fn a_broker_stops_a_leader_that_lacks_its_metadata_and_offers_a_snapshot() {
+    for seed in 0..SEEDS {
+        let (mut scene, log_dir) = (Scene::new(seed, true), Path::new(LOG_DIR));
+        scene.start(&[BROKER]);
+        scene.commit(&[0, 1, 2], 20);
+        let [lost, restored, lagging] = scene.roles();
+        scene.kill(&[lagging]);
+        let backup = scene.0.machines[restored].disk.copy(log_dir);
+        let index = scene.commit(&[lost, restored], 20);
+        scene.kill(&[lost, restored, BROKER]);
+
+        let fork = [restored, lagging];
+        scene.0.machines[restored].disk.replace(log_dir, &backup);
+        scene.start(&fork);
+        assert_eq!(scene.run_to(&fork, index + 40), None);
+        // After a restart they serve only what follows their snapshots.
+        scene.kill(&fork);
+        scene.start(&fork);
+        let index = scene.commit(&fork, 10);
+
+        scene.start(&[BROKER]);
+        let failure = scene.run_to(&fork, index + 100).unwrap_or_default();
+        assert!(
+            failure.contains("broker 4 has committed metadata that this controller lacks"),
+            "seed {seed}: {failure:?}"
+        );
     }
 }
 
