@@ -120,7 +120,9 @@ pub struct Network {
     serving: BTreeMap<SocketAddr, usize>,
     links_made: u64,
     cut_ways: BTreeSet<Way>,
-    /// What has met a cut, in order.
+    /// Connections on which nothing reaches the client.
+    stalled: BTreeSet<Link>,
+    /// What has met a cut or a stall, in order.
     held: Vec<(Way, Happening)>,
     /// Microseconds that a way takes beside what the weather says.
     detours: BTreeMap<Way, u64>,
@@ -210,6 +212,7 @@ impl Network {
             serving: BTreeMap::new(),
             links_made: 0,
             cut_ways: BTreeSet::new(),
+            stalled: BTreeSet::new(),
             held: Vec::new(),
             detours: BTreeMap::new(),
             resets: 0,
@@ -289,6 +292,29 @@ impl Network {
     pub fn heal_way(&mut self, way: Way, now_us: u64) {
         self.cut_ways.remove(&way);
         self.detours.remove(&way);
+        self.release(way, now_us);
+    }
+
+    /// Stalls the responses on the `nth` oldest open connection from `host` to `address`, if there is one.
+    pub fn stall(&mut self, host: IpAddr, address: SocketAddr, nth: usize) -> Option<Link> {
+        let mut open = self.connections.iter().filter(|(_, connection)| {
+            connection.client_is == Client::Host(host)
+                && connection.address == address
+                && matches!(connection.client, End::Open(_))
+        });
+        let (link, _) = open.nth(nth)?;
+        self.stalled.insert(*link);
+        Some(*link)
+    }
+
+    /// Ends a stall.
+    pub fn resume(&mut self, link: Link, now_us: u64) {
+        self.stalled.remove(&link);
+        self.release(self.connections[&link].way(Side::Client), now_us);
+    }
+
+    /// Delivers what is held on that way, unless it is still cut or stalled.
+    fn release(&mut self, way: Way, now_us: u64) {
         let held = self.held.extract_if(.., |(its, _)| *its == way);
         for (_, what) in held.collect::<Vec<_>>() {
             self.happen(what, now_us);
@@ -297,6 +323,9 @@ impl Network {
 
     /// All ways are as they were.
     pub fn heal_all(&mut self, now_us: u64) {
+        for link in self.stalled.clone() {
+            self.resume(link, now_us);
+        }
         let ways = self.cut_ways.iter().chain(self.detours.keys());
         for way in ways.copied().collect::<BTreeSet<_>>() {
             self.heal_way(way, now_us);
@@ -415,9 +444,13 @@ impl Network {
 
     /// What was scheduled happens.
     pub fn happen(&mut self, what: Happening, now_us: u64) {
-        if !self.cut_ways.is_empty()
+        let is_stalled = matches!(
+            &what,
+            Happening::Data(link, Side::Client, _) | Happening::Fin(link, Side::Client) if self.stalled.contains(link)
+        );
+        if (is_stalled || !self.cut_ways.is_empty())
             && let Some(way) = self.way_of(&what)
-            && self.cut_ways.contains(&way)
+            && (is_stalled || self.cut_ways.contains(&way))
         {
             return self.held.push((way, what));
         }

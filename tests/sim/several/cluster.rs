@@ -39,6 +39,11 @@ pub fn address(host_number: i32) -> SocketAddr {
     SocketAddr::new(host(host_number as usize - 1), BROKER_PORT)
 }
 
+/// Where the controller listens.
+pub fn controller_address() -> SocketAddr {
+    SocketAddr::new(host(CONTROLLER), CONTROLLER_PORT)
+}
+
 /// The machine that holds a node's registration.
 pub fn registered_machine(image: &Image, node: NodeId) -> Option<usize> {
     let endpoint = image.broker(node)?.endpoints.first()?;
@@ -72,10 +77,7 @@ fn listeners(plan: &Plan, machine: usize) -> Vec<(&'static str, SocketAddr)> {
         listeners.push(("PLAINTEXT", SocketAddr::new(host(machine), BROKER_PORT)));
     }
     if machine == CONTROLLER {
-        listeners.push((
-            "CONTROLLER",
-            SocketAddr::new(host(machine), CONTROLLER_PORT),
-        ));
+        listeners.push(("CONTROLLER", controller_address()));
     }
     listeners
 }

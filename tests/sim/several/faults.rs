@@ -26,6 +26,8 @@ pub enum Fault {
     Cut(Vec<Way>, u64),
     /// A way takes longer, by the first figure, for so long.
     Slow(Way, u64, u64),
+    /// No response arrives for so long on the machine's nth oldest connection to the controller.
+    Stall(usize, usize, u64),
     /// The machine's disks are copied, whether it runs or not.
     Backup(usize),
     /// The machine's next start finds other data.
@@ -78,6 +80,7 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, Fault)> {
             Theme::Reassignments | Theme::UncleanElections => schedule.cascade(),
             Theme::Topics | Theme::Compaction => schedule.unreliable_machine(),
             Theme::Budget => {}
+            Theme::StaleMetadata => schedule.stale_leader(),
         }
     }
     for _ in 0..schedule.random.between(0, 3) {
@@ -269,6 +272,26 @@ impl Schedule<'_> {
                 self.restart(at_us, machine, down_us);
             }
             at_us += down_us + self.random.between(pace_us, 2 * pace_us);
+        }
+    }
+
+    /// Followers cannot reach a broker, and one of its controller connections stalls just before they leave the ISR.
+    fn stale_leader(&mut self) {
+        let (lag_us, mut at_us) = (self.plan.lag_us(), self.early_time());
+        while at_us + lag_us < self.plan.duration_us {
+            let leader = self.any_member();
+            let mut ways: Vec<Way> = ways_from(leader, self.plan.brokers.end)
+                .skip(1)
+                .map(back)
+                .collect();
+            ways.retain(|_| self.random.percent(70));
+            let cut_us = lag_us + self.random.between(SECOND_US, 3 * SECOND_US);
+            self.add(at_us, Fault::Cut(ways, cut_us));
+            // The oldest connection usually fetches the metadata log.
+            let connection = *self.random.pick(&[0, 0, 0, 1, 2]);
+            let stall_us = at_us + lag_us - self.random.below(2 * SECOND_US);
+            self.add(stall_us, Fault::Stall(leader, connection, 3 * SECOND_US));
+            at_us += cut_us + self.random.below(2 * SECOND_US);
         }
     }
 

@@ -6,7 +6,8 @@
 //! # The fault model
 //!
 //! **Machines** are killed, paused, shut down and cut off, as `main.rs` describes. Any of them may lose power at any
-//! moment, also while others stop or replicas move, and all at once.
+//! moment, also while others stop or replicas move, and all at once. A single connection to the controller may
+//! stall, so that a broker's metadata lags behind the responses to its requests.
 //!
 //! **The operator** starts any node with empty or restored disks, one or all; starts a second process with a broker's
 //! id; runs another cluster at the address of a broker or of the controller; reassigns partitions and cancels that;
@@ -108,7 +109,7 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
     (Mutation::BrokerEpochFromImage, Theme::Duplicates),
     (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),
     (Mutation::ElectedWithoutCandidates, Theme::Reassignments),
-    (Mutation::ShrunkBeforeImage, Theme::Reassignments),
+    (Mutation::ShrunkBeforeImage, Theme::StaleMetadata),
 ];
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
@@ -129,6 +130,7 @@ const COVERAGE: &[&str] = &[
     "records read",
     "requested unclean elections",
     "restored disks",
+    "stalled connections",
     "tombstones",
     "topic deletions",
 ];

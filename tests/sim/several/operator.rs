@@ -48,6 +48,9 @@ impl Operator {
             actions.extend([Action::Reassign, Action::Cancel].repeat(4));
             actions.push(Action::SetMinIsr);
         }
+        if plan.has(Theme::StaleMetadata) {
+            actions.extend([Action::SetMinIsr; 4]);
+        }
         if plan.has(Theme::UncleanElections) {
             actions.extend([Action::ElectUnclean; 3]);
         }

@@ -33,10 +33,12 @@ pub enum Theme {
     Compaction,
     /// A few produce requests fill `queued.max.request.bytes`.
     Budget,
+    /// A leader loses followers and `min.insync.replicas` changes, while one of its controller connections stalls.
+    StaleMetadata,
 }
 
 impl Theme {
-    const ALL: [Theme; 10] = [
+    const ALL: [Theme; 11] = [
         Theme::Machines,
         Theme::Disks,
         Theme::LostMetadata,
@@ -47,6 +49,7 @@ impl Theme {
         Theme::Topics,
         Theme::Compaction,
         Theme::Budget,
+        Theme::StaleMetadata,
     ];
 
     /// The `n`th seed with this main theme.
@@ -179,6 +182,16 @@ impl Plan {
     /// Whether the cluster has this kind of trouble.
     pub fn has(&self, theme: Theme) -> bool {
         self.themes.contains(&theme)
+    }
+
+    /// `replica.lag.time.max.ms`, in microseconds.
+    pub fn lag_us(&self) -> u64 {
+        let (_, ms) = self
+            .settings
+            .iter()
+            .find(|(name, _)| *name == "replica.lag.time.max.ms")
+            .expect("every plan sets it");
+        ms.parse::<u64>().expect("a number") * 1_000
     }
 
     /// A machine's `node.id`.

@@ -7,7 +7,7 @@ use super::cluster::{self, CONTROLLER, Launcher, registered_machine};
 use super::faults::Fault;
 use super::plan::Plan;
 use crate::disk::Crash;
-use crate::network::Way;
+use crate::network::{Link, Way};
 use crate::trace::Trace;
 use crate::weather::Weather;
 use crate::world::World;
@@ -25,6 +25,7 @@ enum Step {
     Begin(Fault),
     Boot(usize),
     Heal(Vec<Way>),
+    Resume(Link),
     /// The operator notices that the machine has the wrong metadata.
     Repair(usize),
 }
@@ -168,6 +169,9 @@ impl<'a> Fleet<'a> {
             Step::Begin(fault) => self.begin(fault),
             Step::Boot(machine) => self.boot(machine),
             Step::Repair(machine) => self.repair(machine),
+            Step::Resume(link) => self
+                .world
+                .change_ways(|network, now_us| network.resume(link, now_us)),
             Step::Heal(ways) => {
                 self.world.change_ways(|network, now_us| {
                     ways.iter().for_each(|way| network.heal_way(*way, now_us));
@@ -263,6 +267,17 @@ impl<'a> Fleet<'a> {
                     .change_ways(|network, _| network.slow_way(way, detour_us));
                 self.schedule(us, Step::Heal(vec![way]));
                 self.count("network faults");
+            }
+            Fault::Stall(machine, nth, us) => {
+                let mut stalled = None;
+                self.world.change_ways(|network, _| {
+                    stalled =
+                        network.stall(cluster::host(machine), cluster::controller_address(), nth);
+                });
+                if let Some(link) = stalled {
+                    self.schedule(us, Step::Resume(link));
+                    self.count("stalled connections");
+                }
             }
             Fault::Backup(machine) => self.back_up(machine),
             Fault::Swap(machine, swap) => self.machines[machine].disks.swap = Some(swap),
