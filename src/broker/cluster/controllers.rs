@@ -14,8 +14,9 @@ use super::membership::{LogDirs, Membership, Phase, Said};
 use super::peers::{PeerContext, PeerId, Peers};
 use super::unsupported::FeatureGate;
 use crate::config::BrokerConfig;
-use crate::controller::{NO_LOG_DIRECTORY, is_fallback_leader};
+use crate::controller::may_become_candidate;
 use crate::io::Pieces;
+use crate::metadata::NO_LOG_DIRECTORY;
 use crate::metadata::versions;
 use crate::mutation::{Mutation, planted};
 use crate::shard::{Answer, Ask, BrokerAnswer, InspectAsk, Inspected, Shard};
@@ -227,7 +228,7 @@ impl Controllers {
         }
         if !std::mem::replace(&mut self.has_reported_lost_logs, true) {
             for (topic, index, partition) in image.partitions() {
-                if is_fallback_leader(partition, self.node) && shard.has_lost_log(topic, index) {
+                if may_become_candidate(partition, self.node) && shard.has_lost_log(topic, index) {
                     tracing::warn!(
                         "the log of {}-{index} is in no log directory: asking the controller to elect another replica",
                         topic.name

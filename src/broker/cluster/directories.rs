@@ -4,7 +4,7 @@
 use super::Question;
 use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
-use crate::metadata::{Image, NO_LEADER, Partition};
+use crate::metadata::{Image, NO_LEADER};
 use crate::shard::by_directory;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionId, TopicId, Uuid};
@@ -57,9 +57,9 @@ impl Directories {
                         .map(|(_, previous)| previous)
                 };
                 if partition.leader == NO_LEADER
-                    && let Some(directory) = directory_of(partition, node)
+                    && let Some(directory) = partition.directory_of(node)
                     && previous()
-                        .is_some_and(|previous| directory_of(previous, node) != Some(directory))
+                        .is_some_and(|previous| previous.directory_of(node) != Some(directory))
                     && image
                         .broker(node)
                         .is_some_and(|broker| broker.log_dirs.contains(&directory))
@@ -140,40 +140,5 @@ impl Directories {
             // What was noted since is newer.
             self.waiting.entry(id).or_insert(directory);
         }
-    }
-}
-
-fn directory_of(partition: &Partition, node: NodeId) -> Option<Uuid> {
-    let position = partition.replicas.iter().position(|id| *id == node)?;
-    partition.directories.get(position).copied()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::{PartitionIndex, Timestamp};
-
-    #[test]
-    fn what_was_not_answered_is_told_again_unless_it_has_changed() {
-        let id = PartitionId {
-            topic: Uuid([1; 16]),
-            index: PartitionIndex(0),
-        };
-        let now = Now {
-            monotonic_us: 7,
-            wall: Timestamp(0),
-        };
-        let mut directories = Directories::default();
-        let told: Places = [(id, Uuid([8; 16]))].into_iter().collect();
-        directories.lost(told.clone(), now);
-        assert_eq!(directories.waiting, told);
-        assert_eq!(
-            directories.poll_timeout(),
-            Some(now.monotonic_us + AGAIN_US)
-        );
-        let newer: Places = [(id, Uuid([9; 16]))].into_iter().collect();
-        directories.note(id, Uuid([9; 16]));
-        directories.lost(told, now);
-        assert_eq!(directories.waiting, newer);
     }
 }

@@ -1,9 +1,10 @@
 //! What brokers are given, or say that they have: blocks of producer ids, and the log directories of their
 //! replicas.
 
-use super::{Answer, Cluster, Draft, NO_LOG_DIRECTORY, refused};
+use super::{Answer, Cluster, Draft, Rules, refused};
 use crate::metadata::{
-    NO_LEADER, PartitionChange, Refusal, allocate_producer_ids, assign_directories, versions,
+    Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
+    allocate_producer_ids, assign_directories, versions,
 };
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
@@ -65,7 +66,7 @@ impl Cluster<'_> {
             let topics = directory.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|it| {
                     let index = PartitionIndex(it.partition_index);
-                    let result = draft.assign(id, topic.topic_id, index, directory.id);
+                    let result = draft.assign(self.rules, id, topic.topic_id, index, directory.id);
                     AssignedPartitionResult {
                         partition_index: index.0,
                         error_code: result.err().unwrap_or(ErrorCode::NONE),
@@ -97,6 +98,7 @@ impl Draft {
     /// UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER.
     fn assign(
         &mut self,
+        rules: &Rules,
         id: NodeId,
         topic: TopicId,
         index: PartitionIndex,
@@ -112,7 +114,7 @@ impl Draft {
         let has_leader = partition.leader != NO_LEADER;
         if directory == NO_LOG_DIRECTORY {
             self.withdraw_candidate(id, topic, index);
-        } else {
+        } else if has_leader || !partition.has_lost_log(id) || directory == LOST_DIRECTORY {
             self.add(assign_directories(
                 &self.image,
                 id,
@@ -121,7 +123,11 @@ impl Draft {
         }
         if !has_leader && let Some((known, partition)) = self.image.partition(topic, index) {
             // The replica may be the one that it has waited for.
-            let record = PartitionChange::new(&self.image, known, index, partition).record();
+            let mut change = PartitionChange::new(&self.image, known, index, partition);
+            if self.cluster(rules).is_unclean(known) {
+                change.election = Election::Unclean;
+            }
+            let record = change.record();
             self.add(record);
         }
         Ok(())

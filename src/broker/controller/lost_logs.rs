@@ -1,26 +1,23 @@
 //! Keeps a replica that has lost its log from being elected, which would truncate the other replicas to nothing.
 //!
 //! Only the broker knows of the loss: directory ids change when intact logs move to a new disk, and stay when a log is
-//! deleted. So a starting broker assigns such a replica to [`NO_LOG_DIRECTORY`] before it creates an empty log.
+//! deleted. So a starting broker assigns such a replica to [`NO_LOG_DIRECTORY`] before it creates an empty log. That
+//! assignment stays until the partition has a leader, so that the replica is the last choice of every election.
 
 use super::{Draft, Record};
-use crate::metadata::Partition;
-use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
+use crate::metadata::{NO_LEADER, NO_LOG_DIRECTORY, Partition, assign_directories, versions};
+use crate::types::{NodeId, PartitionIndex, TopicId};
 use crate::wire::PartitionChangeRecord;
 
-/// Reports a lost log in AssignReplicasToDirs. Other controllers take it for an offline directory until the broker
-/// assigns the new log.
-pub(crate) const NO_LOG_DIRECTORY: Uuid = Uuid(*b"millstream-nolog");
-
-/// Whether a replica outside the ISR could be elected over other replicas.
-pub(crate) fn is_fallback_leader(partition: &Partition, node: NodeId) -> bool {
+/// Whether a replica could be elected over others before it has caught up with a leader.
+pub(crate) fn may_become_candidate(partition: &Partition, node: NodeId) -> bool {
     partition.replicas.len() > 1
-        && (partition.elr.contains(&node) || partition.last_known_elr.contains(&node))
+        && partition.replicas.contains(&node)
+        && (partition.leader == NO_LEADER || partition.elr.contains(&node))
 }
 
 impl Draft {
-    /// Withdraws a replica from elections. If it was the last known leader, the eligible replicas take that place, or
-    /// else all others.
+    /// Withdraws a replica that has lost its log from elections.
     pub(super) fn withdraw_candidate(
         &mut self,
         node: NodeId,
@@ -29,35 +26,61 @@ impl Draft {
     ) {
         let found = self.image.partition(topic, index);
         let Some((_, partition)) =
-            found.filter(|(_, partition)| is_fallback_leader(partition, node))
+            found.filter(|(_, partition)| may_become_candidate(partition, node))
         else {
             return;
         };
-        let others = |nodes: &[NodeId]| -> Vec<i32> {
-            nodes
-                .iter()
-                .filter(|id| **id != node)
-                .map(|id| id.0)
-                .collect()
-        };
-        let successors = [
-            &partition.last_known_elr,
-            &partition.elr,
-            &partition.replicas,
-        ]
-        .into_iter()
-        .map(|nodes| others(nodes))
-        .find(|nodes| !nodes.is_empty());
-        let record = PartitionChangeRecord {
+        let is_offline = partition.leader == NO_LEADER;
+        let without = |nodes: &[NodeId]| nodes.contains(&node).then(|| others(nodes, node));
+        // Without the ELR feature, an offline partition's last leader stays in the ISR.
+        let was_last_leader =
+            partition.last_known_elr.contains(&node) || is_offline && partition.isr == [node];
+        let has_successors = was_last_leader && self.image.metadata_version() >= versions::ELR;
+        let unchanged = PartitionChangeRecord {
             partition_id: index.0,
             topic_id: topic,
-            eligible_leader_replicas: partition
-                .elr
-                .contains(&node)
-                .then(|| others(&partition.elr)),
-            last_known_elr: successors.filter(|_| partition.last_known_elr.contains(&node)),
             ..Default::default()
         };
-        self.add([Record::PartitionChange(record)]);
+        let record = PartitionChangeRecord {
+            isr: without(&partition.isr).filter(|_| is_offline),
+            eligible_leader_replicas: without(&partition.elr),
+            last_known_elr: has_successors.then(|| successors(partition, node)),
+            ..unchanged.clone()
+        };
+        self.add((record != unchanged).then_some(Record::PartitionChange(record)));
+        if is_offline {
+            self.add(assign_directories(
+                &self.image,
+                node,
+                &[(topic, index, NO_LOG_DIRECTORY)],
+            ));
+        }
     }
+}
+
+/// The replicas that take the place of a last known leader: those of the first kind that exists, most complete first.
+fn successors(partition: &Partition, node: NodeId) -> Vec<i32> {
+    let mut with_log = partition.replicas.clone();
+    with_log.retain(|id| !partition.has_lost_log(*id));
+    let mut original = with_log.clone();
+    original.retain(|id| !partition.adding.contains(id));
+    [
+        &partition.last_known_elr,
+        &partition.elr,
+        &original,
+        &with_log,
+        &partition.replicas,
+    ]
+    .into_iter()
+    .map(|nodes| others(nodes, node))
+    .find(|nodes| !nodes.is_empty())
+    .expect("the partition has several replicas")
+}
+
+fn others(nodes: &[NodeId], node: NodeId) -> Vec<i32> {
+    nodes
+        .iter()
+        .filter(|id| **id != node)
+        .map(|id| id.0)
+        .collect()
 }

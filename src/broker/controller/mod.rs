@@ -33,7 +33,7 @@ mod tests;
 
 pub(crate) use capacity::open_files_feature;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
-pub(crate) use lost_logs::{NO_LOG_DIRECTORY, is_fallback_leader};
+pub(crate) use lost_logs::may_become_candidate;
 pub use reassign::Reassignment;
 pub use register::Registration;
 pub use sessions::{Observer, Sessions};

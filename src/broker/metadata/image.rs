@@ -22,6 +22,8 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const LOST_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 /// A directory of a replica that no broker has named yet.
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+/// The directory of a replica that has lost its log. Other controllers take it for an offline directory.
+pub(crate) const NO_LOG_DIRECTORY: Uuid = Uuid(*b"millstream-nolog");
 /// The leader of a partition that has none.
 pub const NO_LEADER: NodeId = NodeId(-1);
 
@@ -86,6 +88,19 @@ pub struct Partition {
     pub elr: Vec<NodeId>,
     /// The last leader, where no replica is known to hold everything.
     pub last_known_elr: Vec<NodeId>,
+}
+
+impl Partition {
+    /// The log directory of a broker's replica.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<Uuid> {
+        let position = self.replicas.iter().position(|id| *id == node)?;
+        self.directories.get(position).copied()
+    }
+
+    /// Whether the replica has lost its log while the partition had no leader to copy it from.
+    pub(crate) fn has_lost_log(&self, node: NodeId) -> bool {
+        self.directory_of(node) == Some(NO_LOG_DIRECTORY)
+    }
 }
 
 /// What a configuration belongs to.

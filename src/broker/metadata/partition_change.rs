@@ -11,7 +11,7 @@
 //! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that a partition's only replica is
 //! always a candidate, and that there may be several last known candidates.
 
-use super::image::{Image, NO_LEADER, Partition, Resource, Topic};
+use super::image::{Image, NO_LEADER, NO_LOG_DIRECTORY, Partition, Resource, Topic};
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -112,6 +112,10 @@ impl<'a> PartitionChange<'a> {
             _ if !keeps_elr => Vec::new(),
             NO_LEADER if before.last_known_elr.is_empty() && before.leader != NO_LEADER => {
                 vec![before.leader]
+            }
+            // It went offline before the feature was enabled.
+            NO_LEADER if before.last_known_elr.is_empty() && self.isr.is_empty() => {
+                before.isr.clone()
             }
             NO_LEADER => before.last_known_elr.clone(),
             _ => Vec::new(),
@@ -259,9 +263,13 @@ impl<'a> PartitionChange<'a> {
         {
             return Some(leader);
         }
-        let mut replicas = self.replicas.iter().copied();
+        let available = self
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| self.may_lead(*id));
         match self.election {
-            Election::Unclean => replicas.find(|id| self.may_lead(*id)),
+            Election::Unclean => available.min_by_key(|id| self.before.has_lost_log(*id)),
             Election::Clean | Election::Preferred => None,
         }
     }
@@ -275,11 +283,10 @@ impl<'a> PartitionChange<'a> {
             Some(BrokerEvent::Joins(new)) if new == id => true,
             _ => self.image.broker(id).is_some_and(|it| it.is_active()),
         };
-        let at = self.before.replicas.iter().position(|it| *it == id);
-        let directory = at.and_then(|at| self.before.directories.get(at));
-        let broker = self.image.broker(id);
-        let is_online = match (broker, directory) {
-            (Some(broker), Some(directory)) => broker.has_online(*directory),
+        let is_online = match (self.image.broker(id), self.before.directory_of(id)) {
+            (Some(broker), Some(directory)) => {
+                broker.has_online(directory) || directory == NO_LOG_DIRECTORY
+            }
             _ => true,
         };
         is_active && is_online

@@ -1,14 +1,14 @@
 //! Operators' mistakes that must not cost committed records.
 
 use super::{World, directory, nodes, registration};
-use crate::controller::{NO_LOG_DIRECTORY, Reassignment};
+use crate::controller::{ElectionKind, Reassignment};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
     ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
-    OFFSETS_TOPIC_NAME, Refusal, Resource, State, UpgradeType, alter_configs, registration_change,
-    update_features,
+    LOST_DIRECTORY, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME, Refusal, Resource, State, UpgradeType,
+    alter_configs, registration_change, update_features,
 };
-use crate::types::{NodeId, Offset, PartitionIndex};
+use crate::types::{NodeId, Offset, PartitionIndex, Uuid};
 use crate::wire::{
     AssignReplicasToDirsRequest, AssignedDirectory, AssignedPartition, AssignedTopic, ErrorCode,
     FeatureLevelRecord, MetadataRecord,
@@ -40,20 +40,26 @@ fn restart(world: &mut World, id: i32, disk: i32, is_clean: bool) {
 fn restart_without_log(world: &mut World, id: i32) {
     let mut request = registration(id, 1);
     request.previous_epoch = world.epoch(id);
-    let report = AssignReplicasToDirsRequest {
+    world.register(&request).expect("registered");
+    assign(world, id, NO_LOG_DIRECTORY);
+    assign(world, id, directory(id));
+    world.beat(id, |_| {}).expect("unfenced");
+}
+
+fn assign(world: &mut World, id: i32, directory: Uuid) {
+    let request = AssignReplicasToDirsRequest {
         broker_id: id,
-        broker_epoch: world.register(&request).expect("registered"),
+        broker_epoch: world.epoch(id),
         directories: vec![AssignedDirectory {
-            id: NO_LOG_DIRECTORY,
+            id: directory,
             topics: vec![AssignedTopic {
                 topic_id: world.image.topic("t").unwrap().id,
                 partitions: vec![AssignedPartition { partition_index: 0 }],
             }],
         }],
     };
-    let decision = world.cluster().assign_replicas(&report);
-    world.apply(decision).expect("reported");
-    world.beat(id, |_| {}).expect("unfenced");
+    let decision = world.cluster().assign_replicas(&request);
+    world.apply(decision).expect("assigned");
 }
 
 fn set_min_isr(
@@ -240,6 +246,75 @@ fn a_partition_gets_a_leader_after_all_its_logs_are_lost() {
     restart_without_log(&mut world, 1);
     restart_without_log(&mut world, 2);
     assert_eq!(world.standing().0, 1);
+}
+
+#[test]
+fn a_replica_that_returned_empty_does_not_succeed_a_last_leader_without_a_log() {
+    for elr_version in [1, 0] {
+        let mut world = World::of(3);
+        if elr_version == 0 {
+            set_elr_version(&mut world, 0);
+        }
+        for id in [1, 3, 2] {
+            world.lose(&[id]);
+        }
+        restart_without_log(&mut world, 1);
+        restart_without_log(&mut world, 2);
+        assert_eq!(world.standing().0, -1, "ELR version {elr_version}");
+        restart(&mut world, 3, 3, true);
+        assert_eq!(world.standing(), (3, vec![3], vec![]));
+        assert!(world.partition().recovering);
+        assign(&mut world, 1, directory(1));
+        assert_eq!(world.partition().directories[0], directory(1));
+    }
+}
+
+#[test]
+fn a_replica_that_is_being_added_does_not_succeed_a_last_leader_without_a_log() {
+    let mut world = World::of(2);
+    world.join(3);
+    reassign(&mut world, Some(&[3, 2])).unwrap();
+    world.lose(&[2]);
+    world.lose(&[1]);
+    restart_without_log(&mut world, 1);
+    assert_eq!(world.standing().0, -1);
+    restart(&mut world, 2, 2, true);
+    assert_eq!(world.standing().0, 2);
+}
+
+#[test]
+fn an_unclean_election_prefers_a_replica_that_has_its_log() {
+    let mut world = World::of(3);
+    for id in [1, 2, 3] {
+        world.lose(&[id]);
+    }
+    restart_without_log(&mut world, 1);
+    restart(&mut world, 2, 2, true);
+    let decision = world.cluster().elect_leaders(ElectionKind::Unclean, None);
+    world.apply(decision);
+    assert_eq!(world.standing().0, 2);
+}
+
+#[test]
+fn enabling_elr_keeps_the_last_leader_of_an_offline_partition() {
+    let mut world = World::of(2);
+    set_elr_version(&mut world, 0);
+    world.lose(&[2]);
+    world.lose(&[1]);
+    set_elr_version(&mut world, 1);
+    restart(&mut world, 1, 1, false);
+    assert_eq!(world.standing().0, 1);
+}
+
+#[test]
+fn a_replica_that_is_online_again_wins_an_enabled_unclean_election() {
+    let mut world = World::of(2);
+    world.configure("unclean.leader.election.enable", "true");
+    assign(&mut world, 2, LOST_DIRECTORY);
+    world.lose(&[1]);
+    assert_eq!(world.standing().0, -1);
+    assign(&mut world, 2, directory(2));
+    assert_eq!(world.standing().0, 2);
 }
 
 #[test]
