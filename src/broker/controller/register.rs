@@ -100,7 +100,10 @@ impl Cluster<'_> {
 
     /// Forgets a broker that will not come back. Others lead what it led, where they can.
     pub fn unregister(&self, sessions: &mut Sessions, id: NodeId) -> Answer<()> {
-        let decision = crate::metadata::unregister_broker(self.image, sessions.own, id);
+        let decision =
+            crate::metadata::unregister_broker_with(self.image, sessions.own, id, &|topic| {
+                self.is_unclean(topic)
+            });
         if decision.outcome.is_ok() {
             sessions.end(id);
         }

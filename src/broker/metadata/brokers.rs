@@ -1,7 +1,7 @@
 //! UnregisterBroker: the cluster forgets a broker that will not come back (KIP-631). And which of its
 //! directories a broker keeps new partitions out of (KIP-1066).
 
-use super::image::Image;
+use super::image::{Image, Topic};
 use super::partition_change::{BrokerEvent, change_partitions};
 use super::topics::{Decision, Refusal};
 use super::versions::CORDONED_DIRECTORIES;
@@ -17,6 +17,16 @@ pub fn unregister_broker(
     image: &Image,
     node: NodeId,
     broker: NodeId,
+) -> Decision<Result<(), Refusal>> {
+    unregister_broker_with(image, node, broker, &|_| false)
+}
+
+/// [`unregister_broker`] with unclean elections for the topics that `is_unclean` selects.
+pub(crate) fn unregister_broker_with(
+    image: &Image,
+    node: NodeId,
+    broker: NodeId,
+    is_unclean: &dyn Fn(&Topic) -> bool,
 ) -> Decision<Result<(), Refusal>> {
     let refused = |code, message| Decision {
         records: Vec::new(),
@@ -36,7 +46,7 @@ pub fn unregister_broker(
     }
     // It takes no part in anything any more, as if it had lost all records.
     let event = BrokerEvent::StoppedUncleanly(broker);
-    let mut records = change_partitions(image, event, &|_| false);
+    let mut records = change_partitions(image, event, is_unclean);
     records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
         broker_id: broker.0,
         broker_epoch: registered.epoch,

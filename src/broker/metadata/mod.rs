@@ -41,6 +41,7 @@ mod upkeep;
 pub mod versions;
 
 pub use acls::AclIndex;
+pub(crate) use brokers::unregister_broker_with;
 pub use brokers::{cordon_directories, unregister_broker};
 pub use configs::{
     CORDONED_LOG_DIRS, ConfigChange, ConfigEdit, ConfigRules, ConfigStep, SettingsCheck,

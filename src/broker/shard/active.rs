@@ -55,7 +55,8 @@ impl ActiveController {
             balance_due_us: now.monotonic_us.saturating_add(balance_interval_us),
             balance_interval_us,
             token_sweep_us: 0,
-            may_elect_uncleanly: false,
+            // The configuration file may have changed, or a predecessor may not have completed its elections.
+            may_elect_uncleanly: true,
             random: Random::new(seed),
             fencing: Vec::new(),
             mutation_buckets: MutationBuckets::default(),

@@ -65,7 +65,7 @@ impl Leadership {
             NodeId(-1),
             now,
         );
-        let mut active = ActiveController::new(
+        let active = ActiveController::new(
             rules,
             state,
             sessions,
@@ -73,8 +73,6 @@ impl Leadership {
             seed,
             now,
         );
-        // The predecessor may not have completed its elections.
-        active.may_elect_uncleanly = true;
         Leadership {
             epoch,
             active,

@@ -1,7 +1,7 @@
 //! Operators' mistakes that must not cost committed records.
 
 use super::{World, directory, nodes, registration};
-use crate::controller::{ElectionKind, Reassignment};
+use crate::controller::{Cluster, ElectionKind, Reassignment};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
     ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
@@ -314,6 +314,20 @@ fn a_replica_that_is_online_again_wins_an_enabled_unclean_election() {
     world.lose(&[1]);
     assert_eq!(world.standing().0, -1);
     assign(&mut world, 2, directory(2));
+    assert_eq!(world.standing().0, 2);
+}
+
+#[test]
+fn unregistering_the_only_in_sync_replica_holds_an_enabled_unclean_election() {
+    let mut world = World::of(2);
+    world.configure("unclean.leader.election.enable", "true");
+    world.sync(&[1]);
+    let cluster = Cluster {
+        image: &world.image,
+        rules: &world.rules,
+    };
+    let decision = cluster.unregister(&mut world.sessions, NodeId(1));
+    world.apply(decision).expect("unregistered");
     assert_eq!(world.standing().0, 2);
 }
 
