@@ -301,13 +301,19 @@ fn create_partitions(
         ));
     }
     // Kafka accepts this, and its brokers remap the ids as they restart.
-    if *topic.name == *TRANSACTIONS_TOPIC_NAME {
+    let harm = match &*topic.name {
+        TRANSACTIONS_TOPIC_NAME => {
+            Some("transactional ids would move to coordinators that do not know their transactions")
+        }
+        OFFSETS_TOPIC_NAME => {
+            Some("groups would move to coordinators that do not have their committed offsets")
+        }
+        _ => None,
+    };
+    if let Some(harm) = harm {
         return Err(Refusal::new(
             ErrorCode::INVALID_PARTITIONS,
-            format!(
-                "The partition count of {name} cannot change: transactional ids would move to \
-                 coordinators that do not know their transactions."
-            ),
+            format!("The partition count of {name} cannot change: {harm}."),
         ));
     }
     let more = (count - present) as usize;

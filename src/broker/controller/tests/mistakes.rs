@@ -5,8 +5,8 @@ use crate::controller::{Cluster, ElectionKind, Reassignment};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
     ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
-    LOST_DIRECTORY, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME, Refusal, Resource, State, UpgradeType,
-    alter_configs, registration_change, update_features,
+    LOST_DIRECTORY, MorePartitions, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME, Refusal, Resource, State,
+    UpgradeType, alter_configs, grow_topics, registration_change, update_features,
 };
 use crate::types::{NodeId, Offset, PartitionIndex, Uuid};
 use crate::wire::{
@@ -329,6 +329,21 @@ fn unregistering_the_only_in_sync_replica_holds_an_enabled_unclean_election() {
     let decision = cluster.unregister(&mut world.sessions, NodeId(1));
     world.apply(decision).expect("unregistered");
     assert_eq!(world.standing().0, 2);
+}
+
+#[test]
+fn the_offsets_topic_keeps_its_partition_count() {
+    let mut world = World::of(1);
+    world.create(OFFSETS_TOPIC_NAME, &[&[1]]);
+    let more = MorePartitions {
+        name: OFFSETS_TOPIC_NAME.into(),
+        count: 2,
+        assignments: None,
+    };
+    let decision = grow_topics(&world.image, &[more], false);
+    assert!(decision.records.is_empty());
+    let refusal = decision.outcome[0].1.as_ref().unwrap_err();
+    assert!(refusal.message.contains("committed offsets"), "{refusal:?}");
 }
 
 #[test]
