@@ -640,6 +640,27 @@ fn lost_majority_is_recovered_from_the_surviving_voter() {
 }
 
 #[test]
+fn surviving_voter_keeps_its_records_after_the_other_disks_are_lost() {
+    let mut voters = Voters::three();
+    let topic = voters.topic_on(1, "t", &[2, 3, 1]);
+    voters.append(1, &topic, 3, "kept");
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.take(1).kill();
+    voters.erase(2);
+    voters.erase(3);
+    recover(
+        &voters.directories[0].data(),
+        &voters.settings_of(1),
+        &["--without", "2", "--without", "3", "--execute"],
+    )
+    .ok();
+    for id in 1..=3 {
+        voters.start(&[id]);
+        voters.expect_records(id, &topic, id, &["kept"]);
+    }
+}
+
+#[test]
 fn duplicate_node_id_founds_no_quorum() {
     for is_formatted in [false, true] {
         let mut voters = Voters::new(3);

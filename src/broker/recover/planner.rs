@@ -100,7 +100,7 @@ pub fn plan(
     survivors.skip_ahead(&mut state, options.now)?;
     survivors.fence_stopped(&mut state.image)?;
     register_directories(config, &target, &mut state)?;
-    let partitions = survivors.elect_leaders(&mut state.image)?;
+    let partitions = survivors.elect_leaders(&mut state.image, base == Some(config.node_id))?;
     Ok(Plan {
         cluster_id,
         base,
@@ -239,7 +239,7 @@ fn newest_copy(sources: &[Source]) -> Option<(NodeId, State)> {
         .iter()
         .rev()
         .filter_map(|source| Some((source, source.metadata.as_ref()?)))
-        .max_by_key(|(source, state)| (state.position, !source.is_running()))
+        .max_by_key(|(source, state)| (metadata_copy::age(state), !source.is_running()))
         .map(|(source, state)| (source.node, state.clone()))
 }
 
@@ -393,7 +393,11 @@ impl<'a> Survivors<'a> {
         Ok(())
     }
 
-    fn elect_leaders(&self, image: &mut Image) -> Result<Vec<RecoveredPartition>, RecoverError> {
+    fn elect_leaders(
+        &self,
+        image: &mut Image,
+        has_survived: bool,
+    ) -> Result<Vec<RecoveredPartition>, RecoverError> {
         let before = image.clone();
         let mut recovered = Vec::new();
         for (topic, index, partition) in before.partitions() {
@@ -402,7 +406,8 @@ impl<'a> Survivors<'a> {
                 index,
             };
             let candidates = self.candidates(&before, id, partition);
-            let Some(election) = elect(partition, &candidates, self.controller) else {
+            let Some(election) = elect(partition, &candidates, self.controller, has_survived)
+            else {
                 continue;
             };
             let mut record = self.leaderless_record(id, partition, &candidates);

@@ -63,7 +63,7 @@ impl Gathered {
             .iter()
             .filter_map(|source| source.metadata.as_ref());
         copies
-            .max_by_key(|state| state.position)
+            .max_by_key(|state| (state.position.epoch, state.position.end))
             .map(|state| &state.image)
     }
 
