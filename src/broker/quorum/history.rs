@@ -85,13 +85,21 @@ impl EpochHistory {
         starts.collect()
     }
 
-    pub(super) fn from_wire(starts: &[QuorumEpochStart]) -> EpochHistory {
+    /// `None` unless the epochs can be those of a log that ends at `end`.
+    pub(super) fn from_wire(starts: &[QuorumEpochStart], end: LogPosition) -> Option<EpochHistory> {
+        let is_valid = starts.len() <= EPOCHS_MAX
+            && starts.is_sorted_by(|older, newer| {
+                older.epoch < newer.epoch && older.offset < newer.offset
+            })
+            && starts
+                .last()
+                .is_none_or(|last| last.epoch == end.epoch.0 && last.offset < end.end.0);
         let starts = starts.iter().map(|start| EpochStart {
             epoch: LeaderEpoch(start.epoch),
             offset: Offset(start.offset),
             crc: start.crc as u32,
         });
-        EpochHistory(starts.collect())
+        is_valid.then(|| EpochHistory(starts.collect()))
     }
 }
 
@@ -139,6 +147,15 @@ mod tests {
             let lacks = history(&starts).lacks(end, &own, at(15, 4));
             assert_eq!(lacks, is_fork, "{starts:?} up to {end:?}");
         }
+    }
+
+    #[test]
+    fn an_impossible_history_is_refused() {
+        let decodes =
+            |starts: &[_]| EpochHistory::from_wire(&history(starts).to_wire(), at(15, 4)).is_some();
+        assert!(decodes(&[]) && decodes(&[(2, 5, 0), (4, 14, 0)]));
+        assert!(!decodes(&[(4, 5, 0), (4, 10, 0)]) && !decodes(&[(2, 10, 0), (4, 5, 0)]));
+        assert!(!decodes(&[(3, 10, 0)]) && !decodes(&[(4, 15, 0)]));
     }
 
     #[test]

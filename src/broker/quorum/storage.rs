@@ -54,7 +54,7 @@ impl Applied {
                 position,
                 ..State::new()
             },
-            epochs: EpochHistory::from_wire(&checkpoint.epochs),
+            epochs: EpochHistory::from_wire(&checkpoint.epochs, position)?,
         };
         let is_valid = applied.quorum_id != Uuid::ZERO
             && applied.index > 0
