@@ -127,6 +127,12 @@ impl Audit {
         }
     }
 
+    /// The controller's machine starts from a backup.
+    pub fn controller_restored(&mut self) {
+        let node = NodeId(self.ledger.borrow().views[CONTROLLER].node);
+        self.elections.impersonate(node);
+    }
+
     /// A machine has got other disks.
     pub fn disks_swapped(&mut self, machine: usize, disk: &SimDisk) {
         self.damage(machine);

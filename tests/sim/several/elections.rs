@@ -21,6 +21,8 @@ pub struct Elections {
 
 #[derive(Default)]
 struct History {
+    /// A broker that has run from a backup of the controller's node since it last joined the ISR.
+    impersonated: Option<NodeId>,
     last_leader: Option<NodeId>,
     /// Brokers that have lost data since they last joined the ISR.
     damaged: BTreeSet<NodeId>,
@@ -57,6 +59,21 @@ impl Elections {
     /// Whether the broker must have the committed records of every partition whose ISR names it.
     pub fn is_accountable(&self, node: NodeId) -> bool {
         !self.unreported.contains(&node)
+    }
+
+    /// The controller's node runs from a backup. Its broker may get the epoch of the real one again, and acknowledge
+    /// records in that one's name.
+    pub fn impersonate(&mut self, node: NodeId) {
+        for history in self.partitions.values_mut() {
+            history.impersonated = Some(node);
+        }
+    }
+
+    /// Whether the real disks of that broker may lack records that were acknowledged in its name.
+    pub fn was_impersonated(&self, node: NodeId, key: PartitionKey) -> bool {
+        self.partitions
+            .get(&key)
+            .is_some_and(|history| history.impersonated == Some(node))
     }
 
     /// The metadata is lost, and `cluster recover` chooses new candidates by their logs.
@@ -129,6 +146,9 @@ impl Elections {
             let is_damaged =
                 |node: &NodeId| self.unreported.contains(node) || !after.isr.contains(node);
             history.damaged.retain(is_damaged);
+            history
+                .impersonated
+                .take_if(|node| after.isr.contains(node));
             history
                 .erased
                 .take_if(|node| !history.damaged.contains(node));

@@ -92,10 +92,9 @@ impl Replicas {
             let promises = ledger.promises(key);
             let committed = promises.high_watermark.max(promises.end());
             // Without a leader, the ELR may hold a damaged replica for want of a better one. Its election is judged instead.
-            let elr = partition
-                .elr
-                .iter()
-                .filter(|_| partition.leader != NO_LEADER);
+            let elr = partition.elr.iter().filter(|node| {
+                partition.leader != NO_LEADER && !elections.was_impersonated(**node, key)
+            });
             for node in partition.isr.iter().chain(elr) {
                 if let Some((_, log)) = self.log(*node, key) {
                     assert!(

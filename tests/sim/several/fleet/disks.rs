@@ -75,6 +75,7 @@ impl Fleet<'_> {
         self.machines[machine].disks.original = original;
         if swap.contents == Contents::Backup {
             self.machines[machine].disks.restored_end = Some(self.metadata_end(machine));
+            self.audit.controller_restored();
         }
         self.start_impostor(machine, starts);
         for other in 1..self.machines.len() {
