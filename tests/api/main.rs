@@ -113,6 +113,7 @@ mod sasl_handshake;
 mod scale;
 mod settings;
 mod shards;
+mod start_checks;
 mod stats;
 mod sync_group;
 mod three;

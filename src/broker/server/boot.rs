@@ -4,6 +4,7 @@
 //! no metadata say what the partitions are, the start is refused. The broker then starts like any other
 //! ([`super::member`]).
 
+use super::directory_checks::{find_unknown_log, list_partitions};
 use super::member::{Node, Prepared};
 use super::metadata_log::{MetadataLog, has_segments};
 use crate::api::Endpoint;
@@ -110,7 +111,7 @@ pub(super) struct Directory {
     pub(super) id: Uuid,
     pub(super) cluster_id: String,
     /// It has a `meta.properties`: a broker of this cluster has used it.
-    is_formatted: bool,
+    pub(super) is_formatted: bool,
     /// `meta.properties` says who it is.
     is_identified: bool,
     /// It cannot be written, and stays offline until the next start.
@@ -196,51 +197,17 @@ fn check_against_metadata(
         .iter()
         .filter(|directory| !directory.is_failed)
     {
-        let path = &directory.path;
-        for entry in disk.list(path).map_err(|error| at(path, &error))? {
-            if entry.is_directory && entry.name != metadata::DIRECTORY {
-                check_subdirectory(disk, directory, &entry.name, metadata)?;
-            }
+        let partitions = list_partitions(disk, directory)?;
+        let refused = if metadata.is_new() {
+            Refused::NoMetadata
+        } else if !directory.is_formatted {
+            Refused::Unformatted
+        } else {
+            continue;
+        };
+        if let Some(path) = find_unknown_log(disk, &partitions, metadata.image())? {
+            return Err(StartError(format!("{}: {refused}", path.display())));
         }
-    }
-    Ok(())
-}
-
-/// Refuses a directory that is no partition's, and a log that may belong to another cluster.
-fn check_subdirectory(
-    disk: &dyn Disk,
-    directory: &Directory,
-    name: &str,
-    metadata: &MetadataLog,
-) -> Result<(), StartError> {
-    let path = directory.path.join(name);
-    let Some((topic, index)) = parse_partition_directory(name) else {
-        let is_kafkas = ["-delete", "-stray", "-future"]
-            .iter()
-            .any(|suffix| name.ends_with(suffix));
-        // What file systems keep at the root of a volume: lost+found, .snapshot, .Trash-0.
-        if is_kafkas || name == "lost+found" || name.starts_with('.') {
-            return Ok(());
-        }
-        return Err(StartError(format!(
-            "{} is not a partition's directory: move it out of log.dirs, which is for logs only, or \
-             set log.dirs to a new directory below this one",
-            path.display()
-        )));
-    };
-    let refused = if metadata.is_new() {
-        Refused::NoMetadata
-    } else if !directory.is_formatted {
-        Refused::Unformatted
-    } else {
-        return Ok(());
-    };
-    let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
-    let is_known = metadata.image().topic(topic).is_some_and(|topic| {
-        stored.is_none_or(|id| id == topic.id) && topic.partitions.contains_key(&index)
-    });
-    if !is_known && has_segments(disk, &path).map_err(|error| at(&path, &error))? {
-        return Err(StartError(format!("{}: {refused}", path.display())));
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use super::boot::{
     Directory, Listening, MetadataHome, StartError, Traces, controller_endpoints, endpoints,
     look_at_directories, put_back, take_markers, write_identities,
 };
+use super::directory_checks::check_unformatted_directories;
 use super::inventory::remember_partitions;
 use super::metadata_log::MetadataLog;
 use super::shared::Shared;
@@ -84,6 +85,7 @@ pub(super) fn prepare_member(
     );
     let node = node.and_then(|mut node| {
         node.voter = voter_start::read(config, disk, &node, seed)?;
+        check_unformatted_directories(config, disk, &node)?;
         Ok(node)
     });
     node.inspect_err(|_| traces.remove(disk))?

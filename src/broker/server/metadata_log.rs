@@ -434,6 +434,22 @@ pub(super) fn has_segments(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     Ok(!segments(&names_in(disk, path)?).is_empty())
 }
 
+/// Whether a metadata log holds more than formatting leaves: a snapshot past offset 0, or a segment that is not empty.
+pub(super) fn has_records(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    let names = names_in(disk, path)?;
+    for base in segments(&names) {
+        let name = log::file_name(base, FileKind::Log);
+        let segment = disk.open(&path.join(name), crate::io::OpenMode::Read)?;
+        if disk.info(&segment)?.length > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(names
+        .iter()
+        .filter_map(|name| metadata::parse_snapshot_name(name))
+        .any(|position| position.end > Offset(0)))
+}
+
 /// The bases of the log's segments, ascending.
 fn segments(names: &[String]) -> Vec<Offset> {
     let parsed = names.iter().filter_map(|name| log::parse_file_name(name));

@@ -6,6 +6,7 @@
 
 mod boot;
 mod complaints;
+mod directory_checks;
 mod discover;
 mod discover_voters;
 mod event_loop;

@@ -1,0 +1,120 @@
+//! Checks at start-up that the contents of the log directories belong to this node. Nothing is changed.
+
+use super::boot::{Directory, StartError, at, parse_partition_directory};
+use super::member::Node;
+use super::metadata_log::{has_records, has_segments, read_state};
+use crate::config::BrokerConfig;
+use crate::io::Disk;
+use crate::metadata::{self, Image, Refused, State};
+use crate::store::files;
+use crate::types::PartitionIndex;
+use std::path::{Path, PathBuf};
+
+/// A subdirectory that is named like a partition.
+pub(super) struct PartitionDirectory {
+    path: PathBuf,
+    topic: String,
+    index: PartitionIndex,
+}
+
+/// Keeps a broker or voter from taking another cluster's files into the cluster that it joins. That cluster's
+/// metadata is not available yet, so the node's own copy stands in for it.
+pub(super) fn check_unformatted_directories(
+    config: &BrokerConfig,
+    disk: &dyn Disk,
+    node: &Node,
+) -> Result<(), StartError> {
+    let home = &config.metadata_log_dir;
+    let log = home.join(metadata::DIRECTORY);
+    // A failed directory's `meta.properties` has not been read.
+    let is_home_failed = node
+        .directories
+        .iter()
+        .any(|directory| directory.path == *home && directory.is_failed);
+    if !node.home.is_known && !is_home_failed && has_records(disk, &log).unwrap_or(false) {
+        return Err(StartError(format!(
+            "{}: {}, or start with empty directories",
+            home.display(),
+            Refused::NoIdentity
+        )));
+    }
+    for directory in &node.directories {
+        if directory.is_formatted || directory.is_failed {
+            continue;
+        }
+        let partitions = list_partitions(disk, directory)?;
+        if partitions.is_empty() {
+            continue;
+        }
+        let state = read_state(disk, &log).map_or_else(|_| State::new(), |found| found.state);
+        // Without metadata, only checkpoints tell a former log directory from a new disk that logs were moved to.
+        let was_used = directory
+            .checkpoints
+            .values()
+            .any(|offsets| !offsets.is_empty());
+        if (state.image.metadata_version() > 0 || was_used)
+            && let Some(path) = find_unknown_log(disk, &partitions, &state.image)?
+        {
+            return Err(StartError(format!(
+                "{} may belong to another cluster, because this node's metadata does not list it and its log \
+                 directory has no meta.properties: restore that file, move the partition out of log.dirs, or \
+                 start with an empty directory",
+                path.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The partitions in a log directory. Refuses a subdirectory that neither a broker nor the file system has made.
+pub(super) fn list_partitions(
+    disk: &dyn Disk,
+    directory: &Directory,
+) -> Result<Vec<PartitionDirectory>, StartError> {
+    let root = &directory.path;
+    let mut partitions = Vec::new();
+    for entry in disk.list(root).map_err(|error| at(root, &error))? {
+        if !entry.is_directory || entry.name == metadata::DIRECTORY {
+            continue;
+        }
+        let path = root.join(&entry.name);
+        if let Some((topic, index)) = parse_partition_directory(&entry.name) {
+            let topic = topic.to_owned();
+            partitions.push(PartitionDirectory { path, topic, index });
+        } else if !is_expected(&entry.name) {
+            return Err(StartError(format!(
+                "{} is not a partition's directory: move it out of log.dirs, which is for logs only, or \
+                 set log.dirs to a new directory below this one",
+                path.display()
+            )));
+        }
+    }
+    Ok(partitions)
+}
+
+/// Whether a broker has set the directory aside, or a file system keeps it at a volume's root: `lost+found`,
+/// `.snapshot`, `.Trash-0`.
+fn is_expected(name: &str) -> bool {
+    let is_set_aside = ["-delete", "-stray", "-future"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix));
+    is_set_aside || name == "lost+found" || name.starts_with('.')
+}
+
+/// The first of the partitions that has segments and is not in the image.
+pub(super) fn find_unknown_log<'a>(
+    disk: &dyn Disk,
+    partitions: &'a [PartitionDirectory],
+    image: &Image,
+) -> Result<Option<&'a Path>, StartError> {
+    for PartitionDirectory { path, topic, index } in partitions {
+        let stored = files::topic_of(disk, path).map_err(|error| at(path, &error))?;
+        let is_known = image.topic(topic.as_str()).is_some_and(|topic| {
+            stored.is_none_or(|id| id == topic.id) && topic.partitions.contains_key(index)
+        });
+        if !is_known && has_segments(disk, path).map_err(|error| at(path, &error))? {
+            return Ok(Some(path.as_path()));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,89 @@
+//! What a node checks in its log directories before it joins a cluster.
+
+use crate::broker::{Broker, Directory, free_port};
+use crate::command_line::run_at;
+use crate::members::until;
+use crate::registration::Quorum;
+use std::fs;
+use std::path::Path;
+
+const IDENTITY: &str = "meta.properties";
+const METADATA_LOG: &str = "__cluster_metadata-0";
+
+/// A controller without the broker role, and the directory of its only broker.
+struct Cluster {
+    quorum: Quorum,
+    _controller: Broker,
+    _controller_home: Directory,
+    home: Directory,
+}
+
+impl Cluster {
+    /// The broker has stored the record "kept" in the topic, and has stopped.
+    fn with_topic(topic: &str) -> Cluster {
+        let (quorum, controller_home) = (Quorum(free_port()), Directory::new());
+        let listeners = format!("listeners=CONTROLLER://127.0.0.1:{}", quorum.0);
+        let settings = ["process.roles=controller", &listeners];
+        let cluster = Cluster {
+            _controller: quorum.start(1, &controller_home, &settings),
+            _controller_home: controller_home,
+            quorum,
+            home: Directory::new(),
+        };
+        let broker = cluster.start_broker(&[]);
+        run_at(&broker, &["produce", topic], b"kept\n").ok();
+        broker.stop();
+        cluster
+    }
+
+    fn start_broker(&self, settings: &[&str]) -> Broker {
+        self.quorum.start(2, &self.home, settings)
+    }
+
+    fn assert_refused(&self, home: &Directory, settings: &[&str], reason: &str) {
+        let broker = self.quorum.spawn(2, home, settings);
+        until(|| broker.said(), |log| log.contains(reason));
+        assert_eq!(broker.ended().code(), Some(1));
+    }
+}
+
+fn log_dirs(first: &Path, second: &Path) -> String {
+    format!("log.dirs={},{}", first.display(), second.display())
+}
+
+fn wait_for_record(broker: &Broker, topic: &str) {
+    until(
+        || run_at(broker, &["consume", topic, "--exit"], b"").ok(),
+        |records| records == "kept\n",
+    );
+}
+
+#[test]
+fn a_broker_without_its_identity_does_not_join_another_cluster() {
+    let (ours, theirs) = (Cluster::with_topic("t"), Cluster::with_topic("theirs"));
+    let data = theirs.home.data();
+    fs::remove_file(data.join(IDENTITY)).unwrap();
+    ours.assert_refused(&theirs.home, &[], "no meta.properties says of which");
+    fs::remove_dir_all(data.join(METADATA_LOG)).unwrap();
+    ours.assert_refused(&theirs.home, &[], "theirs-0 may belong to another cluster");
+    assert!(!data.join(IDENTITY).exists());
+    wait_for_record(&ours.start_broker(&[]), "t");
+}
+
+#[test]
+fn a_new_disk_may_hold_only_partitions_that_the_broker_knows() {
+    let (ours, theirs) = (Cluster::with_topic("t"), Cluster::with_topic("theirs"));
+    let (data, added) = (ours.home.data(), ours.home.path().join("added"));
+    fs::create_dir(&added).unwrap();
+    fs::rename(data.join("t-0"), added.join("t-0")).unwrap();
+    fs::rename(theirs.home.data().join("theirs-0"), added.join("theirs-0")).unwrap();
+    let both = log_dirs(&data, &added);
+    ours.assert_refused(
+        &ours.home,
+        &[&both],
+        "theirs-0 may belong to another cluster",
+    );
+    assert!(!added.join(IDENTITY).exists());
+    fs::remove_dir_all(added.join("theirs-0")).unwrap();
+    wait_for_record(&ours.start_broker(&[&both]), "t");
+}
