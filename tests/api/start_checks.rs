@@ -3,7 +3,9 @@
 use crate::broker::{Broker, Directory, free_port};
 use crate::command_line::run_at;
 use crate::members::until;
+use crate::records::{batch, values};
 use crate::registration::Quorum;
+use crate::three::{Three, partition};
 use std::fs;
 use std::path::Path;
 
@@ -86,4 +88,29 @@ fn a_new_disk_may_hold_only_partitions_that_the_broker_knows() {
     assert!(!added.join(IDENTITY).exists());
     fs::remove_dir_all(added.join("theirs-0")).unwrap();
     wait_for_record(&ours.start_broker(&[&both]), "t");
+}
+
+#[test]
+fn a_leader_with_an_older_copy_of_its_log_does_not_truncate_others() {
+    const WARNING: &str = "t-0 ends below its recovery point 2";
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["old"]));
+    let backup = three.log(2, &topic);
+    three.client(2).append(&topic, 0, batch(&["new"]));
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(3).stop();
+    three.take(2).stop();
+    // The producer snapshot at the former log end stays.
+    fs::write(directory.join("00000000000000000000.log"), backup).unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    let mut client = three.client(1);
+    until(
+        || partition(&mut client, &topic).map(|state| state.isr_nodes.len()),
+        |in_sync| *in_sync == Some(2),
+    );
+    assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
+    assert!(three.broker(2).said().contains(WARNING));
+    assert!(!three.broker(3).said().contains(WARNING));
 }

@@ -3,16 +3,15 @@
 use super::boot::{
     Directory, StartError, at, name_of_twin, parse_future_directory, parse_partition_directory,
 };
-use crate::io::{Disk, OpenMode};
-use crate::log::{self, FileKind};
+use super::log_condition::{self, LogCondition};
+use crate::io::Disk;
 use crate::metadata;
 use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::types::{Offset, PartitionId, Uuid};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Tells shard 0 which partitions have a directory. Returns whether every log with a checkpointed recovery point
 /// still has its records and its topic id, without which it may be quarantined.
@@ -83,11 +82,18 @@ pub(super) fn remember_partitions(
                 log_dir,
                 remembered: directory.remembered(topic, index),
             };
-            // Opening the partition reports a directory that cannot be read.
-            if is_wiped(disk, &path, found.remembered.recovery_point).unwrap_or(false) {
-                shard.note_wiped_log(id);
-            } else if stored.is_some() && found.remembered.recovery_point > Offset(0) {
-                intact_logs += 1;
+            let recovery_point = found.remembered.recovery_point;
+            match log_condition::inspect(disk, &path, found.remembered) {
+                Ok(LogCondition::Wiped) => shard.note_wiped_log(id),
+                Ok(LogCondition::Short) => tracing::warn!(
+                    "{} ends below its recovery point {recovery_point}, so the last shutdown counts as unclean: \
+                     records that no other replica has are lost",
+                    path.display()
+                ),
+                // Opening the partition reports a directory that cannot be read.
+                Ok(LogCondition::Intact) | Err(_) => {
+                    intact_logs += usize::from(stored.is_some() && recovery_point > Offset(0));
+                }
             }
             shard.remember(id, found);
         }
@@ -114,21 +120,4 @@ fn is_deleted_partition(name: &str) -> bool {
         .is_some_and(|(_, unique)| {
             unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())
         })
-}
-
-/// Whether all segments of a log that was synced up to `recovery_point` were deleted or emptied by hand. Retention
-/// leaves an empty segment at the log's end instead.
-fn is_wiped(disk: &dyn Disk, directory: &Path, recovery_point: Offset) -> io::Result<bool> {
-    if recovery_point == Offset(0) {
-        return Ok(false);
-    }
-    for file in disk.list(directory)?.iter().rev() {
-        if let Some((base, FileKind::Log, _)) = log::parse_file_name(&file.name) {
-            let segment = disk.open(&directory.join(&file.name), OpenMode::Read)?;
-            if base >= recovery_point || disk.info(&segment)?.length > 0 {
-                return Ok(false);
-            }
-        }
-    }
-    Ok(true)
 }

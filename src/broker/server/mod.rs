@@ -14,6 +14,7 @@ mod event_loop;
 pub mod http;
 mod inventory;
 mod load_estimate;
+mod log_condition;
 mod member;
 mod metadata_log;
 pub mod notify;
