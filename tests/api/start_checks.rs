@@ -2,6 +2,7 @@
 
 use crate::broker::{Broker, Directory, free_port};
 use crate::command_line::run_at;
+use crate::lifecycle::failure;
 use crate::members::until;
 use crate::records::{batch, values};
 use crate::registration::Quorum;
@@ -113,4 +114,26 @@ fn a_leader_with_an_older_copy_of_its_log_does_not_truncate_others() {
     assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
     assert!(three.broker(2).said().contains(WARNING));
     assert!(!three.broker(3).said().contains(WARNING));
+}
+
+#[test]
+fn reordering_log_dirs_does_not_abandon_a_brokers_metadata() {
+    let cluster = Cluster::with_topic("t");
+    let (data, added) = (cluster.home.data(), cluster.home.path().join("added"));
+    cluster.start_broker(&[&log_dirs(&data, &added)]).stop();
+    let reordered = log_dirs(&added, &data);
+    let remedy = format!("metadata.log.dir={}", data.display());
+    cluster.assert_refused(&cluster.home, &[&reordered], &format!("set {remedy}"));
+    wait_for_record(&cluster.start_broker(&[&reordered, &remedy]), "t");
+}
+
+#[test]
+fn reordering_log_dirs_does_not_abandon_a_single_controllers_metadata() {
+    let home = Directory::new();
+    Broker::start(&home, &[]).stop();
+    let (data, added) = (home.data(), home.path().join("added"));
+    let refusal = failure(&data, &[&log_dirs(&added, &data)]);
+    let remedy = format!("set metadata.log.dir={}", data.display());
+    assert!(refusal.contains(&remedy), "{refusal}");
+    assert!(!added.exists());
 }

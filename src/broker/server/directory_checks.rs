@@ -17,6 +17,36 @@ pub(super) struct PartitionDirectory {
     index: PartitionIndex,
 }
 
+/// Refuses to abandon a metadata log in another log directory, as reordering `log.dirs` would.
+pub(super) fn check_metadata_location(
+    config: &BrokerConfig,
+    disk: &dyn Disk,
+    directories: &[Directory],
+) -> Result<(), StartError> {
+    let home = &config.metadata_log_dir;
+    let has_log = |root: &Path| has_records(disk, &root.join(metadata::DIRECTORY));
+    let is_home_in_use = match directories.iter().find(|directory| directory.path == *home) {
+        Some(directory) if directory.is_failed => return Ok(()),
+        // Its metadata log, if it has one, may be another cluster's.
+        Some(directory) if !directory.is_formatted => false,
+        _ => has_log(home).unwrap_or(true),
+    };
+    if is_home_in_use {
+        return Ok(());
+    }
+    for directory in directories {
+        let path = &directory.path;
+        if path != home && directory.is_formatted && has_log(path).unwrap_or(false) {
+            let (path, home, name) = (path.display(), home.display(), metadata::DIRECTORY);
+            return Err(StartError(format!(
+                "the metadata log is in {path}, but metadata.log.dir (by default the first of log.dirs) is {home}: \
+                 set metadata.log.dir={path}, or move {path}/{name} out of log.dirs if it is outdated"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Keeps a broker or voter from taking another cluster's files into the cluster that it joins. That cluster's
 /// metadata is not available yet, so the node's own copy stands in for it.
 pub(super) fn check_unformatted_directories(

@@ -7,7 +7,7 @@ use super::boot::{
     Directory, Listening, MetadataHome, StartError, Traces, controller_endpoints, endpoints,
     look_at_directories, put_back, take_markers, write_identities,
 };
-use super::directory_checks::check_unformatted_directories;
+use super::directory_checks::{check_metadata_location, check_unformatted_directories};
 use super::inventory::remember_partitions;
 use super::metadata_log::MetadataLog;
 use super::shared::Shared;
@@ -116,6 +116,7 @@ impl Node {
         let mut random = Random::new(seed);
         let (directories, home) =
             look_at_directories(config, disk, cluster_id, &mut random, traces)?;
+        check_metadata_location(config, disk, &directories)?;
         let (sockets, advertised): (Vec<_>, Vec<_>) = listeners
             .into_iter()
             .map(|listener| (listener.socket, listener.advertised))
