@@ -137,3 +137,20 @@ fn reordering_log_dirs_does_not_abandon_a_single_controllers_metadata() {
     assert!(refusal.contains(&remedy), "{refusal}");
     assert!(!added.exists());
 }
+
+#[test]
+fn formatting_a_directory_beside_formatted_ones_logs_a_warning() {
+    let home = Directory::new();
+    let second = home.path().join("second");
+    let both = log_dirs(&home.data(), &second);
+    let count_warnings = || {
+        let broker = Broker::start(&home, &[&both]);
+        let log = broker.said();
+        broker.stop();
+        log.matches("if its disk is not mounted").count()
+    };
+    assert_eq!(count_warnings(), 0);
+    fs::remove_dir_all(&second).unwrap();
+    assert_eq!(count_warnings(), 1);
+    assert_eq!(count_warnings(), 0);
+}

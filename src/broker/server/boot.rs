@@ -349,6 +349,13 @@ pub(super) fn write_identities(
         .filter(|it| !it.is_identified && !it.is_failed)
     {
         write(&directory.path, directory.id)?;
+        if home.is_known && !directory.is_formatted {
+            tracing::warn!(
+                "formatted {} as a new log directory: if its disk is not mounted, stop this node at once and \
+                 mount it, because partitions whose only replica is on that disk restart empty",
+                directory.path.display()
+            );
+        }
     }
     if home.is_to_be_identified {
         let path = &config.metadata_log_dir;
