@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Starts on a disk that has the partition, with what its checkpoints say.
-fn restart(disk: Arc<SimDisk>, remembered: Remembered) -> Alone {
+pub fn restart(disk: Arc<SimDisk>, remembered: Remembered) -> Alone {
     let mut alone = Alone::new(disk);
     let found = FoundDirectory {
         topic: "t".into(),

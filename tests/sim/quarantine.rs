@@ -2,13 +2,15 @@
 
 use crate::alone::{Alone, PARTITION, partition, topic};
 use crate::disk::{Crash, SimDisk};
+use crate::disk_faults::restart;
 use crate::random::Random;
-use millstream::io::Disk;
+use millstream::io::{Completion, Disk, Operation, Outcome};
 use millstream::log::Cut;
 use millstream::metadata::Image;
+use millstream::replica::Marks;
 use millstream::shard::{Ask, Change};
-use millstream::store::files;
 use millstream::store::quarantine::{EntryName, Evictions, Reason, Sweep};
+use millstream::store::{LoadFault, Remembered, Task, TaskOutcome, files};
 use millstream::types::{Offset, Timestamp};
 use millstream::wire::{ConfigRecord, ErrorCode, MetadataRecord, RemoveTopicRecord};
 use std::path::Path;
@@ -69,6 +71,73 @@ fn truncate(alone: &mut Alone, cut: Cut) {
         .unwrap();
     alone.settle();
     assert!(alone.shard.is_served(PARTITION));
+}
+
+/// The partition's entry in the high watermark checkpoint on disk.
+fn checkpointed_high_watermark(disk: &SimDisk) -> Offset {
+    let text = String::from_utf8(disk.content(Path::new("/data/marks")).unwrap()).unwrap();
+    let offset = text.split_whitespace().next_back().unwrap();
+    Offset(offset.parse().unwrap())
+}
+
+/// A follower with two committed records and a checkpoint that says so, and the bytes of the second record.
+fn committed_follower(disk: &Arc<SimDisk>) -> (Alone, Vec<u8>) {
+    let mut alone = with_records(disk, 2);
+    alone.take_records(&[partition(&[1, 2], &[2], 2, 1)]);
+    alone.settle();
+    let marks = Marks {
+        high_watermark: Offset(2),
+        log_start: Offset(0),
+    };
+    alone
+        .shard
+        .follow_marks(alone.now, PARTITION, marks, &mut alone.out);
+    alone.settle();
+    assert_eq!(checkpointed_high_watermark(disk), Offset(2));
+    let written = records(disk, "t-0");
+    (alone, written[written.len() / 2..].to_vec())
+}
+
+/// Starts as a follower with that high watermark in the checkpoint.
+fn restart_follower(disk: &Arc<SimDisk>, high_watermark: Offset) -> Alone {
+    let remembered = Remembered {
+        high_watermark,
+        ..Remembered::default()
+    };
+    let mut alone = restart(disk.clone(), remembered);
+    alone.take_records(&[topic(), partition(&[1, 2], &[2], 2, 1)]);
+    alone.settle();
+    alone
+}
+
+/// Runs the shard until the condition holds, which is checked before each round of disk operations.
+fn run_until(alone: &mut Alone, condition: impl Fn(&mut Alone) -> bool) {
+    for _ in 0..200 {
+        alone.shard.end_round(alone.now, &mut alone.out);
+        alone.deliver();
+        if condition(alone) {
+            return;
+        }
+        alone.finish_operations();
+        alone.now.monotonic_us += 50_000;
+        alone.shard.handle_timeout(alone.now, &mut alone.out);
+    }
+    panic!("the condition never holds");
+}
+
+/// The position of the task that opens the log among the pending operations.
+fn pending_load(alone: &Alone) -> Option<usize> {
+    let mut operations = alone.out.operations.iter();
+    operations.position(|(_, operation)| matches!(operation, Operation::Task(Task::Load(_))))
+}
+
+const SECOND_RECORD: Cut = Cut::From(Offset(1));
+
+fn begin_truncation(alone: &mut Alone) {
+    let begun = alone
+        .shard
+        .truncate(PARTITION, SECOND_RECORD, &mut alone.out);
+    assert_eq!(begun, Ok(()));
 }
 
 #[test]
@@ -139,6 +208,65 @@ fn a_truncation_below_the_high_watermark_quarantines_exactly_what_it_removes() {
             quarantined(&disk) == [(Reason::Truncated, removed)],
             "{cut:?}"
         );
+    }
+}
+
+#[test]
+fn a_truncation_that_is_killed_and_repeated_quarantines_committed_records() {
+    for calls in 1.. {
+        let disk = empty_disk(1);
+        let (mut alone, removed) = committed_follower(&disk);
+        disk.die_after(calls);
+        begin_truncation(&mut alone);
+        alone.settle();
+        let was_killed = disk.is_dead();
+        drop(alone);
+        disk.crash(Crash::Kill);
+
+        let mut alone = restart_follower(&disk, checkpointed_high_watermark(&disk));
+        truncate(&mut alone, SECOND_RECORD);
+        assert!(
+            quarantined(&disk).contains(&(Reason::Truncated, removed)),
+            "killed at call {calls}"
+        );
+        if !was_killed {
+            assert!(calls > 10, "only {calls} calls");
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_truncation_that_fails_and_is_repeated_quarantines_committed_records() {
+    let disk = empty_disk(1);
+    let (mut alone, removed) = committed_follower(&disk);
+    begin_truncation(&mut alone);
+    run_until(&mut alone, |alone| pending_load(alone).is_some());
+    let position = pending_load(&alone).unwrap();
+    let (token, _) = alone.out.operations.remove(position);
+    let fault = LoadFault::Io(std::io::Error::from_raw_os_error(libc::EMFILE));
+    let outcome = Outcome::Done(TaskOutcome::Loaded(Box::new(Err(fault))));
+    alone
+        .shard
+        .handle_completion(alone.now, Completion { token, outcome }, &mut alone.out);
+    alone.settle();
+    assert_eq!(alone.end_here(), 2);
+
+    truncate(&mut alone, SECOND_RECORD);
+    assert!(quarantined(&disk) == [(Reason::Truncated, removed)]);
+}
+
+#[test]
+fn the_high_watermark_checkpoint_is_lowered_between_a_truncation_and_the_next_append() {
+    for is_full in [false, true] {
+        let disk = empty_disk(1);
+        let (mut alone, _) = committed_follower(&disk);
+        begin_truncation(&mut alone);
+        run_until(&mut alone, |alone| pending_load(alone).is_some());
+        assert_eq!(checkpointed_high_watermark(&disk), Offset(2));
+        alone.fill_disk(is_full);
+        run_until(&mut alone, |alone| alone.shard.is_served(PARTITION));
+        assert_eq!(checkpointed_high_watermark(&disk), Offset(1));
     }
 }
 

@@ -11,8 +11,8 @@
 //! waits for it. An entry that is too low
 //! costs time at the next start, or has a log compacted once more. One that is too high would lose data: only
 //! offsets whose fsync has returned get here, an image that takes a partition away is not in force before its entries
-//! are out of the files (a log of the same name may come next), and a log is not cut before nothing here lies behind
-//! the cut.
+//! are out of the files (a log of the same name may come next), and a truncated log takes no appends while an entry
+//! lies beyond its end.
 
 mod file;
 mod mail;
@@ -95,6 +95,9 @@ impl Kind {
         Kind::HighWatermarks,
     ];
 
+    /// Those that are lowered before a truncation. The high watermark follows after it.
+    const BEFORE_TRUNCATION: [Kind; 3] = [Kind::RecoveryPoints, Kind::LogStarts, Kind::Cleaned];
+
     fn of(self, log_dir: usize) -> FileId {
         FileId {
             kind: self,
@@ -154,9 +157,9 @@ impl Checkpoints {
     }
 
     /// Lowers a log's entries to its new end. Returns the files that may have higher ones on disk.
-    fn lower(&mut self, log: &CutLog) -> Vec<FileId> {
+    fn lower(&mut self, log: &CutLog, kinds: &[Kind]) -> Vec<FileId> {
         let key = (log.topic.clone(), log.partition.index.0);
-        let files = Kind::ALL.into_iter().map(|kind| kind.of(log.log_dir));
+        let files = kinds.iter().map(|kind| kind.of(log.log_dir));
         files
             .filter(|id| self.file(*id).lower(&key, log.at))
             .collect()
@@ -270,9 +273,9 @@ impl ControlPlane {
         }
     }
 
-    /// A log is to be cut at that offset: its shard hears when no file says anything of what lies behind.
+    /// Lowers all entries of a log to that offset. Its shard gets `CutNoted` when they are on disk.
     pub(super) fn note_cut(&mut self, from: ShardId, cut: &CutLog, out: &mut Outbox) {
-        let files = self.checkpoints.lower(cut);
+        let files = self.checkpoints.lower(cut, &Kind::ALL);
         self.await_checkpoints(files, Awaiting::Cut(from, cut.partition), out);
     }
 

@@ -47,6 +47,11 @@ impl Store {
         self.shut();
     }
 
+    /// Reverts [`Store::shut`], unless the store is offline.
+    pub(crate) fn resume_serving(&mut self) {
+        self.is_shut = self.offline;
+    }
+
     /// Takes over from the store that had the log before it was reopened. A log that a truncation has emptied notes the
     /// epoch of the leader that it matches, so that a later leader can detect a divergence.
     pub(crate) fn inherit(&mut self, before: &Store, out: &mut Submissions) {

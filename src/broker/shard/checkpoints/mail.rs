@@ -9,6 +9,8 @@ use crate::types::{Now, Offset, PartitionId, ShardId};
 /// A message about checkpoints.
 #[derive(Debug)]
 pub enum CheckpointMail {
+    /// To shard 0: lower all entries of a log but its high watermark. The response is `CutNoted`.
+    PrepareTruncation { from: ShardId, log: CutLog },
     /// The replicas that this install removes are out of the files.
     DepartedForgotten { install: u64 },
     /// This log start survives a crash.
@@ -41,6 +43,11 @@ impl ControlPlane {
         self.await_checkpoints(vec![Kind::LogStarts.of(log_dir)], operation, out);
     }
 
+    fn prepare_truncation(&mut self, from: ShardId, log: &CutLog, out: &mut Outbox) {
+        let files = self.checkpoints.lower(log, &Kind::BEFORE_TRUNCATION);
+        self.await_checkpoints(files, Awaiting::Cut(from, log.partition), out);
+    }
+
     pub(in crate::shard) fn lower_checkpoints(
         &mut self,
         from: ShardId,
@@ -48,7 +55,7 @@ impl ControlPlane {
         log: &CutLog,
         out: &mut Outbox,
     ) {
-        let files = self.checkpoints.lower(log);
+        let files = self.checkpoints.lower(log, &Kind::ALL);
         self.await_checkpoints(files, Awaiting::Appends(from, slot), out);
     }
 }
@@ -110,6 +117,9 @@ impl Shard {
         out: &mut Outbox,
     ) {
         match mail {
+            CheckpointMail::PrepareTruncation { from, log } => {
+                self.control.prepare_truncation(from, &log, out);
+            }
             CheckpointMail::DepartedForgotten { install } => self.one_less(install, out),
             CheckpointMail::LogStartWritten {
                 partition,

@@ -1,26 +1,29 @@
 //! A replica gives up what its leader does not have.
 //!
 //! The log is closed as for a stop, what waits for it ends with an error that has clients look for the leader, the
-//! checkpoints forget what lies behind the cut, and only then is the log cut and opened anew, in the same slot. A
-//! process that dies at any of these steps leaves a log that ends at the cut or behind it, and checkpoints that say
-//! nothing of what may be written there next.
+//! checkpoints are lowered, and only then is the log truncated and reopened, in the same slot.
+//!
+//! The high watermark checkpoint is the exception. It decides which records are quarantined, also when an interrupted
+//! truncation is repeated, so it is lowered after the truncation and before the partition is served again. After a
+//! crash in between, [`Partitions::correct_checkpoints`] lowers it. Either way, no checkpoint covers an offset at which
+//! a new record is appended.
 
 mod recopy;
 
 pub(super) use recopy::Recopies;
 
-use super::checkpoints::CutLog;
+use super::checkpoints::{CheckpointMail, CutLog};
 use super::commit::Leadership;
 use super::missing::MissingPartition;
 use super::{ControlMessage, Life, Outbox, Partition, Partitions, ReplicaNews, Shard, Waiting};
 use crate::log::Cut;
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store, Task, TaskOutcome};
-use crate::types::{Now, PartitionId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
 
-/// What has to end before a log is cut.
+/// What a truncation is waiting for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     /// Whatever is in flight.
@@ -31,6 +34,8 @@ pub(super) enum Step {
     Noting(Cut),
     /// Operations that began while the checkpoints were written, which ended at that time.
     Noted(Cut, Timestamp),
+    /// The write of the high watermark checkpoint. The log is truncated, and its new store is shut.
+    Truncated,
 }
 
 impl Partition {
@@ -43,9 +48,18 @@ impl Partition {
     /// the room, unless it could move the log start past the truncation.
     pub(super) fn allows_retention(&self) -> bool {
         match self.life {
-            Life::Serving => true,
+            Life::Serving | Life::Cutting(Step::Truncated) => true,
             Life::Cutting(Step::Noting(cut)) => cut.at() >= self.store.log().high_watermark(),
             _ => false,
+        }
+    }
+
+    fn cut_log(&self, at: Offset) -> CutLog {
+        CutLog {
+            log_dir: self.log_dir,
+            topic: self.topic.clone(),
+            partition: self.id,
+            at,
         }
     }
 }
@@ -68,18 +82,18 @@ impl Partitions {
                 return;
             }
             Step::Emptying(cut) | Step::Closing(cut) => cut,
-            Step::Noting(_) => return,
+            Step::Noting(_) | Step::Truncated => return,
             Step::Noted(cut, noted) => return self.reopen_truncated(noted, slot, cut, out),
         };
         partition.life = Life::Cutting(Step::Noting(cut));
-        let log = CutLog {
-            log_dir: partition.log_dir,
-            topic: partition.topic.clone(),
-            partition: partition.id,
-            at: cut.at(),
-        };
+        let log = partition.cut_log(cut.at());
         let from = self.id;
-        out.send_control(ControlMessage::Cut { from, log });
+        if self.recopies.is_restoring(log.partition) {
+            out.send_control(ControlMessage::Cut { from, log });
+        } else {
+            let request = CheckpointMail::PrepareTruncation { from, log };
+            out.mail.push_back((ShardId(0), request.into()));
+        }
     }
 
     fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
@@ -115,13 +129,26 @@ impl Shard {
         cut: Cut,
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
+        self.begin_truncation(id, cut, None, out)
+    }
+
+    fn begin_truncation(
+        &mut self,
+        id: PartitionId,
+        cut: Cut,
+        swap: Option<Swap>,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
         let (slot, partition) = self.partitions.serving(id)?;
         if partition.life != Life::Serving {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         partition.life = Life::Cutting(Step::Emptying(cut));
         partition.store.shut_for_truncation(partition.epoch);
-        self.partitions.recopies.swaps.remove(&id);
+        match swap {
+            Some(swap) => self.partitions.recopies.swaps.insert(id, swap),
+            None => self.partitions.recopies.swaps.remove(&id),
+        };
         self.send_clients_away(slot, out);
         self.cleaner
             .give_compaction_up(&mut self.partitions, slot, out);
@@ -134,17 +161,26 @@ impl Shard {
         self.partitions.serving(id).is_ok()
     }
 
-    /// The checkpoints say nothing of what goes: now it may.
+    /// The checkpoints that a truncation waits for are on disk.
     pub(super) fn cut_noted(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
         // The broker may have begun to stop, or the topic may be gone.
         let Some((slot, partition)) = self.partitions.find(id) else {
             return;
         };
-        let Life::Cutting(Step::Noting(cut)) = partition.life else {
-            return;
-        };
-        partition.life = Life::Cutting(Step::Noted(cut, now.wall));
-        self.slot_is_quiet(slot, out);
+        match partition.life {
+            Life::Cutting(Step::Noting(cut)) => {
+                partition.life = Life::Cutting(Step::Noted(cut, now.wall));
+                self.slot_is_quiet(slot, out);
+            }
+            Life::Cutting(Step::Truncated) if partition.store.is_offline() => {
+                self.slot_is_quiet(slot, out);
+            }
+            Life::Cutting(Step::Truncated) => {
+                partition.store.resume_serving();
+                self.serve_again(now, slot, out);
+            }
+            _ => {}
+        }
     }
 
     /// The log is there again, shorter; or it is not, and is tried again like one that the start has not opened.
@@ -163,7 +199,8 @@ impl Shard {
                 let directory = before.directory().to_owned();
                 let (log_end, was) = (opened.log.log_end(), before.log().log_end());
                 tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
-                self.replace_store(now, slot, directory, opened, out);
+                self.install_store(slot, directory, opened, out);
+                self.lower_high_watermark_checkpoint(slot, out);
             }
             Err(fault) => {
                 // Some of it may be gone.
@@ -171,16 +208,45 @@ impl Shard {
                     unreachable!("its files were being cut")
                 };
                 let directory = partition.store.directory().to_owned();
-                let remembered = partition.store.remembered().without(cut);
+                let (id, before) = (partition.id, partition.store.remembered());
+                let mut remembered = before.without(cut);
+                if !self.partitions.recopies.is_restoring(id) {
+                    remembered.high_watermark = before.high_watermark;
+                }
                 self.lose_store(now, slot, (directory, remembered), &fault, out);
             }
         }
+    }
+
+    /// Keeps a truncated log shut until no checkpoint lies beyond its end. On a full disk the write is retried.
+    fn lower_high_watermark_checkpoint(&mut self, slot: u32, out: &mut Outbox) {
+        let from = self.partitions.id;
+        let partition = self.partitions.slot(slot);
+        partition.life = Life::Cutting(Step::Truncated);
+        partition.store.shut();
+        let log = partition.cut_log(partition.store.log().log_end());
+        out.send_control(ControlMessage::Cut { from, log });
+        self.slot_is_quiet(slot, out);
     }
 
     /// The log of a partition that was closed is open again, in that directory.
     pub(super) fn replace_store(
         &mut self,
         now: Now,
+        slot: u32,
+        directory: PathBuf,
+        opened: OpenedLog,
+        out: &mut Outbox,
+    ) {
+        self.install_store(slot, directory, opened, out);
+        if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) {
+            return self.slot_is_quiet(slot, out);
+        }
+        self.serve_again(now, slot, out);
+    }
+
+    fn install_store(
+        &mut self,
         slot: u32,
         directory: PathBuf,
         opened: OpenedLog,
@@ -205,9 +271,10 @@ impl Shard {
             *high_watermark = store.log().high_watermark();
         }
         partition.store = store;
-        if matches!(partition.life, Life::Dying { .. }) {
-            return self.slot_is_quiet(slot, out);
-        }
+    }
+
+    fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
         partition.life = Life::Serving;
         let topic = partition.topic.clone();
         let image = self.partitions.newest_image().clone();

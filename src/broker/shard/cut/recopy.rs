@@ -20,6 +20,14 @@ pub(in crate::shard) struct Recopies {
     pub(super) swaps: SortedMap<PartitionId, Swap>,
 }
 
+impl Recopies {
+    /// Whether the outdated log is about to replace the copy. The copy's high watermark does not apply to that log, and
+    /// the copy is quarantined whole, so its high watermark is lowered with the other checkpoints.
+    pub(super) fn is_restoring(&self, id: PartitionId) -> bool {
+        matches!(self.swaps.get(&id), Some(Swap::Restore(_)))
+    }
+}
+
 impl Shard {
     /// Whether appending these records could leave a compacted log with records whose tombstone or transaction marker
     /// the leader has already removed.
@@ -83,14 +91,9 @@ impl Shard {
         };
         let partition = self.partitions.slot(slot);
         let (id, start) = (partition.id, partition.store.log().log_start());
-        let is_reopening = self.truncate(id, Cut::All(start), out).is_ok();
-        if is_reopening {
-            self.partitions
-                .recopies
-                .swaps
-                .insert(id, Swap::Restore(outdated));
-        }
-        is_reopening
+        let swap = Some(Swap::Restore(outdated));
+        self.begin_truncation(id, Cut::All(start), swap, out)
+            .is_ok()
     }
 
     fn take_fallback(&mut self, slot: u32) -> Option<OutdatedLog> {
