@@ -271,6 +271,35 @@ fn the_high_watermark_checkpoint_is_lowered_between_a_truncation_and_the_next_ap
 }
 
 #[test]
+fn truncations_without_a_checkpointed_high_watermark_quarantine_what_they_remove() {
+    let disk = empty_disk(1);
+    drop(with_records(&disk, 2));
+    disk.crash(Crash::Kill);
+    let mut first = records(&disk, "t-0");
+    let second = first.split_off(first.len() / 2);
+    let mut alone = restart_follower(&disk, Offset(0));
+    truncate(&mut alone, SECOND_RECORD);
+    truncate(&mut alone, Cut::From(Offset(0)));
+    assert!(quarantined(&disk) == [(Reason::Truncated, second), (Reason::Truncated, first)]);
+}
+
+#[test]
+fn a_failover_before_the_first_commit_quarantines_nothing() {
+    let disk = empty_disk(1);
+    let mut alone = Alone::new(disk.clone());
+    alone.take_records(&[topic(), partition(&[1, 2], &[1, 2], 1, 0)]);
+    alone.settle();
+    alone.produce(1);
+    alone.settle();
+    assert!(!records(&disk, "t-0").is_empty());
+    alone.take_records(&[partition(&[1, 2], &[2], 2, 1)]);
+    alone.settle();
+    truncate(&mut alone, Cut::From(Offset(0)));
+    assert!(records(&disk, "t-0").is_empty());
+    assert_eq!(directories(&disk), ["t-0"]);
+}
+
+#[test]
 fn uncommitted_records_are_truncated_without_a_copy() {
     let disk = empty_disk(1);
     let mut alone = with_records(&disk, 2);

@@ -52,6 +52,9 @@ impl From<io::Error> for LoadFault {
     }
 }
 
+/// The high watermark of a log in which any record may be committed. It is never written to a checkpoint.
+pub(super) const UNKNOWN_HIGH_WATERMARK: Offset = Offset(-1);
+
 /// What the checkpoints of a log directory say of a partition.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Remembered {
@@ -274,7 +277,7 @@ fn open_cut(
     }
     // Without checkpoints, recovery may have taken a gap left by compaction for a segment's lost end.
     let is_uncertain = cut.is_none()
-        && remembered.high_watermark == Offset(0)
+        && remembered.high_watermark <= Offset(0)
         && loaded.log.config().compact
         && !loaded.drop_segments.is_empty();
     loaded.log.has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
@@ -320,10 +323,13 @@ fn open_cut(
     })
 }
 
-/// Why a log that is about to end at `log_end` loses committed records, if it does. Records before its start offset
+/// Why a log that is about to end at `log_end` loses committed records, if it may. Records before its start offset
 /// were deleted on purpose.
 fn committed_loss(before: Remembered, cut: Option<Cut>, log_end: Offset) -> Option<Reason> {
     let (lost_from, reason) = match cut {
+        Some(_) if before.high_watermark == UNKNOWN_HIGH_WATERMARK => {
+            return Some(Reason::Truncated);
+        }
         Some(Cut::All(_)) => (before.log_start, Reason::Truncated),
         Some(_) => (log_end.max(before.log_start), Reason::Truncated),
         // The checkpoint of the high watermark may be older than that of the recovery point, or missing.

@@ -374,7 +374,7 @@ impl Store {
         Store {
             owes_topic_id: log.size() == 0 && !planted(Mutation::AdoptedWithoutTopicId),
             unsynced: Stretches::new(&log, recovery_point, left_bytes),
-            replica: replica::ReplicaState::new(log.log_start()),
+            replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
             touched: log.lacks_derived_files(),
             owes_epochs: log.lacks_derived_files(),
             has_read_fault: false,

@@ -1,7 +1,8 @@
 //! What replication needs of a store besides appends: a log start that survives a crash, a leader epoch for an empty
 //! log, and tombstones that reach every replica.
 
-use super::{Lane, Store, Submissions};
+use super::load::UNKNOWN_HIGH_WATERMARK;
+use super::{Lane, Remembered, Store, Submissions};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
 use crate::types::{LeaderEpoch, Now, Offset};
@@ -13,13 +14,16 @@ pub(super) struct ReplicaState {
     checkpointed_start: Offset,
     /// The epoch of the leader for which the log is being truncated.
     truncated_in: Option<LeaderEpoch>,
+    /// The end of the records that were on disk when this process first opened the log.
+    recovered_end: Offset,
 }
 
 impl ReplicaState {
-    pub(super) fn new(checkpointed_start: Offset) -> ReplicaState {
+    pub(super) fn new(checkpointed_start: Offset, recovered_end: Offset) -> ReplicaState {
         ReplicaState {
             checkpointed_start,
             truncated_in: None,
+            recovered_end,
         }
     }
 }
@@ -47,6 +51,18 @@ impl Store {
         self.shut();
     }
 
+    /// [`Store::remembered`] for the load that truncates the log. The high watermark is unknown if the log was found with
+    /// records and neither a checkpoint nor a leader has raised it above the log start offset since.
+    pub(crate) fn remembered_for_truncation(&self) -> Remembered {
+        let mut remembered = self.remembered();
+        if remembered.high_watermark <= remembered.log_start
+            && remembered.high_watermark < self.replica.recovered_end
+        {
+            remembered.high_watermark = UNKNOWN_HIGH_WATERMARK;
+        }
+        remembered
+    }
+
     /// Reverts [`Store::shut`], unless the store is offline.
     pub(crate) fn resume_serving(&mut self) {
         self.is_shut = self.offline;
@@ -56,6 +72,7 @@ impl Store {
     /// epoch of the leader that it matches, so that a later leader can detect a divergence.
     pub(crate) fn inherit(&mut self, before: &Store, out: &mut Submissions) {
         self.succeed(before);
+        self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();
         self.replica.checkpointed_start = before.durable_log_start().min(start);
         if let Some(epoch) = before.replica.truncated_in

@@ -104,7 +104,7 @@ impl Partitions {
             directory: partition.store.directory().to_owned(),
             topic: id.topic,
             config: partition.store.log().config().clone(),
-            remembered: partition.store.remembered(),
+            remembered: partition.store.remembered_for_truncation(),
             is_replicated: true,
             cut: Some(cut),
             now,
