@@ -5,9 +5,12 @@ use crate::disk::SimDisk;
 use crate::weather::{DiskWeather, Weather};
 use millstream::io::Disk;
 use millstream::log::Cut;
+use millstream::metadata::versions::DIRECTORIES;
 use millstream::shard::{Answer, Ask, DeletePart, MovePart};
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
-use millstream::wire::{ErrorCode, MetadataRecord, PartitionRecord};
+use millstream::wire::{
+    ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
+};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -173,5 +176,40 @@ fn an_io_error_in_a_checkpoint_fails_only_its_log_directory() {
         assert_eq!(alone.shard.failure(), None);
         assert_eq!(deleted(&mut alone, other), Ok(Offset(1)));
         assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 2));
+    }
+}
+
+#[test]
+fn one_of_several_brokers_stops_if_it_cannot_report_a_failed_log_directory() {
+    for (feature_level, brokers, stops) in [
+        (DIRECTORIES - 1, 2, true),
+        (DIRECTORIES - 1, 1, false),
+        (DIRECTORIES, 2, false),
+    ] {
+        let (disk, mut alone) = two_directories();
+        let mut records = vec![MetadataRecord::FeatureLevel(FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level,
+        })];
+        records.extend((1..=brokers).map(|broker_id| {
+            MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+                broker_id,
+                fenced: false,
+                ..Default::default()
+            })
+        }));
+        alone.take_records(&records);
+        alone.settle();
+        disk.set_weather(DiskWeather {
+            write_error_at_us: Some(0),
+            ..Weather::calm().disk
+        });
+        produce(&mut alone, IN_SECOND);
+        assert_eq!(alone.shard.failed_directories(), [SECOND_ID]);
+        assert_eq!(
+            alone.shard.failure().is_some(),
+            stops,
+            "{brokers} brokers at metadata.version {feature_level}"
+        );
     }
 }

@@ -5,10 +5,13 @@
 //! answer KAFKA_STORAGE_ERROR, neither checkpoints nor the clean-shutdown marker are written into it,
 //! and the next start recovers what is really there. Without a log directory left, or without the
 //! metadata log, the broker stops and its process ends with an error, which its supervisor notices.
+//! So does one of several brokers whose metadata.version cannot report the failure: only when it is
+//! fenced do the other replicas take over its partitions.
 
 use super::mail::Mail;
 use super::{ControlPlane, Outbox, Partitions, ReplicaNews, Shard};
 use crate::io::File;
+use crate::metadata::versions;
 use crate::store::is_of_the_disk;
 use crate::types::{PartitionId, ShardId, Uuid};
 use std::io;
@@ -145,6 +148,9 @@ impl Shard {
         let has_metadata = self.partitions.config.is_controller()
             && self.partitions.placement.log_dirs[log_dir].0
                 == self.partitions.config.metadata_log_dir;
+        let image = &self.partitions.image;
+        let version = image.metadata_version();
+        let is_unreportable = version < versions::DIRECTORIES && image.brokers().count() > 1;
         if has_metadata {
             self.control.fail(format!(
                 "{path}, where the metadata log is, has failed: {why}"
@@ -152,6 +158,12 @@ impl Shard {
         } else if self.partitions.failed_dirs.len() == self.partitions.placement.log_dirs.len() {
             self.control.fail(format!(
                 "all log directories have failed, the last one is {path}: {why}"
+            ));
+        } else if is_unreportable {
+            self.control.fail(format!(
+                "{path} has failed, which cannot be reported to the controller at metadata.version \
+                 {version} (it needs {}): {why}",
+                versions::DIRECTORIES
             ));
         }
     }
