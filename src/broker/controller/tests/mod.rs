@@ -168,7 +168,7 @@ impl World {
             replication_factor: 1,
         };
         let mut id = [0; 16];
-        id[..8].copy_from_slice(&self.end.0.to_be_bytes());
+        id[..4].copy_from_slice(&(self.end.0 as u32).to_be_bytes());
         let decision = create_topics(
             &self.image,
             &[topic],
