@@ -41,13 +41,11 @@ pub(super) struct Election {
     pub(super) outcome: Outcome,
 }
 
-/// Elects among the candidates; `None` if there are none. `controller` is the node that is recovered.
-/// `has_survived` says that its own copy of the metadata is the newest, so its disk is not a backup as far as is known.
+/// Elects among the candidates; `None` if there are none. `controller` is the node that lost its disk.
 pub(super) fn elect(
     partition: &Partition,
     candidates: &[Candidate],
     controller: NodeId,
-    has_survived: bool,
 ) -> Option<Election> {
     let was_in_sync = |candidate: &Candidate| {
         let node = &candidate.node;
@@ -111,7 +109,7 @@ pub(super) fn elect(
     let own = candidates
         .iter()
         .find(|candidate| candidate.node == controller);
-    if (outcome == Outcome::Complete || outcome == Outcome::Waiting && has_survived)
+    if outcome == Outcome::Complete
         && !is_isr_confirmed
         && (partition.isr.contains(&controller) || partition.elr.contains(&controller))
         && let Some(own) = own.filter(|own| own.log > best.log)
@@ -120,7 +118,7 @@ pub(super) fn elect(
         let is_known_epoch = last_epoch(own) <= current;
         return Some(Election {
             eligible: vec![controller],
-            outcome: if is_known_epoch && outcome == Outcome::Complete {
+            outcome: if is_known_epoch {
                 Outcome::Complete
             } else {
                 Outcome::Uncertain
@@ -153,15 +151,6 @@ mod tests {
     }
 
     fn elected_among(running: &[i32], isr: &[i32], logs: [LogState; 3]) -> (Vec<i32>, Outcome) {
-        elected_after(false, running, isr, logs)
-    }
-
-    fn elected_after(
-        has_survived: bool,
-        running: &[i32],
-        isr: &[i32],
-        logs: [LogState; 3],
-    ) -> (Vec<i32>, Outcome) {
         let partition = Partition {
             replicas: (1..=3).map(NodeId).collect(),
             directories: Vec::new(),
@@ -181,7 +170,7 @@ mod tests {
             is_active: running.contains(&id) && log != Unknown,
         };
         let candidates: Vec<Candidate> = (1..).zip(logs).map(candidate).collect();
-        let election = elect(&partition, &candidates, NodeId(1), has_survived).unwrap();
+        let election = elect(&partition, &candidates, NodeId(1)).unwrap();
         (
             election.eligible.iter().map(|node| node.0).collect(),
             election.outcome,
@@ -204,23 +193,6 @@ mod tests {
         assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
         assert_eq!(elected(ends(6, 9)), (vec![1], Uncertain));
         assert_eq!(elected(ends(5, 6)), (vec![2], Complete));
-    }
-
-    #[test]
-    fn a_surviving_voter_leads_if_it_was_in_sync_with_the_lost_ones() {
-        let logs = [ends(5, 9), Unknown, Unknown];
-        assert_eq!(
-            elected_after(true, &[], &[2, 1, 3], logs),
-            (vec![1], Uncertain)
-        );
-        assert_eq!(
-            elected_after(true, &[], &[2, 3], logs),
-            (vec![2, 3], Waiting)
-        );
-        assert_eq!(
-            elected_after(false, &[], &[2, 1, 3], logs),
-            (vec![2, 3], Waiting)
-        );
     }
 
     #[test]

@@ -100,7 +100,7 @@ pub fn plan(
     survivors.skip_ahead(&mut state, options.now)?;
     survivors.fence_stopped(&mut state.image)?;
     register_directories(config, &target, &mut state)?;
-    let partitions = survivors.elect_leaders(&mut state.image, base == Some(config.node_id))?;
+    let partitions = survivors.elect_leaders(&mut state.image)?;
     Ok(Plan {
         cluster_id,
         base,
@@ -393,11 +393,7 @@ impl<'a> Survivors<'a> {
         Ok(())
     }
 
-    fn elect_leaders(
-        &self,
-        image: &mut Image,
-        has_survived: bool,
-    ) -> Result<Vec<RecoveredPartition>, RecoverError> {
+    fn elect_leaders(&self, image: &mut Image) -> Result<Vec<RecoveredPartition>, RecoverError> {
         let before = image.clone();
         let mut recovered = Vec::new();
         for (topic, index, partition) in before.partitions() {
@@ -406,8 +402,7 @@ impl<'a> Survivors<'a> {
                 index,
             };
             let candidates = self.candidates(&before, id, partition);
-            let Some(election) = elect(partition, &candidates, self.controller, has_survived)
-            else {
+            let Some(election) = elect(partition, &candidates, self.controller) else {
                 continue;
             };
             let mut record = self.leaderless_record(id, partition, &candidates);
