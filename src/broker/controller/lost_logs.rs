@@ -35,16 +35,27 @@ impl Draft {
         // Without the ELR feature, an offline partition's last leader stays in the ISR.
         let was_last_leader =
             partition.last_known_elr.contains(&node) || is_offline && partition.isr == [node];
-        let has_successors = was_last_leader && self.image.metadata_version() >= versions::ELR;
+        let has_elr_fields = self.image.metadata_version() >= versions::ELR;
+        let are_all_lost = partition
+            .replicas
+            .iter()
+            .all(|id| *id == node || partition.has_lost_log(*id));
+        let isr = if is_offline && are_all_lost && !has_elr_fields {
+            // Only the ISR can name a candidate, and there is no record left to lose.
+            Some(vec![node.0])
+        } else {
+            without(&partition.isr).filter(|_| is_offline)
+        };
         let unchanged = PartitionChangeRecord {
             partition_id: index.0,
             topic_id: topic,
             ..Default::default()
         };
         let record = PartitionChangeRecord {
-            isr: without(&partition.isr).filter(|_| is_offline),
+            isr,
             eligible_leader_replicas: without(&partition.elr),
-            last_known_elr: has_successors.then(|| successors(partition, node)),
+            last_known_elr: (was_last_leader && has_elr_fields)
+                .then(|| successors(partition, node)),
             ..unchanged.clone()
         };
         self.add((record != unchanged).then_some(Record::PartitionChange(record)));

@@ -17,7 +17,9 @@ use crate::batch::TimeSampling;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::limits;
 use crate::log::LogConfig;
-use crate::metadata::{self, Image, NO_LEADER, Resource, Topic, UNASSIGNED_DIRECTORY};
+use crate::metadata::{
+    self, Image, NO_LEADER, NO_LOG_DIRECTORY, Resource, Topic, UNASSIGNED_DIRECTORY,
+};
 use crate::metrics::Traffic;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::quarantine::{self, Reason};
@@ -625,10 +627,10 @@ impl Shard {
     }
 }
 
-/// Whether a replica was never placed in a log directory, and cannot be elected before it has fetched the log.
+/// Whether a replica was never placed in a log directory or has lost its log, and cannot be elected before it has fetched the log.
 fn is_new_follower(partition: &metadata::Partition, node: NodeId, directory: Uuid) -> bool {
     let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
-    directory == UNASSIGNED_DIRECTORY
+    [UNASSIGNED_DIRECTORY, NO_LOG_DIRECTORY].contains(&directory)
         && partition.replicas.len() > 1
         && !candidates.iter().any(|nodes| nodes.contains(&node))
 }

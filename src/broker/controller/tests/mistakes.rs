@@ -5,8 +5,9 @@ use crate::controller::{Cluster, ElectionKind, Reassignment};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
 use crate::metadata::{
     ConfigChange, ConfigEdit, ConfigRules, ConfigStep, Decision, ELR_VERSION, FeatureUpdate,
-    LOST_DIRECTORY, MorePartitions, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME, Refusal, Resource, State,
-    UpgradeType, alter_configs, grow_topics, registration_change, update_features,
+    LOST_DIRECTORY, METADATA_VERSION, MorePartitions, NO_LOG_DIRECTORY, OFFSETS_TOPIC_NAME,
+    Refusal, Resource, State, UpgradeType, alter_configs, grow_topics, registration_change,
+    update_features, versions,
 };
 use crate::types::{NodeId, Offset, PartitionIndex, Uuid};
 use crate::wire::{
@@ -344,6 +345,23 @@ fn the_offsets_topic_keeps_its_partition_count() {
     assert!(decision.records.is_empty());
     let refusal = decision.outcome[0].1.as_ref().unwrap_err();
     assert!(refusal.message.contains("committed offsets"), "{refusal:?}");
+}
+
+#[test]
+fn without_elr_fields_an_empty_replica_leads_only_when_all_logs_are_lost() {
+    let mut world = World::of(2);
+    set_elr_version(&mut world, 0);
+    let older = MetadataRecord::FeatureLevel(FeatureLevelRecord {
+        name: METADATA_VERSION.into(),
+        feature_level: versions::ELR - 1,
+    });
+    world.image.replay(&older).unwrap();
+    world.lose(&[2]);
+    world.lose(&[1]);
+    restart_without_log(&mut world, 1);
+    assert_eq!(world.standing(), (-1, vec![], vec![]));
+    restart_without_log(&mut world, 2);
+    assert_eq!(world.standing(), (2, vec![2], vec![]));
 }
 
 #[test]
