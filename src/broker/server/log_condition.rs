@@ -1,7 +1,7 @@
 //! Compares a partition's segments with its checkpointed recovery point, before the broker registers.
 
 use crate::io::{Disk, OpenMode};
-use crate::log::{self, FileKind, OFFSET_ENTRY_BYTES, OffsetIndex, Source, Walk};
+use crate::log::{self, FileKind, OFFSET_ENTRY_BYTES, OffsetIndex, Source, Stage, Walk};
 use crate::store::Remembered;
 use crate::store::files::FileSource;
 use crate::types::Offset;
@@ -28,7 +28,9 @@ pub(super) fn inspect(
         return Ok(LogCondition::Intact);
     }
     for file in disk.list(directory)?.iter().rev() {
-        let Some((base, FileKind::Log, _)) = log::parse_file_name(&file.name) else {
+        let Some((base, FileKind::Log, Stage::Live | Stage::Swap)) =
+            log::parse_file_name(&file.name)
+        else {
             continue;
         };
         if base >= recovery_point {
