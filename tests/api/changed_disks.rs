@@ -1,17 +1,30 @@
 //! An operator changes a stopped broker's log directories.
 
-use crate::broker::{Broker, Directory, free_port};
+use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::members::until;
 use crate::records::{batch, builder, now_ms, values};
 use crate::three::{Three, partition, topic_on};
+use crate::update_features::disable;
 use millstream::types::Timestamp;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Waits until the topic's first partition has so many in-sync replicas.
+pub fn wait_for_isr(three: &Three, topic: &Topic, size: usize) {
+    let mut client = three.client(1);
+    until(
+        || partition(&mut client, topic).map(|state| state.isr_nodes.len()),
+        |in_sync| *in_sync == Some(size),
+    );
+}
+
 /// Broker 3 stops after the record "both", its leader 2 after "leader". `change` gets the leader's partition directory.
 /// Returns the records that are left once both are in sync again.
 fn records_after(change: impl FnOnce(&Path)) -> Vec<String> {
-    let mut three = Three::start(&[]);
+    records_in(Three::start(&[]), change)
+}
+
+fn records_in(mut three: Three, change: impl FnOnce(&Path)) -> Vec<String> {
     let topic = three.topic_on("t", &[2, 3]);
     three.client(2).append(&topic, 0, batch(&["both"]));
     until(|| three.log(3, &topic).len(), |bytes| *bytes > 0);
@@ -22,11 +35,7 @@ fn records_after(change: impl FnOnce(&Path)) -> Vec<String> {
     change(&directory);
     three.start_broker(2);
     three.start_broker(3);
-    let mut client = three.client(1);
-    until(
-        || partition(&mut client, &topic).map(|state| state.isr_nodes.len()),
-        |in_sync| *in_sync == Some(2),
-    );
+    wait_for_isr(&three, &topic, 2);
     assert_eq!(three.log(2, &topic), three.log(3, &topic));
     values(&three.log(3, &topic))
 }
@@ -57,6 +66,16 @@ fn the_last_leader_does_not_truncate_others_after_its_disk_was_replaced() {
         records_after(|log| fs::remove_dir_all(log.parent().unwrap()).unwrap()),
         ["both"]
     );
+}
+
+#[test]
+fn without_elr_the_last_leader_does_not_truncate_others_after_its_disk_was_replaced() {
+    let three = Three::start(&[]);
+    disable(&mut three.client(1), "eligible.leader.replicas.version");
+    let records = records_in(three, |log| {
+        fs::remove_dir_all(log.parent().unwrap()).unwrap()
+    });
+    assert_eq!(records, ["both"]);
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! What a node checks in its log directories before it joins a cluster.
 
 use crate::broker::{Broker, Directory, free_port};
+use crate::changed_disks::wait_for_isr;
 use crate::command_line::run_at;
 use crate::lifecycle::failure;
 use crate::members::until;
 use crate::records::{batch, values};
 use crate::registration::Quorum;
-use crate::three::{Three, partition};
+use crate::three::Three;
 use std::fs;
 use std::path::Path;
 
@@ -106,11 +107,7 @@ fn a_leader_with_an_older_copy_of_its_log_does_not_truncate_others() {
     fs::write(directory.join("00000000000000000000.log"), backup).unwrap();
     three.start_broker(2);
     three.start_broker(3);
-    let mut client = three.client(1);
-    until(
-        || partition(&mut client, &topic).map(|state| state.isr_nodes.len()),
-        |in_sync| *in_sync == Some(2),
-    );
+    wait_for_isr(&three, &topic, 2);
     assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
     assert!(three.broker(2).said().contains(WARNING));
     assert!(!three.broker(3).said().contains(WARNING));

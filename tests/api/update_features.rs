@@ -41,6 +41,14 @@ fn ask(
     (response.error_code, message)
 }
 
+/// Sets a feature's level to 0.
+pub fn disable(client: &mut Client, feature: &str) {
+    assert_eq!(
+        ask(client, NEWEST, &update(feature, 0, SAFE_DOWN)),
+        (ErrorCode::NONE, None)
+    );
+}
+
 /// The finalized level, and the epoch of all of them.
 fn finalized(client: &mut Client, feature: &str) -> (i16, i64) {
     let request = ApiVersionsRequest {

@@ -85,7 +85,7 @@ fn successors(partition: &Partition, node: NodeId) -> Vec<i32> {
     .into_iter()
     .map(|nodes| others(nodes, node))
     .find(|nodes| !nodes.is_empty())
-    .expect("the partition has several replicas")
+    .unwrap_or_default()
 }
 
 fn others(nodes: &[NodeId], node: NodeId) -> Vec<i32> {
