@@ -37,7 +37,7 @@
 //!
 //! A controller with the wrong metadata is not reached by those who cannot tell it from the real one: clients and, if
 //! it was restored, brokers that know nothing newer than its backup. The controller's real disks are not lost for good
-//! while they alone know that a topic was created or deleted.
+//! while they alone know that a topic was created or deleted, or which leader epochs an earlier recovery has issued.
 
 mod audit;
 mod brokers;

@@ -28,6 +28,8 @@ pub(super) struct Disks {
     swapped: Option<Swap>,
     /// Where the metadata log of an impostor with a restored disk ended.
     restored_end: Option<i64>,
+    /// Where the metadata log ended after the last `cluster recover`.
+    recovered_end: i64,
 }
 
 impl Fleet<'_> {
@@ -110,14 +112,16 @@ impl Fleet<'_> {
         restored_end.is_some_and(|end| self.metadata_end(machine) <= end)
     }
 
-    /// Whether a broker's copy of the metadata goes beyond that offset, and has the current topics.
+    /// Whether a broker's copy of the metadata goes beyond that offset, and has the last recovery and the current topics.
     fn is_recoverable(&self, offset: i64) -> bool {
         let topics = |image: &Image| image.topics().map(|topic| topic.id).collect::<Vec<_>>();
         let copies = self
             .sources()
             .map(|machine| MetadataLog::load(&self.world.machines[machine].disk));
         copies.max_by_key(MetadataLog::end).is_some_and(|copy| {
-            copy.end() > offset && topics(copy.image()) == topics(&self.audit.ledger.borrow().image)
+            copy.end() > offset
+                && copy.end() >= self.machines[CONTROLLER].disks.recovered_end
+                && topics(copy.image()) == topics(&self.audit.ledger.borrow().image)
         })
     }
 
@@ -166,6 +170,7 @@ impl Fleet<'_> {
         recover::plan(&config, &*controller.disk, &sources, options)
             .and_then(|plan| plan.execute(&*controller.disk))
             .unwrap_or_else(|error| panic!("cluster recover: {error}"));
+        self.machines[CONTROLLER].disks.recovered_end = self.metadata_end(CONTROLLER);
         self.count("metadata recoveries");
         self.audit.damage(CONTROLLER);
         self.audit.recovered(&mut self.world);
