@@ -29,6 +29,7 @@ import org.apache.kafka.common.utils.internals.Exit;
  * side0, side1 and so on, by which brokers of one cluster get topics of their own; a line that
  * begins with # says something to people. The tool gets the broker's address without being told. `file NAME TEXT`
  * writes a file into the broker's directory; `pause MILLISECONDS` lets a cluster come to rest; `admin` and `produce` are those of Gui, whose members stay from `admin join` to `admin leave`.
+ * A line that ends with ` ==> TEXT` is repeated until it prints TEXT: Kafka applies a change after it has responded.
  * The id and the secret of the delegation token that was printed last replace @TOKEN@ and @HMAC@.
  */
 public final class Tools {
@@ -132,8 +133,11 @@ public final class Tools {
         Path directory = Files.createDirectories(Path.of(args[1]));
         int number = 0;
         Map<Integer, MatchResult> tokens = new HashMap<>();
-        for (String line : Files.readAllLines(Path.of(args[0]))) {
-            if (line.isBlank() || line.startsWith("#")) continue;
+        for (String written : Files.readAllLines(Path.of(args[0]))) {
+            if (written.isBlank() || written.startsWith("#")) continue;
+            String[] parts = written.split(" ==> ", 2);
+            String line = parts[0];
+            String awaited = parts.length > 1 ? parts[1] : "";
             number += 1;
             Files.writeString(directory.resolve(String.format("%03d.command", number)), line + "\n");
             StringBuilder times = new StringBuilder();
@@ -143,11 +147,14 @@ public final class Tools {
                 String told = line.replace("@BROKER@", broker[1]).replace("@DIR@", broker[2]).replace("@SIDE@", "side" + (side - 2));
                 MatchResult token = tokens.get(side);
                 if (token != null) told = told.replace("@TOKEN@", token.group(1)).replace("@HMAC@", token.group(2));
-                run(split(told), broker[1], broker[2]);
-                out.end();
-                err.end();
+                String printed;
+                do {
+                    run(split(told), broker[1], broker[2]);
+                    out.end();
+                    err.end();
+                    printed = Captured.taken();
+                } while (!printed.contains(awaited) && System.nanoTime() - began < TimeUnit.SECONDS.toNanos(SECONDS_MAX));
                 times.append(String.format("%6d ", TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began)));
-                String printed = Captured.taken();
                 tokens.put(side, TOKEN.matcher(printed).results().findFirst().orElse(token));
                 Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), printed + "status " + status + "\n");
             }
