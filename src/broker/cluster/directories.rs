@@ -142,3 +142,33 @@ impl Directories {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{PartitionIndex, Timestamp};
+
+    #[test]
+    fn what_was_not_answered_is_told_again_unless_it_has_changed() {
+        let id = PartitionId {
+            topic: Uuid([1; 16]),
+            index: PartitionIndex(0),
+        };
+        let now = Now {
+            monotonic_us: 7,
+            wall: Timestamp(0),
+        };
+        let mut directories = Directories::default();
+        let told: Places = [(id, Uuid([8; 16]))].into_iter().collect();
+        directories.lost(told.clone(), now);
+        assert_eq!(directories.waiting, told);
+        assert_eq!(
+            directories.poll_timeout(),
+            Some(now.monotonic_us + AGAIN_US)
+        );
+        let newer: Places = [(id, Uuid([9; 16]))].into_iter().collect();
+        directories.note(id, Uuid([9; 16]));
+        directories.lost(told, now);
+        assert_eq!(directories.waiting, newer);
+    }
+}
