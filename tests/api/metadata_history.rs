@@ -138,7 +138,7 @@ impl Nodes {
 }
 
 /// A topic on broker 2 with one record, created through that broker.
-fn written_topic(broker: &Broker, name: &str) -> Topic {
+pub fn written_topic(broker: &Broker, name: &str) -> Topic {
     let mut client = broker.client();
     let topic = topic_on(&mut client, name, &[2]);
     until(

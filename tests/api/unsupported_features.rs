@@ -3,9 +3,9 @@
 use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
 use crate::members::until;
-use crate::records::{batch, values};
+use crate::metadata_history::written_topic;
+use crate::records::values;
 use crate::registration::Quorum;
-use crate::three::topic_on;
 use millstream::metadata::{self, Acl, Resource, State};
 use millstream::security::Operation;
 use millstream::wire::{ConfigRecord, ErrorCode, MetadataRecord};
@@ -75,7 +75,7 @@ impl Cluster {
                 || client.fetch(topic, 0, 0),
                 |fetched| !fetched.records.is_empty(),
             );
-            assert_eq!(values(fetched.records), ["kept"]);
+            assert_eq!(values(fetched.records), ["first"]);
             until(|| broker.said(), |log| log.contains(cause));
         });
     }
@@ -96,17 +96,6 @@ impl Cluster {
         bytes.extend(state.batch_of(&[record], state.position.epoch, state.timestamp));
         fs::write(segment, bytes).expect("writable");
     }
-}
-
-/// A topic on broker 2 with one record.
-fn written_topic(broker: &Broker, name: &str) -> Topic {
-    let mut client = broker.client();
-    let topic = topic_on(&mut client, name, &[2]);
-    until(
-        || client.produce(&topic, 0, batch(&["kept"])).error_code,
-        |error| *error == ErrorCode::NONE,
-    );
-    topic
 }
 
 #[test]

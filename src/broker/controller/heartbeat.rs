@@ -179,10 +179,9 @@ impl Draft {
     pub(super) fn leave_directories(&mut self, rules: &Rules, id: NodeId, failed: &[Uuid]) {
         let cluster = self.cluster(rules);
         let partitions = self.image.partitions().filter(|(.., partition)| {
-            let at = partition.replicas.iter().position(|it| *it == id);
-            let directory = at.and_then(|at| partition.directories.get(at));
+            let directory = partition.directory_of(id);
             let is_in_use = partition.leader == id || partition.isr.contains(&id);
-            is_in_use && directory.is_some_and(|it| failed.contains(it))
+            is_in_use && directory.is_some_and(|it| failed.contains(&it))
         });
         let records = partitions.filter_map(|(topic, index, partition)| {
             let mut change = PartitionChange::new(&self.image, topic, index, partition)

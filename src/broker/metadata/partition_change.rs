@@ -310,8 +310,8 @@ impl<'a> PartitionChange<'a> {
     fn directories(&self) -> Option<Vec<Uuid>> {
         let before = self.before;
         let directory = |id: &NodeId| {
-            let at = before.replicas.iter().position(|old| old == id);
-            at.and_then(|at| before.directories.get(at).copied())
+            before
+                .directory_of(*id)
                 .unwrap_or_else(|| directory_of(self.image, *id))
         };
         let has_any = self.image.metadata_version() >= DIRECTORIES;

@@ -338,9 +338,7 @@ impl Leadership {
                 }
                 follower.in_sync = in_sync;
                 follower.joining = false;
-                let at = partition.replicas.iter().position(|it| it == id);
-                let directory = at.and_then(|at| partition.directories.get(at));
-                follower.directory = directory.copied().unwrap_or_default();
+                follower.directory = partition.directory_of(*id).unwrap_or_default();
                 follower
             })
             .collect();

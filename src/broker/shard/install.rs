@@ -327,10 +327,9 @@ impl Shard {
             }
             // With several log directories the metadata leaves it to us where a new partition goes. The start finds
             // it by looking.
-            let mut replicas = assigned.replicas.iter();
-            let place = replicas.position(|id| *id == self.partitions.config.node_id);
-            let assigned_to = place.and_then(|at| assigned.directories.get(at));
-            let assigned_to = assigned_to.copied().unwrap_or_default();
+            let assigned_to = assigned
+                .directory_of(self.partitions.config.node_id)
+                .unwrap_or_default();
             let there = self
                 .found
                 .find(topic, id.index, self.partitions.config.node_id)
