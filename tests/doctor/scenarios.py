@@ -50,7 +50,11 @@ def doctor(address: str, *arguments: str) -> dict[str, Any]:
 
 
 def create(cluster: Cluster, name: str, partitions: int = 1, *settings: str) -> None:
+    """Waits for all replicas: a librdkafka consumer that asks a broker too early misses the topic for minutes."""
     cluster.millstream("topics", "create", name, "-p", str(partitions), *(f"--config={it}" for it in settings))
+    # A broker's lag is unknown until it has created its replicas.
+    wait(f"all replicas of {name} exist",
+         lambda: all(it["lag"] is not None for it in json.loads(cluster.millstream("cluster", "--json"))["brokers"]))
 
 
 def is_stable(cluster: Cluster, group: str, members: int) -> bool:
@@ -102,6 +106,9 @@ def slow_requests(cluster: Cluster, running: Applications) -> None:
 
 
 def make_mistakes(cluster: Cluster, running: Applications, misadvertised: str) -> None:
+    # A broker that has the topics below has this earlier change, too.
+    cluster.millstream("configs", "alter", "group", "crashing-consumer", "--set", "consumer.session.timeout.ms=3000",
+                       "--set", "consumer.heartbeat.interval.ms=300")
     for name in "blocked", "backlog", "chatty", "archive", "lost", "huge":
         create(cluster, name)
     running.start(running.transact, "forgotten", "blocked", 600)
@@ -113,8 +120,6 @@ def make_mistakes(cluster: Cluster, running: Applications, misadvertised: str) -
     create(cluster, "lax", 1, "min.insync.replicas=1")
     create(cluster, "strict", 1, "min.insync.replicas=3")
     cluster.millstream("topics", "create", "unreplicated", "--replication-factor", "1")
-    cluster.millstream("configs", "alter", "group", "crashing-consumer", "--set", "consumer.session.timeout.ms=3000",
-                       "--set", "consumer.heartbeat.interval.ms=300")
     for protocol, settings, impatient in ("classic", {}, SHORT_SESSION), ("consumer", KIP_848, KIP_848):
         for _ in range(3):
             running.start(running.consume, f"crowded-{protocol}", "pair", settings)
