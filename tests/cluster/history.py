@@ -138,6 +138,8 @@ class Writer(Told):
         self.longest_pause = 0.0
         self.statistics: dict[str, Any] = {}
         self.running = threading.Event()
+        # Held from the check of `running` until `sent` counts the new records.
+        self.sending = threading.Lock()
         self.is_over = False
         self.producer = Producer({
             "bootstrap.servers": bootstrap,
@@ -178,21 +180,24 @@ class Writer(Told):
             if not self.running.is_set():
                 self.producer.poll(0.05)
                 continue
-            for partition in range(len(self.sent)):
-                number = self.sent[partition]
-                try:
-                    self.producer.produce(
-                        self.topic,
-                        f"{self.name} {partition} {number}",
-                        partition=partition,
-                        on_delivery=lambda error, message, p=partition, n=number: self.tell(p, n, error, message),
-                    )
-                except BufferError:
-                    break
-                except KafkaException as error:
-                    self.errors.append(f"{self.name}: {error}")
-                    return
-                self.sent[partition] += 1
+            with self.sending:
+                if not self.running.is_set():
+                    continue
+                for partition in range(len(self.sent)):
+                    number = self.sent[partition]
+                    try:
+                        self.producer.produce(
+                            self.topic,
+                            f"{self.name} {partition} {number}",
+                            partition=partition,
+                            on_delivery=lambda error, message, p=partition, n=number: self.tell(p, n, error, message),
+                        )
+                    except BufferError:
+                        break
+                    except KafkaException as error:
+                        self.errors.append(f"{self.name}: {error}")
+                        return
+                    self.sent[partition] += 1
             self.producer.poll(len(self.sent) / self.per_second)
             time.sleep(len(self.sent) / self.per_second)
 
@@ -212,7 +217,8 @@ class Writer(Told):
 
     def pause(self, seconds: float) -> None:
         """Ends writing; returns when every record is answered."""
-        self.running.clear()
+        with self.sending:
+            self.running.clear()
         until = time.monotonic() + seconds
         while sum(self.sent) > sum(map(len, self.told)) and not self.errors:
             if time.monotonic() > until:
