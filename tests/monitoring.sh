@@ -25,12 +25,15 @@ prometheus --config.file="$WORK/prometheus.yml" --storage.tsdb.path="$WORK/serie
     >"$WORK/prometheus.log" 2>&1 &
 
 "$MILLSTREAM" consume watched -g readers >"$WORK/consumed" &
-for _ in {1..20}; do
+produce() {
     seq 1000 | "$MILLSTREAM" produce watched >/dev/null 2>&1 || fail "produce"
     sleep 0.5
-done
+}
+for _ in {1..20}; do produce; done
 
-python3 - "http://127.0.0.1:$web" docs/monitoring/dashboard.json <<'PY' || { tail -n 5 "$WORK/prometheus.log" >&2; fail "the dashboard"; }
+# Status 1: a panel is empty or Prometheus does not answer, which may pass. Status 2: an alert fires.
+check_dashboard() {
+    python3 - "http://127.0.0.1:$web" docs/monitoring/dashboard.json <<'PY'
 import json, sys, urllib.parse, urllib.request
 
 server, dashboard = sys.argv[1], json.load(open(sys.argv[2]))
@@ -51,6 +54,19 @@ for panel in dashboard["panels"]:
 firing = [alert["metric"]["alertname"] for alert in ask('ALERTS{alertstate="firing"}')]
 if firing:
     print("FAILED alerts fire where all is well:", *firing)
-sys.exit(bool(failed or firing))
+sys.exit(2 if firing else bool(failed))
 PY
+}
+
+# A rate needs two scrapes under load, and the first comes 5 s or more after Prometheus has started.
+deadline=$((SECONDS + 90))
+until check_dashboard >"$WORK/panels" 2>&1; do
+    if (($? != 1 || SECONDS > deadline)); then
+        cat "$WORK/panels"
+        tail -n 5 "$WORK/prometheus.log" >&2
+        fail "the dashboard"
+    fi
+    produce
+done
+cat "$WORK/panels"
 broker_stop
