@@ -1,6 +1,6 @@
 //! A broker keeps a copy of the metadata log, and obeys only controllers that continue it.
 
-use crate::broker::{Broker, Directory, Topic, command, free_port};
+use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::members::until;
 use crate::records::batch;
@@ -15,6 +15,7 @@ use std::process::Command;
 const ADVICE: &str = "millstream cluster recover";
 
 fn start_controller(directory: &Directory, port: u16) -> Broker {
+    wait_until_closed(port);
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
     Broker::start(
         directory,

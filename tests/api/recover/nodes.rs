@@ -1,6 +1,6 @@
 //! Three nodes on fixed ports whose directories a test can erase, copy and recover. Node 1 is the controller.
 
-use crate::broker::{BINARY, Broker, Directory, Topic, free_port};
+use crate::broker::{BINARY, Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::command_line::Ran;
 use crate::members::until;
@@ -55,6 +55,10 @@ impl Nodes {
     }
 
     pub fn start_node(&mut self, id: usize) {
+        wait_until_closed(self.ports[id - 1]);
+        if id == 1 {
+            wait_until_closed(self.controller_port);
+        }
         let settings = self.settings(id);
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         self.brokers[id - 1] = Some(Broker::start(&self.directories[id - 1], &settings));
