@@ -161,8 +161,11 @@ fn replicas_move_to_other_brokers_with_all_their_records() {
     assert_eq!(read.lines().count(), 500);
     // The throttle is taken back.
     for what in ["topic moved", "broker 1", "broker 2", "broker 3"] {
-        let configs = three.run(&format!("configs describe {what}"), "").ok();
-        assert!(!configs.contains("throttled"), "{what}: {configs}");
+        // A broker describes its own configs, and may apply their removal after the controller.
+        until(
+            || three.run(&format!("configs describe {what}"), "").ok(),
+            |configs| !configs.contains("throttled"),
+        );
     }
     three.run("cluster move --follow", "").ok();
     let configs = three.run("configs describe topic other", "").ok();

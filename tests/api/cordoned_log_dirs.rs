@@ -76,6 +76,11 @@ fn the_controller_hears_which_directories_of_others_are_cordoned() {
             b"",
         )
         .ok();
+        // Broker 2 has created its partitions once every leader answers.
+        until(
+            || run_at(&controller, &["topics", "offsets", topic], b""),
+            |ran| ran.code == 0,
+        );
         (partitions(&one, topic), partitions(&other, topic))
     };
     let serves = || run_at(&controller, &["cluster"], b"").ok();
