@@ -37,8 +37,10 @@ done
 # acks 0 and 1, and the idempotent producer
 for setting in acks=0 acks=1 enable.idempotence=true; do
     name=$topic-${setting//=/-}
+    # After a record with acks=all every broker knows the topic. A leader that does not would drop those with acks=0.
+    kcat_ -P -t "$name" <<<first || fail "create $name"
     kcat_ -P -t "$name" -X "$setting" -l "$WORK/lines" || fail "produce with $setting"
-    kcat_ -C -t "$name" -o beginning -c 2000 | cmp - "$WORK/lines" || fail "$setting: the lines differ"
+    kcat_ -C -t "$name" -o 1 -c 2000 | cmp - "$WORK/lines" || fail "$setting: the lines differ"
 done
 
 # headers, keys, nulls
@@ -61,8 +63,11 @@ same "from a time on" late "$(kcat_ -C -t "$topic-times" -o "s@$middle" -e)"
 # a consumer at the end gets what comes
 timeout 20 kcat -b "$BROKER" -q -u -C -t "$topic-times" -p 0 -o end -c 1 >"$WORK/tail" &
 waiting=$!
-sleep 1
-kcat_ -P -t "$topic-times" <<<later
+# It misses what is produced before it has looked the end up.
+while kill -0 $waiting 2>/dev/null; do
+    sleep 0.2
+    kcat_ -P -t "$topic-times" <<<later
+done
 wait $waiting || fail "the consumer at the end got nothing"
 same "the tail" later "$(cat "$WORK/tail")"
 

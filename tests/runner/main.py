@@ -27,9 +27,10 @@ RUN_VARIABLE = "MILLSTREAM_TEST_RUN"
 STEP_TIMEOUT_SECONDS = 20 * 60
 LOG_RETENTION_SECONDS = 7 * 24 * 3600
 SLOWEST_SHOWN = 12
-# How Rust, Python, Go and the shell suites name a failed test, and how many such lines a step gets in the summary.
-FAILURE_LINE = re.compile(r"panicked at|^FAILED|^(FAIL|ERROR):|^\s*--- FAIL|^error")
-FAILURE_LINES_SHOWN = 5
+# How Rust, Python, Go and the shell suites name a failed test or its exception, also in the indented output of a nested
+# suite, and how many such lines a step gets in the summary.
+FAILURE_LINE = re.compile(r"panicked at|^error|^\s*(FAILED|--- FAIL|(FAIL|ERROR|[\w.]+(Error|Exception)):)")
+FAILURE_LINES_SHOWN = 8
 
 
 def argument_parser() -> argparse.ArgumentParser:

@@ -2,7 +2,8 @@
 
 It reads one JSON command a line from its standard input and answers with one JSON line; bytes go in base64.
 
-    {"create": TOPIC, "partitions": N, "config": {NAME: VALUE}}   null, once each partition has a leader that answers
+    {"create": TOPIC, "partitions": N, "config": {NAME: VALUE}}   null, once each broker knows it and each leader answers
+    {"await": TOPIC, "partitions": N}                             null, once each broker knows that many partitions
     {"delete": TOPIC}                                             null, once it is gone
     {"read": TOPIC, "partition": N, "offset": N, "count": N}      [{"offset", "timestamp", "key", "value", "headers"}]
 
@@ -18,6 +19,8 @@ import time
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
+from propagation import wait_for_partitions
+
 BROKER = os.environ["BROKER"]
 REPLICAS = int(os.environ.get("BROKERS", 1))
 ADMIN = AdminClient({"bootstrap.servers": BROKER})
@@ -25,6 +28,7 @@ ADMIN = AdminClient({"bootstrap.servers": BROKER})
 
 def create(name, partitions, config):
     ADMIN.create_topics([NewTopic(name, partitions, REPLICAS, config=config)])[name].result(30)
+    wait_for_partitions(BROKER, name, partitions)
     # Apache Kafka names a leader in its metadata a little before that broker knows of it.
     places = {TopicPartition(name, p): OffsetSpec.latest() for p in range(partitions)}
     for tries in range(200, 0, -1):
@@ -81,6 +85,8 @@ def main():
         command = json.loads(line)
         if "create" in command:
             answer = create(command["create"], command["partitions"], command["config"])
+        elif "await" in command:
+            answer = wait_for_partitions(BROKER, command["await"], command["partitions"])
         elif "delete" in command:
             answer = delete(command["delete"])
         else:

@@ -68,6 +68,11 @@ def new_topic(partitions=1, **config):
     return name
 
 
+def wait_for_partitions(topic, count):
+    """Waits until every broker knows them, because the next request may go to any."""
+    Beside.ask(**{"await": topic, "partitions": count})
+
+
 def wait_for(condition):
     for _ in range(200):
         if condition():

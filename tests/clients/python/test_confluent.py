@@ -12,6 +12,7 @@ import confluent_kafka
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from harness import BROKER, BROKERS, CODECS, LARGEST, Placed, Record, Records, new_topic, now, topic_name, wait_for
+from harness import wait_for_partitions
 
 VERSION = tuple(int(part) for part in confluent_kafka.__version__.split(".")[:2])
 OLD = VERSION < (1, 0)
@@ -139,6 +140,7 @@ class Admin(unittest.TestCase):
     def test_topics_are_created_extended_and_deleted(self):
         topic, config = topic_name(), {"retention.ms": "7654321", "segment.bytes": "1048576"}
         self.admin.create_topics([NewTopic(topic, 3, BROKERS, config=config)])[topic].result(30)
+        wait_for_partitions(topic, 3)
         wait_for(lambda: len(self.partitions(topic)) == 3)
         found = self.configs("topic", topic)
         self.assertEqual((found["retention.ms"].value, found["segment.bytes"].value), ("7654321", "1048576"))
@@ -159,8 +161,8 @@ class Admin(unittest.TestCase):
         # AlterConfigs takes back what it does not name.
         wanted = ConfigResource("topic", topic, set_config={"retention.ms": "1234567"})
         self.admin.alter_configs([wanted])[wanted].result(10)
-        wait_for(lambda: self.configs("topic", topic)["retention.ms"].value == "1234567")
-        self.assertEqual(self.configs("topic", topic)["segment.bytes"].value, str(1 << 30))
+        expected = {"retention.ms": "1234567", "segment.bytes": str(1 << 30)}
+        wait_for(lambda: expected.items() <= {name: it.value for name, it in self.configs("topic", topic).items()}.items())
 
     def test_the_broker_is_described(self):
         brokers = self.admin.list_topics(timeout=10).brokers

@@ -12,6 +12,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import MessageSizeTooLargeError, UnknownError
 
 from harness import BROKER, BROKERS, CODECS, LARGEST, SIZES, Placed, Record, Records, batches, new_topic, now, topic_name, value, wait_for
+from harness import wait_for_partitions
 
 VERSION = tuple(int(part) for part in kafka.__version__.split(".")[:2])
 OLD, NEW = VERSION < (2, 0), VERSION >= (3, 0)
@@ -129,7 +130,7 @@ class Admin(unittest.TestCase):
     def created(self, partitions=1, **config):
         name = topic_name()
         self.admin.create_topics([NewTopic(name, partitions, BROKERS, topic_configs={k.replace("_", "."): v for k, v in config.items()})])
-        wait_for(lambda: len(self.described(name)["partitions"]) == partitions)
+        wait_for_partitions(name, partitions)
         return name
 
     def described(self, name):
@@ -168,8 +169,8 @@ class Admin(unittest.TestCase):
         self.assertEqual((found["retention.ms"], found["segment.bytes"], found["cleanup.policy"]), ("7654321", "1048576", "delete"))
         # Version 2.0 sends AlterConfigs, which takes back what it does not name; version 3 IncrementalAlterConfigs.
         self.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, configs={"retention.ms": "1234567"})])
-        wait_for(lambda: self.configs(topic)["retention.ms"] == "1234567")
-        self.assertEqual(self.configs(topic)["segment.bytes"], "1048576" if NEW else "1073741824")
+        expected = {"retention.ms": "1234567", "segment.bytes": "1048576" if NEW else "1073741824"}
+        wait_for(lambda: expected.items() <= self.configs(topic).items())
 
     def test_the_cluster_is_described(self):
         cluster = self.admin.describe_cluster()
