@@ -4,8 +4,9 @@
 
 use crate::disk::{Crash, SimDisk};
 use crate::random::Random;
+use bytes::BytesMut;
 use millstream::batch::{self, Builder};
-use millstream::io::{Disk, Pieces, Token};
+use millstream::io::{Disk, Operation, Pieces, Token};
 use millstream::log::{self, Cut, FileKind, Isolation, LogConfig, Stage};
 use millstream::store::{
     Event, FetchFault, Found, LogToLoad, OpenedLog, Remembered, Store, Submissions, Want,
@@ -227,6 +228,63 @@ fn replicas_read_what_is_not_committed_from_the_file() {
         panic!("it is committed")
     };
     assert_eq!(slice.range.length, size);
+}
+
+/// Where a consumer's fetch from `offset` starts in the first segment, if it gets anything.
+fn fetch_position(follower: &mut Follower, offset: i64) -> Option<u64> {
+    let want = Want {
+        offset: Offset(offset),
+        bytes_max: 1 << 20,
+        isolation: Isolation::ReadUncommitted,
+    };
+    let segment = Path::new(DIRECTORY).join(log::file_name(Offset(0), FileKind::Log));
+    loop {
+        let mut found = follower.store.find(&want, &mut follower.waiting);
+        if let Found::ReadHeaders(scan) = found {
+            let bytes = follower.disk.content(&segment).unwrap();
+            let mut reads = Submissions::new();
+            let started = follower
+                .store
+                .read_headers(&scan, BytesMut::new(), &mut reads);
+            assert!(started.is_ok());
+            let Some((_, Operation::Read { position, .. })) = reads.pop() else {
+                panic!("no read was submitted");
+            };
+            let headers = &bytes[position as usize..];
+            found = follower
+                .store
+                .scanned(&scan, headers, &want, &mut follower.waiting);
+        }
+        match found {
+            Found::Slice(slice) => return Some(slice.range.position),
+            Found::End => return None,
+            Found::Opening(_) => follower.settle(),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_fetch_from_a_compacted_offset_stops_at_the_high_watermark() {
+    let size = batch(0, 1).len() as u64;
+    // The batch after the gap is among the recent ones, or it is found by its header and then by the index.
+    for later_batches in [1, 8] {
+        let disk = new_disk();
+        let opened = open(&disk, Remembered::default(), None).unwrap();
+        let mut follower = Follower::new(disk, opened);
+        let offsets = [0, 2]
+            .into_iter()
+            .chain((10..).step_by(2).take(later_batches));
+        let records: Vec<u8> = offsets.flat_map(|offset| batch(offset, 1)).collect();
+        follower.take(&records, 1).unwrap();
+        follower.store.set_high_watermark(Offset(10));
+        for _ in 0..2 {
+            assert_eq!(fetch_position(&mut follower, 3), Some(size));
+            assert_eq!(fetch_position(&mut follower, 6), None);
+        }
+        follower.store.set_high_watermark(Offset(12));
+        assert_eq!(fetch_position(&mut follower, 6), Some(2 * size));
+    }
 }
 
 #[test]

@@ -35,7 +35,8 @@ pub enum Located {
         /// Bytes of the batch.
         batch_size: u32,
     },
-    /// Its header is between these positions: read and [`scan_headers`].
+    /// Its header is between these positions: read and [`scan_headers`]. The reader may have the batch that is found
+    /// only if it ends below [`Log::bound`].
     Scan {
         /// The segment's base.
         segment: Offset,
@@ -146,10 +147,15 @@ impl Log {
         if offset < self.log_start || offset > self.log_end {
             return Located::OutOfRange;
         }
-        if offset >= self.bound(isolation).min(self.log_end) {
+        let bound = self.bound(isolation).min(self.log_end);
+        if offset >= bound {
             return Located::End;
         }
-        if let Some(place) = self.recent.find(offset) {
+        if let Some((place, last)) = self.recent.find(offset) {
+            // Behind a gap that compaction has left, the next batch may lie beyond the bound.
+            if last >= bound {
+                return Located::End;
+            }
             return Located::At {
                 segment: place.segment,
                 position: place.position,
@@ -164,10 +170,10 @@ impl Log {
         let Some(segment) = sealed else {
             let active = &self.active;
             let index = OffsetIndex::new(active.tail.base, &active.indexes.offsets);
-            return search(self.active_segment(), index, &active.proven, offset);
+            return search(self.active_segment(), index, &active.proven, offset, bound);
         };
         match self.indexes.get(segment.base) {
-            Some((index, proven)) => search(segment, index, proven, offset),
+            Some((index, proven)) => search(segment, index, proven, offset, bound),
             None => Located::LoadIndex {
                 segment: segment.base,
             },
@@ -399,9 +405,18 @@ impl Log {
 }
 
 /// Where the batch with that offset is: in memory, where the entries around it are exact, else between them.
-fn search(segment: Segment, index: OffsetIndex<'_>, proven: &Proven, offset: Offset) -> Located {
+fn search(
+    segment: Segment,
+    index: OffsetIndex<'_>,
+    proven: &Proven,
+    offset: Offset,
+    bound: Offset,
+) -> Located {
     let below = index.count_up_to(offset);
-    if let Some((position, batch_size)) = proven.place(index, below, offset) {
+    if let Some((position, batch_size, last)) = proven.place(index, below, offset) {
+        if last >= bound {
+            return Located::End;
+        }
         return Located::At {
             segment: segment.base,
             position,

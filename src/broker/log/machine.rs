@@ -898,7 +898,7 @@ impl Log {
         if let Some(mark) = self.open.get(&offset) {
             return *mark;
         }
-        if let Some(place) = self.recent.find(offset) {
+        if let Some((place, _)) = self.recent.find(offset) {
             return Mark {
                 offset,
                 segment: place.segment,

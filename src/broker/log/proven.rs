@@ -59,17 +59,17 @@ impl Proven {
         }
     }
 
-    /// Position and size of the batch with `target`, or, where that is gone, of the next one. `below` are the
-    /// entries up to `target`.
+    /// Position, size and last offset of the batch with `target`, or, where that is gone, of the next one. `below`
+    /// are the entries up to `target`.
     pub(crate) fn place(
         &self,
         index: OffsetIndex<'_>,
         below: usize,
         target: Offset,
-    ) -> Option<(u64, u32)> {
+    ) -> Option<(u64, u32, Offset)> {
         let Some(before) = below.checked_sub(1) else {
             let (last, size) = self.first?;
-            return (target <= last).then_some((0, size));
+            return (target <= last).then_some((0, size, last));
         };
         if !self.has(before) {
             return None;
@@ -79,9 +79,9 @@ impl Proven {
             false if self.has(below) => below,
             false => return None,
         };
-        let position = index.get(entry)?.position;
-        let end = index.get(entry + 1)?.position;
-        Some((position, u32::try_from(end - position).ok()?))
+        let found = index.get(entry)?;
+        let size = u32::try_from(index.get(entry + 1)?.position - found.position).ok()?;
+        Some((found.position, size, found.offset))
     }
 }
 
@@ -124,15 +124,15 @@ mod tests {
         assert!(seen(&proven).is_empty());
         proven.learn(index, BASE.plus(19), 5000, 6000);
         assert_eq!(seen(&proven), [19]);
-        assert_eq!(place(&proven, 19), Some((5000, 6000)));
+        assert_eq!(place(&proven, 19), Some((5000, 6000, BASE.plus(19))));
         proven.learn(index, BASE.plus(29), 11_000, 7000);
         assert_eq!(seen(&proven), Vec::from_iter(19..30));
-        assert_eq!(place(&proven, 20), Some((11_000, 7000)));
-        assert_eq!(place(&proven, 29), Some((11_000, 7000)));
+        assert_eq!(place(&proven, 20), Some((11_000, 7000, BASE.plus(29))));
+        assert_eq!(place(&proven, 29), Some((11_000, 7000, BASE.plus(29))));
         proven.learn(index, BASE.plus(39), 18_000, 8000);
         assert_eq!(seen(&proven), Vec::from_iter(19..40));
         proven.learn(index, BASE.plus(9), 0, 5000);
-        assert_eq!(place(&proven, 0), Some((0, 5000)));
+        assert_eq!(place(&proven, 0), Some((0, 5000, BASE.plus(9))));
         assert_eq!(
             seen(&proven),
             Vec::from_iter((0..10).chain(19..40)),
@@ -148,8 +148,8 @@ mod tests {
         proven.learn(index, BASE.plus(19), 700, 500);
         assert_eq!(place(&proven, 0), None);
         proven.learn(index, BASE.plus(9), 0, 700);
-        assert_eq!(place(&proven, 0), Some((0, 700)));
-        assert_eq!(place(&proven, 9), Some((0, 700)));
+        assert_eq!(place(&proven, 0), Some((0, 700, BASE.plus(9))));
+        assert_eq!(place(&proven, 9), Some((0, 700, BASE.plus(9))));
         assert_eq!(place(&proven, 10), None);
     }
 

@@ -91,9 +91,9 @@ impl Recent {
         }
     }
 
-    /// The batch with this offset or, in a gap, the next one; `None` if it may be older than what is
-    /// remembered, or is not there yet.
-    pub(crate) fn find(&self, offset: Offset) -> Option<Place> {
+    /// The batch with this offset or, in a gap, the next one, and its last offset; `None` if it may be older than
+    /// what is remembered, or is not there yet.
+    pub(crate) fn find(&self, offset: Offset) -> Option<(Place, Offset)> {
         match &self.before {
             Some(before) if offset < self.newest.from => before.find(offset),
             _ => self.newest.find(offset),
@@ -142,7 +142,7 @@ impl Stretch {
         }
     }
 
-    fn find(&self, offset: Offset) -> Option<Place> {
+    fn find(&self, offset: Offset) -> Option<(Place, Offset)> {
         if offset < self.from {
             return None;
         }
@@ -153,13 +153,14 @@ impl Stretch {
             true => count - usize::from(target <= self.batches[count - 1].last),
             false => self.batches.partition_point(|batch| batch.last < target),
         };
-        let position = self.batches.get(at)?.position;
+        let Batch { last, position } = *self.batches.get(at)?;
         let end = self.batches.get(at + 1).map_or(self.end, |it| it.position);
-        Some(Place {
+        let place = Place {
             segment: self.segment,
             position: u64::from(position),
             size: end - position,
-        })
+        };
+        Some((place, self.segment.plus(i64::from(last))))
     }
 }
 
@@ -265,7 +266,7 @@ mod tests {
 
     /// Segment, position and size.
     fn find(recent: &Recent, offset: i64) -> Option<(i64, u64, u32)> {
-        let place = recent.find(Offset(offset))?;
+        let (place, _) = recent.find(Offset(offset))?;
         Some((place.segment.0, place.position, place.size))
     }
 

@@ -692,6 +692,7 @@ impl Store {
             .log
             .scan_headers(segment, bytes, scan.from, scan.to, want.offset)
         {
+            ScanStep::Found { last, .. } if last >= self.log.bound(want.isolation) => Found::End,
             ScanStep::Found { position, size, .. } => {
                 self.slice(segment, position, size, want, out)
             }
