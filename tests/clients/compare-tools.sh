@@ -9,9 +9,9 @@ work_dir compare-tools
 tested=$KIND
 export PROPERTIES=1
 
-run() { # PART: one part of the list, in one JVM for both brokers
+run() { # PART [JAVA_OPTION...]: one part of the list, in one JVM for both brokers
     java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.configurationFile="$HERE/java/log4j2.xml" \
-        -cp "$CACHE/classes:$CACHE/jars/*" Tools "$WORK/commands.$1" "$WORK/out.$1" \
+        "${@:2}" -cp "$CACHE/classes:$CACHE/jars/*" Tools "$WORK/commands.$1" "$WORK/out.$1" \
         "kafka=$reference=$WORK/kafka" "tested=$address=$WORK/tested" >"$WORK/times.$1" 2>&1 || { tail -n 30 "$WORK/times.$1" >&2; fail "the commands of part $1"; }
 }
 
@@ -21,12 +21,16 @@ sed -i '/^===/d' "$WORK/commands.01"
 # Records have the timestamps that the list gives them: no retention may come along meanwhile.
 # And groups are to begin at once.
 calm=(log.initial.task.delay.ms=3600000 log.retention.check.interval.ms=3600000 group.initial.rebalance.delay.ms=0 offsets.topic.num.partitions=4)
+# Each MetadataBarrier waits for a no-op record.
+calm+=(metadata.max.idle.interval.ms=50)
 # A new cluster of Millstream is at the metadata version of Kafka 4.2, which both releases take.
 KAFKA_RELEASE=4.2 KIND=kafka broker_start "$WORK/kafka" "${calm[@]}"
 reference=$BROKER reference_pid=$BROKER_PID
 KIND=$tested broker_start "$WORK/tested" "${calm[@]}"
 address=$BROKER
-run 00
+kafka_brokers=$reference
+[ "$tested" != kafka ] || kafka_brokers+=,$address
+run 00 -Dkafka.brokers="$kafka_brokers"
 broker_stop
 BROKER=$reference BROKER_PID=$reference_pid KIND=kafka broker_stop
 run 01

@@ -82,9 +82,9 @@ public final class Gui {
         }
     }
 
-    /** TOPIC PARTITION RECORDS CODEC FIRST_TIMESTAMP: one batch, its records a second apart. */
+    /** TOPIC PARTITION RECORDS CODEC FIRST_TIMESTAMP: one batch, which closing the producer sends; its records are a second apart. */
     private static void produce(String broker, List<String> a) throws Exception {
-        Map<String, Object> properties = Map.of("bootstrap.servers", broker, "compression.type", a.get(3), "linger.ms", 1000,
+        Map<String, Object> properties = Map.of("bootstrap.servers", broker, "compression.type", a.get(3), "linger.ms", 60_000,
             "key.serializer", ByteArraySerializer.class, "value.serializer", ByteArraySerializer.class);
         long timestamp = Long.parseLong(a.get(4));
         try (KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(properties)) {

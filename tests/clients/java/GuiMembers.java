@@ -27,7 +27,8 @@ final class GuiMembers {
             "enable.auto.commit", false, "auto.offset.reset", "earliest", "client.rack", "rack-" + name));
         if (strategy.equals("consumer")) properties.put("group.protocol", "consumer");
         else properties.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + strategy);
-        if (instance != null) properties.put("group.instance.id", instance);
+        // A static member that has been removed would rejoin after its next heartbeat, so it sends none during a run.
+        if (instance != null) properties.putAll(Map.of("group.instance.id", instance, "heartbeat.interval.ms", 900_000, "session.timeout.ms", 1_800_000));
         GuiMembers member = new GuiMembers();
         MEMBERS.put(broker + name, member);
         Thread thread = new Thread(() -> member.run(properties, topics), name);

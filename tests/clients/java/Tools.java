@@ -29,7 +29,9 @@ import org.apache.kafka.common.utils.internals.Exit;
  * side0, side1 and so on, by which brokers of one cluster get topics of their own; a line that
  * begins with # says something to people. The tool gets the broker's address without being told. `file NAME TEXT`
  * writes a file into the broker's directory; `pause MILLISECONDS` lets a cluster come to rest; `admin` and `produce` are those of Gui, whose members stay from `admin join` to `admin leave`.
- * A line that ends with ` ==> TEXT` is repeated until it prints TEXT: Kafka applies a change after it has responded.
+ * A line that ends with ` ==> TEXT` is repeated until it prints TEXT.
+ * Kafka applies a metadata change after it has responded, so each command that may make one is followed by a MetadataBarrier
+ * on the brokers whose addresses the system property `kafka.brokers` lists.
  * The id and the secret of the delegation token that was printed last replace @TOKEN@ and @HMAC@.
  */
 public final class Tools {
@@ -61,6 +63,8 @@ public final class Tools {
         tool("admin", "Gui", "before"),
         tool("produce", "Gui", "before"));
     private static final Pattern TOKEN = Pattern.compile("(?m)^(\\S{22}) (\\S{86}==) ");
+    private static final Pattern CHANGES_METADATA = Pattern.compile(
+        "^(topics|configs|client-metrics) .*--(create|alter|delete)|^(reassign-partitions|leader-election) |^admin (create|alter|incrementalAlter|deleteTopics)");
     private static final int SECONDS_MAX = 15;
 
     private static final PrintStream REAL_OUT = System.out;
@@ -133,6 +137,10 @@ public final class Tools {
         Path directory = Files.createDirectories(Path.of(args[1]));
         int number = 0;
         Map<Integer, MatchResult> tokens = new HashMap<>();
+        List<MetadataBarrier> barriers = new ArrayList<>();
+        for (String broker : System.getProperty("kafka.brokers", "").split(",")) {
+            if (!broker.isEmpty()) barriers.add(new MetadataBarrier(broker));
+        }
         for (String written : Files.readAllLines(Path.of(args[0]))) {
             if (written.isBlank() || written.startsWith("#")) continue;
             String[] parts = written.split(" ==> ", 2);
@@ -157,6 +165,9 @@ public final class Tools {
                 times.append(String.format("%6d ", TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began)));
                 tokens.put(side, TOKEN.matcher(printed).results().findFirst().orElse(token));
                 Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), printed + "status " + status + "\n");
+            }
+            if (CHANGES_METADATA.matcher(line).find()) {
+                for (MetadataBarrier barrier : barriers) barrier.await();
             }
             REAL_OUT.printf("%s ms  %03d %s%n", times, number, line);
         }
