@@ -112,7 +112,33 @@ func createTopics(topics []stream.Topic) {
 	for _, topic := range ask(request, 7).(*kmsg.CreateTopicsResponse).Topics {
 		must(kerr.ErrorForCode(topic.ErrorCode))
 	}
-	time.Sleep(500 * time.Millisecond)
+	for _, topic := range topics {
+		for partition := range topic.Partitions {
+			awaitLeader(topic.Name, partition)
+		}
+	}
+}
+
+// awaitLeader waits until the broker serves the partition: Kafka creates it after it has responded to CreateTopics.
+func awaitLeader(topic string, partition int32) {
+	deadline := time.Now().Add(time.Minute)
+	for {
+		err := kerr.ErrorForCode(listOffset(topic, partition, -1).ErrorCode)
+		if !kerr.IsRetriable(err) || time.Now().After(deadline) {
+			must(err)
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func listOffset(topic string, partition int32, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
+	request := kmsg.NewPtrListOffsetsRequest()
+	request.ReplicaID = -1
+	p := kmsg.NewListOffsetsRequestTopicPartition()
+	p.Partition, p.Timestamp, p.CurrentLeaderEpoch = partition, timestamp, -1
+	request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	return ask(request, 8).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 }
 
 func metadata(topics []stream.Topic) *kmsg.MetadataResponse {
@@ -171,12 +197,7 @@ func noteTimes(request *kmsg.ProduceRequest, topics []stream.Topic, times map[st
 func lookTimesUp(topic string, partition int32, times []int64) (end int64) {
 	slices.Sort(times)
 	for _, at := range append([]int64{-1, -2, -3, -4, 0}, slices.Compact(times)...) {
-		request := kmsg.NewPtrListOffsetsRequest()
-		request.ReplicaID = -1
-		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp, p.CurrentLeaderEpoch = partition, at, -1
-		request.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
-		got := ask(request, 8).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
+		got := listOffset(topic, partition, at)
 		fmt.Printf("%s %d at %d: %v, offset %d, timestamp %d, epoch %d\n", topic, partition, at, kerr.ErrorForCode(got.ErrorCode), got.Offset, got.Timestamp, got.LeaderEpoch)
 		if at == -1 {
 			end = got.Offset
