@@ -119,14 +119,21 @@ grouped() {
     cmp "$WORK/read" "$WORK/grouped" || fail "$KIND: a consumer group went on elsewhere in step $step"
     [ "$step" = 2 ] || return 0
     # Kafka's own formatter reads what stands behind it, from both brokers.
-    java_run $TOOLS.consumer.ConsoleConsumer --bootstrap-server "$BROKER" --topic __consumer_offsets --from-beginning --timeout-ms 5000 \
-        --formatter $TOOLS.consumer.OffsetsMessageFormatter >"$WORK/read" 2>"$WORK/err"
+    : >"$WORK/offsets"
+    EXEC=exec java_run $TOOLS.consumer.ConsoleConsumer --bootstrap-server "$BROKER" --topic __consumer_offsets --from-beginning \
+        --formatter $TOOLS.consumer.OffsetsMessageFormatter >"$WORK/offsets" 2>"$WORK/err" &
+    local formatter=$! deadline=$((SECONDS + 60))
     for group in of-classic-members of-consumers; do
         for offset in 20 40; do
-            grep -q "{\"group\":\"$group\",\"topic\":\"grouped\",\"partition\":0}},\"value\":{\"version\":4,\"data\":{\"offset\":$offset," "$WORK/read" ||
-                { cut -c1-2000 "$WORK/read" >&2; fail "Kafka's formatter does not tell of offset $offset of $group"; }
+            until grep -q "{\"group\":\"$group\",\"topic\":\"grouped\",\"partition\":0}},\"value\":{\"version\":4,\"data\":{\"offset\":$offset," "$WORK/offsets"; do
+                [ $SECONDS -lt $deadline ] ||
+                    { cut -c1-2000 "$WORK/offsets" "$WORK/err" >&2; fail "Kafka's formatter does not tell of offset $offset of $group"; }
+                sleep 0.1
+            done
         done
     done
+    kill $formatter
+    wait $formatter
 }
 
 # connected STEP: a member of each protocol stays connected through all steps: it keeps its partition, and handles each record once.

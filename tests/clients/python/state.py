@@ -38,6 +38,8 @@ def topics(left_out):
     settings = answers(ADMIN.describe_configs, [ConfigResource(ConfigResource.Type.TOPIC, name) for name in names])
     places = [TopicPartition(name, p.id) for name in names for p in described[name].partitions]
     offsets = {at: answers(ADMIN.list_offsets, {place: spec for place in places}) for at, spec in TIMES.items()}
+    # A broker that was just started may have described partitions without leaders. By now it leads them all.
+    described = answers(ADMIN.describe_topics, TopicCollection(names))
     read = records(places)
     for name in names:
         topic = described[name]

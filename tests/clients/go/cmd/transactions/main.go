@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -56,7 +57,20 @@ func main() {
 		must(client.EndTransaction(ctx, end))
 		fate = next
 	}
+	awaitMarkers(ctx, kadm.NewClient(producers[0]))
 	fmt.Println(committed)
+}
+
+// awaitMarkers waits until the last stable offset is the high watermark: markers are written after EndTxn's response.
+func awaitMarkers(ctx context.Context, admin *kadm.Client) {
+	offset := func(listed kadm.ListedOffsets, err error) int64 {
+		must(err)
+		must(listed.Error())
+		return listed[*topic][0].Offset
+	}
+	for offset(admin.ListCommittedOffsets(ctx, *topic)) != offset(admin.ListEndOffsets(ctx, *topic)) {
+		time.Sleep(20 * time.Millisecond)
+	}
 }
 
 // begin begins a transaction and writes the first of its records; the value is what will become of it.
