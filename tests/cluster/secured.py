@@ -91,6 +91,15 @@ class Security:
             "sasl.password": f"{user}-secret",
         }
 
+    def command_config(self, user: str) -> Path:
+        """A properties file for the command line."""
+        path = self.work / f"{user}.properties"
+        path.write_text(
+            f"security.protocol=SASL_SSL\nssl.truststore.location={self.work}/ca.crt\n"
+            f"sasl.mechanism={SCRAM}\nsasl.username={user}\nsasl.password={user}-secret\n"
+        )
+        return path
+
     def grant(self, admin: AdminClient, topic: str) -> None:
         """Lets `app` use the topic, and `guest` only see it."""
         acls = [
