@@ -114,6 +114,8 @@ class Fixture(Cluster):
         node, user_port = self.new_broker()
         node.start()
         wait("the second broker is unfenced", lambda: len(self.admin.call("DescribeCluster", {})["Brokers"]) == 2)
+        # It learns that later than the controller, and accepts no connections until then.
+        wait("the second broker is ready", lambda: "the broker is ready" in node.log)
         return node, user_port
 
     def succeed(self, api: str, body: dict, version: int | None = None) -> dict:
