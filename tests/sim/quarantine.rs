@@ -4,6 +4,7 @@ use crate::alone::{Alone, PARTITION, partition, topic};
 use crate::disk::{Crash, SimDisk};
 use crate::disk_faults::restart;
 use crate::random::Random;
+use crate::weather::Weather;
 use millstream::io::{Completion, Disk, Operation, Outcome};
 use millstream::log::Cut;
 use millstream::metadata::Image;
@@ -378,4 +379,19 @@ fn a_truncation_does_not_wait_for_room_for_its_copy() {
     truncate(&mut alone, Cut::From(Offset(1)));
     assert_eq!(records(&disk, "t-0").len(), written / 2);
     assert_eq!(directories(&disk), ["t-0"]);
+}
+
+#[test]
+fn a_truncation_removes_nothing_if_its_copy_fails_for_another_reason() {
+    let disk = empty_disk(1);
+    let (mut alone, _) = committed_follower(&disk);
+    let written = records(&disk, "t-0");
+    begin_truncation(&mut alone);
+    run_until(&mut alone, |alone| pending_load(alone).is_some());
+    let mut weather = Weather::calm().disk;
+    weather.write_error_at_us = Some(0);
+    disk.set_weather(weather);
+    alone.finish_operations();
+    assert_eq!(disk.errors(), 1);
+    assert!(records(&disk, "t-0") == written);
 }

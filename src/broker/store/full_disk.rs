@@ -5,7 +5,7 @@ use crate::io::{Disk, OpenMode};
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-fn is_disk_full(error: &Error) -> bool {
+pub(super) fn is_disk_full(error: &Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded

@@ -280,11 +280,12 @@ fn open_cut(
         && remembered.high_watermark <= Offset(0)
         && loaded.log.config().compact
         && !loaded.drop_segments.is_empty();
-    loaded.log.has_quarantined = committed_loss(remembered, cut, loaded.log.log_end())
+    if let Some(reason) = committed_loss(remembered, cut, loaded.log.log_end())
         .or(is_uncertain.then_some(Reason::Damaged))
-        .is_some_and(|reason| {
-            quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)
-        });
+    {
+        loaded.log.has_quarantined =
+            quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)?;
+    }
     if !apply(disk, directory, &loaded)? {
         tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
         loaded.log.note_unwritten_files();

@@ -5,6 +5,7 @@ use crate::io::{Disk, OpenMode};
 use crate::limits;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files;
+use crate::store::full_disk::is_disk_full;
 use crate::types::Timestamp;
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
@@ -174,12 +175,7 @@ impl Room {
             let before = *self.usable.get_or_insert(space.usable);
             space.usable.max(before.saturating_add(self.freed)) < reserve(space)
         });
-        let is_full = |error: Error| {
-            matches!(
-                error.kind(),
-                ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-            )
-        };
+        let is_full = |error: Error| is_disk_full(&error);
         let probes = probes && self.freed < limits::QUARANTINE_PROBE_BYTES;
         self.is_settled = !(is_low || probes && probe(disk, log_dir).is_err_and(is_full));
         !self.is_settled

@@ -1,13 +1,14 @@
 //! Saves the records that a truncation is about to remove.
 //!
 //! Whole segments are renamed into the entry, so at most the tail of one segment is copied. They leave the log newest
-//! first, like in the truncation itself. No failure here stops the truncation.
+//! first, like in the truncation itself. A full disk does not stop the truncation, but any other failure does.
 
 use super::{Reason, create_entry, length, reserve, warn};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind, Loaded};
 use crate::store::files;
+use crate::store::full_disk::is_disk_full;
 use crate::types::{Offset, Timestamp};
 use std::io::{ErrorKind, Result};
 use std::ops::Range;
@@ -32,7 +33,7 @@ pub(in crate::store) fn save_truncated(
     recovery_point: Offset,
     reason: Reason,
     now: Timestamp,
-) -> bool {
+) -> Result<bool> {
     // A power failure tears nothing that was synced: there, intact batches may follow a damaged header.
     let may_be_torn = reason == Reason::Damaged && loaded.log.log_end() >= recovery_point;
     let saved = removed_parts(disk, directory, loaded).and_then(|parts| {
@@ -41,13 +42,16 @@ pub(in crate::store) fn save_truncated(
         }
         save(disk, directory, &parts, reason, now).map(|()| true)
     });
-    saved.unwrap_or_else(|error| {
-        tracing::error!(
-            "truncating {} below its high watermark without a complete copy in quarantine: {error}",
-            directory.display()
-        );
-        true
-    })
+    match saved {
+        Err(error) if is_disk_full(&error) => {
+            tracing::error!(
+                "truncating {} below its high watermark without a complete copy in quarantine: {error}",
+                directory.display()
+            );
+            Ok(true)
+        }
+        saved => saved,
+    }
 }
 
 /// Newest first.
