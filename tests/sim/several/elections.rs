@@ -61,6 +61,13 @@ impl Elections {
         !self.unreported.contains(&node)
     }
 
+    /// Whether a candidate of a partition without a leader is damaged, or stands in for those that `cluster recover` lost.
+    pub fn may_lack_records(&self, node: NodeId, key: PartitionKey) -> bool {
+        self.partitions.get(&key).is_some_and(|history| {
+            history.damaged.contains(&node) || history.has_survivor == Some(false)
+        })
+    }
+
     /// The controller's node runs from a backup. Its broker may get the epoch of the real one again, and acknowledge
     /// records in that one's name.
     pub fn impersonate(&mut self, node: NodeId) {
@@ -110,6 +117,7 @@ impl Elections {
                     after,
                     restarted: &self.restarted,
                     is_empty: ledger.is_empty(key),
+                    keeps_elr: ledger.image.keeps_elr() && next.keeps_elr(),
                 };
                 history.is_exhausted |= change.exhausts_candidates();
                 if before == after {
@@ -131,9 +139,13 @@ impl Elections {
                     lossy.push(key);
                 }
                 // One batch may fence the leader and its successor.
-                if let [last] = after.last_known_elr[..]
+                let last_known = match change.keeps_elr {
+                    true => &after.last_known_elr,
+                    false => &after.isr,
+                };
+                if let [last] = last_known[..]
                     && before.leader != NO_LEADER
-                    && after.elr.contains(&last)
+                    && is_candidate(after, last)
                 {
                     history.last_leader = Some(last);
                 }
@@ -143,8 +155,11 @@ impl Elections {
                 history.is_exhausted = false;
                 history.has_survivor = None;
             }
-            let is_damaged =
-                |node: &NodeId| self.unreported.contains(node) || !after.isr.contains(node);
+            let is_damaged = |node: &NodeId| {
+                self.unreported.contains(node)
+                    || !after.isr.contains(node)
+                    || after.leader == NO_LEADER
+            };
             history.damaged.retain(is_damaged);
             history
                 .impersonated
@@ -221,14 +236,17 @@ struct Change<'a> {
     restarted: &'a BTreeSet<NodeId>,
     /// Nothing is committed, so the last leader may never have created its log.
     is_empty: bool,
+    /// The ELR feature is enabled before and after.
+    keeps_elr: bool,
 }
 
 impl Change<'_> {
-    /// Whether the last candidate has reported an unclean shutdown. An only replica stays a candidate regardless.
+    /// Whether the last candidate has reported an unclean shutdown. An only replica stays a candidate regardless,
+    /// and so does the last member of the ISR without the ELR feature.
     fn exhausts_candidates(&self) -> bool {
+        let stays = self.after.replicas.len() == 1 || !self.keeps_elr && self.after.isr.len() == 1;
         let is_withdrawn = |node: NodeId| {
-            self.restarted.contains(&node)
-                && (!is_candidate(self.after, node) || self.after.replicas.len() == 1)
+            self.restarted.contains(&node) && (stays || !is_candidate(self.after, node))
         };
         candidates(self.before).next().is_some() && candidates(self.before).all(is_withdrawn)
     }
@@ -243,7 +261,7 @@ impl Change<'_> {
             .isr
             .iter()
             .filter(|node| after.isr.is_empty() || after.replicas.contains(node));
-        let needed = min_isr.min(staying.count());
+        let needed = if self.keeps_elr { min_isr } else { 1 }.min(staying.count());
         let kept = before
             .replicas
             .iter()

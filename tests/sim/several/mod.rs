@@ -11,8 +11,9 @@
 //!
 //! **The operator** starts any node with empty or restored disks, one or all; starts a second process with a broker's
 //! id; runs another cluster at the address of a broker or of the controller; reassigns partitions and cancels that;
-//! changes `min.insync.replicas`; asks for unclean elections; deletes records, keys and topics; and sets a request
-//! budget that a few producers fill. Wrong metadata is repaired with the real disks or with `cluster recover`.
+//! changes `min.insync.replicas`; disables and enables the ELR feature; asks for unclean elections; deletes records, keys
+//! and topics; and sets a request budget that a few producers fill. Wrong metadata is repaired with the real disks or
+//! with `cluster recover`.
 //!
 //! # Legitimate losses
 //!
@@ -23,7 +24,8 @@
 //! 1. An unclean election that the operator asked for or enabled.
 //! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). With
 //!    `min.insync.replicas=1` one power failure is enough, if the other replicas leave the ISR before it is noticed.
-//!    A leader whose log is gone altogether must yield to the intact replicas.
+//!    Without the ELR feature the last member of the ISR is the only candidate. A leader whose log is gone altogether
+//!    must yield to the intact replicas.
 //! 3. The first election after `cluster recover`, if every candidate is damaged.
 //!
 //! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
@@ -114,6 +116,7 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
 const COVERAGE: &[&str] = &[
+    "ELR feature changes",
     "acks=all records",
     "bursts",
     "cancelled reassignments",

@@ -1,6 +1,6 @@
 //! The operator's admin requests: reassignments and their cancellation, preferred and unclean elections, changes of
-//! `min.insync.replicas`. Like a person, the operator meddles most with partitions that are in trouble. Any request
-//! may be refused; the cluster has to keep its promises all the same, and to heal.
+//! `min.insync.replicas` and of the ELR feature. Like a person, the operator meddles most with partitions that are in
+//! trouble. Any request may be refused; the cluster has to keep its promises all the same, and to heal.
 
 use super::brokers::{Brokers, Heard, Question};
 use super::ledger::{Ledger, Phase};
@@ -19,6 +19,7 @@ use std::rc::Rc;
 /// How long a broker may take for a request.
 const TIMEOUT_US: u64 = 1_000_000;
 const UNCLEAN_ELECTION: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -27,6 +28,8 @@ enum Action {
     ElectPreferred,
     ElectUnclean,
     SetMinIsr,
+    DisableElr,
+    EnableElr,
 }
 
 /// An action on a topic's partition.
@@ -54,6 +57,9 @@ impl Operator {
         if plan.has(Theme::UncleanElections) {
             actions.extend([Action::ElectUnclean; 3]);
         }
+        if plan.toggles_elr {
+            actions.extend([Action::DisableElr, Action::DisableElr, Action::EnableElr]);
+        }
         Operator {
             actions,
             nodes: plan
@@ -69,6 +75,8 @@ impl Operator {
     fn choose(&self, random: &mut Random) -> Option<Request> {
         let action = *random.pick(&self.actions);
         let is_routine = random.one_in(6);
+        let ledger = self.ledger.borrow();
+        let has_elr = ledger.image.keeps_elr();
         let is_tempting = |partition: &Partition| {
             let is_offline = partition.leader == NO_LEADER;
             let is_moving = !partition.adding.is_empty();
@@ -80,9 +88,10 @@ impl Operator {
                 Action::ElectPreferred => is_routine,
                 Action::ElectUnclean => is_offline,
                 Action::SetMinIsr => is_routine || partition.isr.len() < 2,
+                Action::DisableElr => has_elr && (is_routine || !partition.elr.is_empty()),
+                Action::EnableElr => !has_elr && is_routine && partition.isr.len() < 2,
             }
         };
-        let ledger = self.ledger.borrow();
         let targets: Vec<_> = partitions(&ledger.image)
             .filter(|(.., partition)| is_tempting(partition))
             .collect();
@@ -135,6 +144,8 @@ impl Operator {
                 let request = min_isr_change(target.0, *stage.random.pick(&[1, 1, 2, 2, 3]));
                 self.brokers.ask(host, stage, 1, &request, pending);
             }
+            Action::DisableElr => self.brokers.ask(host, stage, 2, &elr_change(0), pending),
+            Action::EnableElr => self.brokers.ask(host, stage, 2, &elr_change(1), pending),
         }
     }
 
@@ -168,6 +179,10 @@ impl Operator {
                 let body: IncrementalAlterConfigsResponse<'_> = answer.body();
                 let error = body.responses.first().map(|resource| resource.error_code);
                 ("min.insync.replicas changes", error)
+            }
+            Action::DisableElr | Action::EnableElr => {
+                let body: UpdateFeaturesResponse<'_> = answer.body();
+                ("ELR feature changes", Some(body.error_code))
             }
         };
         ledger
@@ -204,6 +219,18 @@ fn min_isr_change(topic: String, min_isr: u64) -> IncrementalAlterConfigsRequest
             }],
         }],
         validate_only: false,
+    }
+}
+
+fn elr_change(level: i16) -> UpdateFeaturesRequest<'static> {
+    UpdateFeaturesRequest {
+        feature_updates: vec![FeatureUpdate {
+            feature: "eligible.leader.replicas.version".into(),
+            max_version_level: level,
+            upgrade_type: SAFE_DOWNGRADE,
+            ..Default::default()
+        }],
+        ..Default::default()
     }
 }
 

@@ -93,6 +93,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     /// `min.insync.replicas`.
     pub min_in_sync: u64,
+    /// The operator disables the ELR feature, and may enable it again.
+    pub toggles_elr: bool,
     /// Clients that produce.
     pub producers: u32,
     /// Clients that consume.
@@ -159,6 +161,7 @@ impl Plan {
             replicas: *random.pick(&[2, 3, 3]),
             segment_bytes: random.magnitude(2_000, 1 << 20),
             min_in_sync: random.between(1, 2),
+            toggles_elr: Random::new(seed).fork("features").one_in(4),
             producers: random.between(1, 3) as u32,
             consumers: random.between(1, 2) as u32,
             committers: random.between(0, 1) as u32,

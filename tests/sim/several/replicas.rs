@@ -95,7 +95,11 @@ impl Replicas {
             let elr = partition.elr.iter().filter(|node| {
                 partition.leader != NO_LEADER && !elections.was_impersonated(**node, key)
             });
-            for node in partition.isr.iter().chain(elr) {
+            // So may the ISR, where it stands in for the ELR.
+            let isr = partition.isr.iter().filter(|node| {
+                partition.leader != NO_LEADER || !elections.may_lack_records(**node, key)
+            });
+            for node in isr.chain(elr) {
                 if let Some((_, log)) = self.log(*node, key) {
                     assert!(
                         log.log_end.0 >= committed || !elections.is_accountable(*node),
