@@ -86,7 +86,11 @@ impl Two {
 
     fn move_to(&self, broker: &Broker, partition: i32, to: usize) -> ErrorCode {
         let path = self.dirs[to].to_str().unwrap();
-        alter(&mut broker.client(), NEWEST, path, "t", partition)
+        // The previous move may have renamed the directory and not yet opened the log.
+        until(
+            || alter(&mut broker.client(), NEWEST, path, "t", partition),
+            |error| *error != ErrorCode::REPLICA_NOT_AVAILABLE,
+        )
     }
 
     /// Directories of copies and of what is being deleted.
