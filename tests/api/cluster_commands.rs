@@ -1,8 +1,9 @@
 //! `millstream cluster` and `/metrics` beside three real brokers, the first of which is their controller.
 
+use crate::command_line::Running;
 use crate::members::until;
 use crate::metrics::ask;
-use crate::three::Three;
+use crate::three::{Three, partition};
 use serde_json::Value;
 
 const SETTINGS: [&str; 2] = ["min.insync.replicas=3", "replica.lag.time.max.ms=2000"];
@@ -176,4 +177,27 @@ fn replicas_move_to_other_brokers_with_all_their_records() {
         three.run("cluster move --fill 9", "").failed(1),
         "millstream: there is no live broker 9; `millstream cluster` shows which there are\n"
     );
+}
+
+#[test]
+fn produce_and_consume_wait_while_a_partition_has_no_leader() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2]);
+    let mut producer = Running::start(three.broker(1), &["produce", "t"]);
+    let mut consumer = Running::start(three.broker(1), &["consume", "t", "--count", "2"]);
+    producer.write("before\n");
+    assert_eq!(consumer.read_line(), "before\n");
+    three.take(2).stop();
+    until(
+        || partition(&mut three.client(1), &topic).map(|it| it.leader_id),
+        |leader| *leader == Some(-1),
+    );
+    producer.write("after\n");
+    // Both commands keep asking for the leader.
+    let lookups = r#"kafka_network_requestmetrics_totaltimems_count{request="Metadata"}"#;
+    let before = three.figure(1, lookups);
+    until(|| three.figure(1, lookups), |count| *count > before + 10.0);
+    three.start_broker(2);
+    producer.finish().ok();
+    assert_eq!(consumer.finish().ok(), "after\n");
 }

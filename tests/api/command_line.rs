@@ -2,6 +2,8 @@
 //! its output as people and programs see it, its exit codes and its errors.
 
 use crate::broker::{BINARY, Broker, Directory, shared};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -52,6 +54,67 @@ pub fn run_at(broker: &Broker, arguments: &[&str], input: &[u8]) -> Ran {
     let _ = stdin.write_all(input);
     drop(stdin);
     Ran::of(child.wait_with_output().expect("it is our child"))
+}
+
+/// A command that runs beside the test, and is killed with it.
+pub struct Running(Child);
+
+impl Running {
+    pub fn start(broker: &Broker, arguments: &[&str]) -> Running {
+        let server = format!("127.0.0.1:{}", broker.port());
+        let child = Command::new(BINARY)
+            .args(arguments)
+            .env("MILLSTREAM_BOOTSTRAP_SERVER", server)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        Running(child.expect("the binary runs"))
+    }
+
+    pub fn write(&mut self, input: &str) {
+        let stdin = self.0.stdin.as_mut().expect("a pipe");
+        stdin.write_all(input.as_bytes()).expect("it still runs");
+    }
+
+    /// The next line of its output, which must be all that it has printed so far.
+    pub fn read_line(&mut self) -> String {
+        let mut line = String::new();
+        let mut stdout = BufReader::new(self.0.stdout.as_mut().expect("a pipe"));
+        stdout.read_line(&mut line).expect("text");
+        line
+    }
+
+    /// Ctrl-C; it must end by itself.
+    pub fn interrupt(self) -> Ran {
+        let pid = Pid::from_raw(self.0.id() as i32);
+        kill(pid, Signal::SIGINT).expect("it is our child");
+        self.finish()
+    }
+
+    /// Closes its input, and waits until it has ended.
+    pub fn finish(mut self) -> Ran {
+        drop(self.0.stdin.take());
+        let status = crate::broker::ended(&mut self.0, || "a command".into());
+        let read = |from: &mut dyn std::io::Read| {
+            let mut text = String::new();
+            from.read_to_string(&mut text).expect("text");
+            text
+        };
+        Ran {
+            code: status.code().expect("no signal ends it"),
+            out: read(self.0.stdout.as_mut().expect("a pipe")),
+            err: read(self.0.stderr.as_mut().expect("a pipe")),
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }
 
 /// Runs the command, its words separated by spaces, against the shared broker.

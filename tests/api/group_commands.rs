@@ -1,19 +1,16 @@
 //! `millstream groups` and `millstream consume --group`: the real binary against the real broker, what
 //! people and programs see of groups of either kind, and what becomes of their offsets.
 
-use crate::broker::{BINARY, Broker, Directory, Topic, of_groups};
-use crate::command_line::{Ran, run_at};
+use crate::broker::{Broker, Directory, Topic, of_groups};
+use crate::command_line::{Ran, Running, run_at};
 use crate::members::{Member, commit, offsets, topic_of, until};
 use crate::records::{batch, batch_at, now_ms};
 use crate::three::Three;
 use millstream::batch::Codec;
 use millstream::wire::{ConsumerProtocolAssignment, ConsumerProtocolTopic};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::fs;
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Runs the command, its words separated by spaces, against the broker that the tests of groups share.
@@ -470,48 +467,6 @@ fn a_command_line_that_makes_no_sense_is_refused() {
 }
 
 // -- consume --group
-
-/// A consumer that runs until it is told to stop; killed with the test.
-struct Running(Child);
-
-impl Running {
-    fn start(broker: &Broker, arguments: &[&str]) -> Running {
-        let server = format!("127.0.0.1:{}", broker.port());
-        let child = Command::new(BINARY)
-            .args(arguments)
-            .env("MILLSTREAM_BOOTSTRAP_SERVER", server)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn();
-        Running(child.expect("the binary runs"))
-    }
-
-    /// Ctrl-C; it must end by itself.
-    fn interrupt(mut self) -> Ran {
-        let pid = Pid::from_raw(self.0.id() as i32);
-        kill(pid, Signal::SIGINT).expect("it is our child");
-        let status = crate::broker::ended(&mut self.0, || "a consumer".into());
-        let read = |from: &mut dyn std::io::Read| {
-            let mut text = String::new();
-            from.read_to_string(&mut text).expect("text");
-            text
-        };
-        Ran {
-            code: status.code().expect("no signal ends it"),
-            out: read(self.0.stdout.as_mut().expect("a pipe")),
-            err: read(self.0.stderr.as_mut().expect("a pipe")),
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// The group's state and how many members it has, as the command says.
 fn state_of(group: &str) -> (String, u64) {

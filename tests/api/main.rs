@@ -72,6 +72,7 @@ mod histograms;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
+mod lagging_broker;
 mod leave_group;
 mod lifecycle;
 mod list_config_resources;

@@ -107,6 +107,8 @@ pub(super) struct Client {
     options: Connect,
     /// Open connections by address.
     connections: SortedMap<String, Connection>,
+    /// The address that [`To::Any`] sticks to, so that a command never sees older metadata from a lagging broker.
+    preferred: Option<String>,
     /// Where each broker listens.
     nodes: SortedMap<NodeId, String>,
     controller: Option<NodeId>,
@@ -125,6 +127,7 @@ impl Client {
         Client {
             options: options.clone(),
             connections: SortedMap::new(),
+            preferred: None,
             nodes: SortedMap::new(),
             controller: None,
             coordinators: SortedMap::new(),
@@ -230,7 +233,8 @@ impl Client {
             }
         };
         let Some(node) = node else {
-            return self.reach_any();
+            let address = self.reach_any()?;
+            return Ok(self.preferred.insert(address).clone());
         };
         if !self.nodes.contains_key(&node) {
             self.topics(Some(&[]), false)?;
@@ -253,7 +257,9 @@ impl Client {
 
     /// An open connection, else the first of the list that answers.
     fn reach_any(&mut self) -> Result<String, Failure> {
-        if let Some(address) = self.connections.keys().next() {
+        let preferred = self.preferred.as_ref();
+        let preferred = preferred.filter(|address| self.connections.contains_key(*address));
+        if let Some(address) = preferred.or(self.connections.keys().next()) {
             return Ok(address.clone());
         }
         let mut failures = Vec::new();

@@ -41,11 +41,12 @@ pub(crate) struct OffsetAt {
     pub(crate) timestamp: Option<Timestamp>,
 }
 
-/// Codes that a look at new metadata may cure.
+/// Codes that a look at new metadata may cure, or time: a leader may not have learned of a new partition yet.
 pub(crate) fn is_stale(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::NOT_LEADER_OR_FOLLOWER
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             | ErrorCode::LEADER_NOT_AVAILABLE
             | ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::UNKNOWN_LEADER_EPOCH

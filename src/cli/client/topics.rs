@@ -16,6 +16,9 @@ use std::time::Duration;
 const TOPIC: i8 = 2;
 /// Between two looks at metadata that is not complete yet.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a command waits at most for its broker to apply a change, and how often it checks.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const APPLY_POLL: Duration = Duration::from_millis(20);
 
 /// A topic.
 #[derive(Clone, Debug)]
@@ -196,6 +199,27 @@ impl Client {
             next = Some(place);
         }
         Ok(Some(found))
+    }
+
+    /// Waits until the broker shows a change that the controller has committed, so that the next command sees it too.
+    /// `is_applied` gets each topic's state, if it exists. The change stands either way, so failures are not reported.
+    pub(crate) fn await_topics(
+        &mut self,
+        names: &[&str],
+        is_applied: impl Fn(Option<&TopicState>) -> bool,
+    ) {
+        let deadline = Deadline::after(self.timeout().min(APPLY_TIMEOUT));
+        // A broker logs a warning if a request names an unknown topic.
+        while !names.is_empty()
+            && deadline.left().is_some()
+            && let Ok(topics) = self.topics(None, false)
+        {
+            let find = |name: &str| topics.iter().find(|topic| topic.name == name);
+            if names.iter().all(|name| is_applied(find(name))) {
+                return;
+            }
+            sleep(APPLY_POLL);
+        }
     }
 
     /// The leader of a partition may have moved: waits a moment and looks again.

@@ -187,14 +187,16 @@ impl Fetcher {
         Ok(())
     }
 
-    /// None if a leader has moved and nothing was read.
+    /// None if a leader has moved or is missing, and nothing was read.
     fn fetch(
         &mut self,
         take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
     ) -> Result<Option<Go>, Failure> {
         let mut by_leader: SortedMap<NodeId, Few<FetchPartition>> = SortedMap::new();
         for (&index, place) in self.places.iter().filter(|(_, place)| !place.is_done()) {
-            let leader = self.topic.partition(index)?.leader(&self.topic.name)?;
+            let Some(leader) = self.topic.partition(index)?.leader else {
+                return Ok(None);
+            };
             by_leader.entry(leader).or_default().push(FetchPartition {
                 partition: index,
                 fetch_offset: place.next.0,

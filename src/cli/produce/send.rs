@@ -176,8 +176,10 @@ impl Sender {
     fn round(&mut self, batches: &mut SortedMap<i32, Batch>) -> Result<Option<Failure>, Failure> {
         let mut by_leader: SortedMap<NodeId, Vec<i32>> = SortedMap::new();
         for &partition in batches.keys() {
-            let leader = self.topic.partition(partition)?.leader(&self.topic.name)?;
-            by_leader.entry(leader).or_default().push(partition);
+            match self.topic.partition(partition)?.leader(&self.topic.name) {
+                Ok(leader) => by_leader.entry(leader).or_default().push(partition),
+                Err(no_leader) => return Ok(Some(no_leader)),
+            }
         }
         let mut sent = Vec::new();
         for (leader, partitions) in &by_leader {
@@ -271,8 +273,7 @@ fn is_retriable(code: ErrorCode) -> bool {
     is_stale(code)
         || matches!(
             code,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                | ErrorCode::UNKNOWN_TOPIC_ID
+            ErrorCode::UNKNOWN_TOPIC_ID
                 | ErrorCode::NETWORK_EXCEPTION
                 | ErrorCode::REQUEST_TIMED_OUT
                 | ErrorCode::NOT_ENOUGH_REPLICAS

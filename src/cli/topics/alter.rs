@@ -47,6 +47,14 @@ impl Alter {
         };
         let reply = client.call(To::Controller, &request)?;
         let response: CreatePartitionsResponse = reply.body()?;
+        let altered = response
+            .results
+            .iter()
+            .filter(|result| !self.validate_only && result.error_code.is_none());
+        let altered: Vec<&str> = altered.map(|result| &*result.name).collect();
+        client.await_topics(&altered, |topic| {
+            topic.is_some_and(|topic| topic.partitions.len() >= self.partitions as usize)
+        });
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();

@@ -57,6 +57,12 @@ impl Create {
         };
         let reply = client.call(To::Controller, &request)?;
         let response: CreateTopicsResponse = reply.body()?;
+        let created = response
+            .topics
+            .iter()
+            .filter(|result| !self.validate_only && result.error_code.is_none());
+        let created: Vec<&str> = created.map(|result| &*result.name).collect();
+        client.await_topics(&created, |topic| topic.is_some());
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();
@@ -161,6 +167,17 @@ impl Delete {
         };
         let reply = client.call(To::Controller, &request)?;
         let response: DeleteTopicsResponse = reply.body()?;
+        let deleted = response
+            .responses
+            .iter()
+            .filter(|result| result.error_code.is_none());
+        let (names, ids): (Vec<&str>, Vec<_>) = deleted
+            .filter_map(|result| Some((result.name.as_deref()?, result.topic_id)))
+            .unzip();
+        // A client may have created it again.
+        client.await_topics(&names, |topic| {
+            topic.is_none_or(|topic| !ids.contains(&topic.id))
+        });
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();
