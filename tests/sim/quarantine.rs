@@ -394,4 +394,5 @@ fn a_truncation_removes_nothing_if_its_copy_fails_for_another_reason() {
     alone.finish_operations();
     assert_eq!(disk.errors(), 1);
     assert!(records(&disk, "t-0") == written);
+    assert_eq!(directories(&disk), ["t-0"]);
 }

@@ -175,9 +175,9 @@ impl Room {
             let before = *self.usable.get_or_insert(space.usable);
             space.usable.max(before.saturating_add(self.freed)) < reserve(space)
         });
-        let is_full = |error: Error| is_disk_full(&error);
         let probes = probes && self.freed < limits::QUARANTINE_PROBE_BYTES;
-        self.is_settled = !(is_low || probes && probe(disk, log_dir).is_err_and(is_full));
+        self.is_settled =
+            !(is_low || probes && probe(disk, log_dir).is_err_and(|error| is_disk_full(&error)));
         !self.is_settled
     }
 }

@@ -50,7 +50,12 @@ pub(in crate::store) fn save_truncated(
             );
             Ok(true)
         }
-        saved => saved,
+        saved => saved.inspect_err(|error| {
+            let path = directory.display();
+            tracing::error!(
+                "failed to quarantine the records that truncating {path} would remove: {error}"
+            );
+        }),
     }
 }
 
@@ -97,12 +102,22 @@ fn save(
     require_room(disk, directory, 0)?;
     let entry = create_entry(directory, reason, now, |entry| disk.create_directory(entry))?;
     let filled = fill(disk, directory, parts, &entry);
-    if filled.is_err() && super::segment_bytes(disk, &entry)? == 0 {
-        files::remove_directory_with_files(disk, &entry)?;
-        return filled;
+    let saved = filled.and(disk.sync_directory(&entry));
+    if saved.as_ref().is_err_and(|error| !is_disk_full(error)) {
+        // The next attempt copies again what the log still has.
+        for part in parts {
+            if length(disk, &directory.join(&part.file_name)).is_ok() {
+                let _ = disk.unlink(&entry.join(&part.file_name));
+            }
+        }
     }
-    warn(directory, &entry, reason);
-    filled.and(disk.sync_directory(&entry))
+    if saved.is_err() && super::segment_bytes(disk, &entry).is_ok_and(|bytes| bytes == 0) {
+        // An empty entry that stays expires like any other.
+        let _ = files::remove_directory_with_files(disk, &entry);
+    } else {
+        warn(directory, &entry, reason);
+    }
+    saved
 }
 
 fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> Result<()> {
@@ -135,8 +150,8 @@ fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> R
 
 /// A new entry may use half of the reserve: the next sweep restores it at the cost of the oldest entries.
 fn require_room(disk: &dyn Disk, directory: &Path, bytes: u64) -> Result<()> {
-    let space = disk.space(directory)?;
-    if space.total > 0 && space.usable < bytes + reserve(space) / 2 {
+    let space = disk.space(directory);
+    if space.is_ok_and(|space| space.total > 0 && space.usable < bytes + reserve(space) / 2) {
         return Err(ErrorKind::StorageFull.into());
     }
     Ok(())
