@@ -28,6 +28,8 @@ struct History {
     damaged: BTreeSet<NodeId>,
     /// Every candidate has shut down uncleanly since the last election.
     is_exhausted: bool,
+    /// The partition has no leader, and its candidate stays in the ISR whatever happens to it.
+    is_offline_without_elr: bool,
     /// The only damaged replica, if its log is gone altogether and the assignment has not changed since.
     erased: Option<NodeId>,
     /// From `cluster recover` until the partition has a leader: whether an intact candidate has survived.
@@ -61,10 +63,12 @@ impl Elections {
         !self.unreported.contains(&node)
     }
 
-    /// Whether a candidate of a partition without a leader is damaged, or stands in for those that `cluster recover` lost.
-    pub fn may_lack_records(&self, node: NodeId, key: PartitionKey) -> bool {
+    /// Whether the broker is in the ISR of a partition that is offline without an ELR, for want of a better candidate: it is
+    /// damaged, or stands in for those that `cluster recover` has lost. Its election is judged instead.
+    pub fn is_last_resort(&self, node: NodeId, key: PartitionKey) -> bool {
         self.partitions.get(&key).is_some_and(|history| {
-            history.damaged.contains(&node) || history.has_survivor == Some(false)
+            history.is_offline_without_elr
+                && (history.damaged.contains(&node) || history.has_survivor == Some(false))
         })
     }
 
@@ -109,6 +113,10 @@ impl Elections {
             let key = (topic.id, index.0);
             let history = self.partitions.entry(key).or_default();
             history.damaged.extend(&self.unreported);
+            let keeps_elr = ledger.image.keeps_elr() && next.keeps_elr();
+            history.is_offline_without_elr = after.leader == NO_LEADER
+                && !after.isr.is_empty()
+                && (history.is_offline_without_elr || !keeps_elr);
             if let Some((_, before)) = ledger.image.partition(topic.id, index) {
                 let change = Change {
                     topic: &topic.name,
@@ -117,7 +125,7 @@ impl Elections {
                     after,
                     restarted: &self.restarted,
                     is_empty: ledger.is_empty(key),
-                    keeps_elr: ledger.image.keeps_elr() && next.keeps_elr(),
+                    keeps_elr,
                 };
                 history.is_exhausted |= change.exhausts_candidates();
                 if before == after {
@@ -158,7 +166,7 @@ impl Elections {
             let is_damaged = |node: &NodeId| {
                 self.unreported.contains(node)
                     || !after.isr.contains(node)
-                    || after.leader == NO_LEADER
+                    || history.is_offline_without_elr
             };
             history.damaged.retain(is_damaged);
             history
@@ -221,6 +229,18 @@ impl History {
             "an unclean election that nobody allowed: {change}"
         );
         assert!(
+            is_unclean_allowed
+                || change.keeps_elr
+                || is_candidate(change.before, leader)
+                || change.before.isr.is_empty()
+                || change
+                    .before
+                    .isr
+                    .iter()
+                    .any(|node| change.restarted.contains(node)),
+            "without the ELR feature, a replica is elected although the ISR has not reported a lost log: {change}"
+        );
+        assert!(
             is_unclean_allowed || self.erased != Some(leader),
             "a replica without its log is elected over intact ones: {change}"
         );
@@ -244,9 +264,11 @@ impl Change<'_> {
     /// Whether the last candidate has reported an unclean shutdown. An only replica stays a candidate regardless,
     /// and so does the last member of the ISR without the ELR feature.
     fn exhausts_candidates(&self) -> bool {
-        let stays = self.after.replicas.len() == 1 || !self.keeps_elr && self.after.isr.len() == 1;
+        let stays = |node: NodeId| {
+            self.after.replicas.len() == 1 || !self.keeps_elr && self.after.isr == [node]
+        };
         let is_withdrawn = |node: NodeId| {
-            self.restarted.contains(&node) && (stays || !is_candidate(self.after, node))
+            self.restarted.contains(&node) && (stays(node) || !is_candidate(self.after, node))
         };
         candidates(self.before).next().is_some() && candidates(self.before).all(is_withdrawn)
     }

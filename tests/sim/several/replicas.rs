@@ -95,10 +95,10 @@ impl Replicas {
             let elr = partition.elr.iter().filter(|node| {
                 partition.leader != NO_LEADER && !elections.was_impersonated(**node, key)
             });
-            // So may the ISR, where it stands in for the ELR.
-            let isr = partition.isr.iter().filter(|node| {
-                partition.leader != NO_LEADER || !elections.may_lack_records(**node, key)
-            });
+            let isr = partition
+                .isr
+                .iter()
+                .filter(|node| !elections.is_last_resort(**node, key));
             for node in isr.chain(elr) {
                 if let Some((_, log)) = self.log(*node, key) {
                     assert!(
@@ -138,7 +138,10 @@ impl Replicas {
                         key.1, record.epoch, record.offset
                     );
                 }
-                if partition.isr.contains(node) && elections.is_accountable(*node) {
+                if partition.isr.contains(node)
+                    && elections.is_accountable(*node)
+                    && !elections.is_last_resort(*node, key)
+                {
                     ledger.check_replica(topic, key, &records, node.0);
                 }
             }
