@@ -1,6 +1,6 @@
 //! `millstream cluster` and `/metrics` beside three real brokers, the first of which is their controller.
 
-use crate::command_line::Running;
+use crate::command_line::{Running, run_at};
 use crate::members::until;
 use crate::metrics::ask;
 use crate::three::{Three, partition};
@@ -199,5 +199,24 @@ fn produce_and_consume_wait_while_a_partition_has_no_leader() {
     until(|| three.figure(1, lookups), |count| *count > before + 10.0);
     three.start_broker(2);
     producer.finish().ok();
+    assert_eq!(consumer.finish().ok(), "after\n");
+}
+
+#[test]
+fn consume_continues_after_one_of_its_leaders_has_crashed() {
+    let mut three = Three::start(&[]);
+    let topic = "topics create t --replica-assignment 1:3,2:1,3:1";
+    three.run(topic, "").ok();
+    three.run("produce t -p 1", "before\n").ok();
+    let offsets = ["topics", "offsets", "t"];
+    until(
+        || run_at(three.broker(3), &offsets, b"").code,
+        |code| *code == 0,
+    );
+    // Its bootstrap broker is the last whose fetch response it reads.
+    let mut consumer = Running::start(three.broker(3), &["consume", "t", "--count", "2"]);
+    assert_eq!(consumer.read_line(), "before\n");
+    three.take(2).kill();
+    three.run("produce t -p 1", "after\n").ok();
     assert_eq!(consumer.finish().ok(), "after\n");
 }

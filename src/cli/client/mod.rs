@@ -20,7 +20,7 @@ pub(super) use topics::{TopicState, unknown};
 
 use super::failure::Failure;
 use clap::Args;
-use millstream::sorted::SortedMap;
+use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
 use millstream::wire::{
     ApiKey, Body, DescribeClusterRequest, DescribeClusterResponse, MetadataResponse,
@@ -109,6 +109,8 @@ pub(super) struct Client {
     connections: SortedMap<String, Connection>,
     /// The address that [`To::Any`] sticks to, so that a command never sees older metadata from a lagging broker.
     preferred: Option<String>,
+    /// The connections on which a response is still to be read.
+    unanswered: SortedSet<String>,
     /// Where each broker listens.
     nodes: SortedMap<NodeId, String>,
     controller: Option<NodeId>,
@@ -128,6 +130,7 @@ impl Client {
             options: options.clone(),
             connections: SortedMap::new(),
             preferred: None,
+            unanswered: SortedSet::new(),
             nodes: SortedMap::new(),
             controller: None,
             coordinators: SortedMap::new(),
@@ -172,11 +175,23 @@ impl Client {
         cap: i16,
     ) -> Result<Sent, Failure> {
         let address = self.reach(to)?;
-        let connection = self.connections.get_mut(&address).expect("just reached");
-        match connection.send(request, cap) {
-            Ok(()) => Ok(Sent { address }),
-            Err(error) => Err(self.drop_broken(&address, error)),
+        // A caller that failed at one broker has left the responses of the others unread.
+        if self.unanswered.remove(&address) {
+            self.connections.remove(&address);
+            let reopened = self.open(&address)?;
+            self.connections.insert(address.clone(), reopened);
         }
+        let connection = self.connections.get_mut(&address).expect("just reached");
+        if let Err(error) = connection.send(request, cap) {
+            return Err(self.drop_broken(&address, error));
+        }
+        self.unanswered.insert(address.clone());
+        Ok(Sent { address })
+    }
+
+    /// The request gets no response: it is a Produce with `acks=0`.
+    pub(super) fn expect_no_response(&mut self, sent: Sent) {
+        self.unanswered.remove(&sent.address);
     }
 
     /// Waits for the answer. Answers of one broker come in the order of its requests, one at a time.
@@ -185,6 +200,7 @@ impl Client {
     }
 
     fn receive_within(&mut self, sent: Sent, timeout: Duration) -> Result<Reply, Failure> {
+        self.unanswered.remove(&sent.address);
         let connection = self.connections.get_mut(&sent.address);
         let connection = connection.ok_or_else(|| {
             Failure::connection(format!("the connection to {} is gone", sent.address))

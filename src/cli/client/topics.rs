@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How long a command waits at most for its broker to apply a change, and how often it checks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_POLL: Duration = Duration::from_millis(20);
+/// How long a healthy broker may take for that.
+const APPLY_USUAL: Duration = Duration::from_millis(200);
 
 /// A topic.
 #[derive(Clone, Debug)]
@@ -209,13 +211,21 @@ impl Client {
         is_applied: impl Fn(Option<&TopicState>) -> bool,
     ) {
         let deadline = Deadline::after(self.timeout().min(APPLY_TIMEOUT));
-        // A broker logs a warning if a request names an unknown topic.
+        // At first all topics are listed, because a broker logs a warning if a request names an unknown one. Only a
+        // request by name tells that the user may not describe a topic, and so will never see it.
+        let usual = Deadline::after(APPLY_USUAL);
         while !names.is_empty()
             && deadline.left().is_some()
-            && let Ok(topics) = self.topics(None, false)
+            && let Ok(topics) = self.topics(usual.left().is_none().then_some(names), false)
         {
-            let find = |name: &str| topics.iter().find(|topic| topic.name == name);
-            if names.iter().all(|name| is_applied(find(name))) {
+            let is_done = |name: &&str| {
+                let topic = topics.iter().find(|topic| topic.name == *name);
+                topic.is_some_and(|topic| topic.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+                    || is_applied(
+                        topic.filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+                    )
+            };
+            if names.iter().all(is_done) {
                 return;
             }
             sleep(APPLY_POLL);

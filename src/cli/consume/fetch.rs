@@ -58,6 +58,8 @@ pub(super) struct Fetcher {
     pub(super) which: Which,
     /// When to look for more partitions.
     pub(super) look: Deadline,
+    /// While a partition has no leader: when to give up.
+    leader_deadline: Option<Deadline>,
 }
 
 /// What a reader of records says to go on or not.
@@ -77,6 +79,7 @@ impl Fetcher {
             committed,
             which,
             look: Deadline::after(LOOK),
+            leader_deadline: None,
         }
     }
 
@@ -95,7 +98,8 @@ impl Fetcher {
         let remade = Deadline::after(self.client.timeout().min(REMADE));
         loop {
             match self.fetch(take) {
-                Ok(Some(go)) => return Ok(go),
+                Ok(Some(Go::On)) => return self.look_for_leaders().map(|()| Go::On),
+                Ok(Some(Go::Stop)) => return Ok(Go::Stop),
                 Ok(None) if deadline.left().is_some() => {}
                 Ok(None) => {
                     return Err(Failure::refused(
@@ -108,16 +112,42 @@ impl Fetcher {
                 Err(failure) => return Err(failure),
             }
             match self.client.topic_again(&self.topic.name) {
-                Ok(topic) => {
-                    let before = std::mem::replace(&mut self.topic, topic);
-                    if before.id != self.topic.id {
-                        self.begin_anew()?;
-                    }
-                }
+                Ok(topic) => self.update_topic(topic)?,
                 Err(failure) if failure.is_connection() && deadline.left().is_some() => {}
                 Err(failure) if failure.is_missing() && remade.left().is_some() => {}
                 Err(failure) => return Err(failure),
             }
+        }
+    }
+
+    fn update_topic(&mut self, topic: TopicState) -> Result<(), Failure> {
+        let before = std::mem::replace(&mut self.topic, topic);
+        if before.id != self.topic.id {
+            self.begin_anew()?;
+        }
+        Ok(())
+    }
+
+    /// Refreshes the metadata if a partition has no leader, and fails once that has lasted for the timeout.
+    fn look_for_leaders(&mut self) -> Result<(), Failure> {
+        let unfinished = self.places.iter().filter(|(_, place)| !place.is_done());
+        let mut leaders =
+            unfinished.map(|(index, _)| self.topic.partition(*index)?.leader(&self.topic.name));
+        let Some(no_leader) = leaders.find_map(Result::err) else {
+            self.leader_deadline = None;
+            return Ok(());
+        };
+        let timeout = self.client.timeout();
+        let deadline = self
+            .leader_deadline
+            .get_or_insert_with(|| Deadline::after(timeout));
+        if deadline.left().is_none() {
+            return Err(no_leader);
+        }
+        match self.client.topic_again(&self.topic.name) {
+            Ok(topic) => self.update_topic(topic),
+            Err(failure) if failure.is_connection() => Ok(()),
+            Err(failure) => Err(failure),
         }
     }
 
@@ -187,7 +217,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// None if a leader has moved or is missing, and nothing was read.
+    /// Skips partitions without a leader. None if a leader has moved and nothing was read.
     fn fetch(
         &mut self,
         take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
@@ -195,7 +225,7 @@ impl Fetcher {
         let mut by_leader: SortedMap<NodeId, Few<FetchPartition>> = SortedMap::new();
         for (&index, place) in self.places.iter().filter(|(_, place)| !place.is_done()) {
             let Some(leader) = self.topic.partition(index)?.leader else {
-                return Ok(None);
+                continue;
             };
             by_leader.entry(leader).or_default().push(FetchPartition {
                 partition: index,
@@ -385,9 +415,7 @@ impl Place {
 fn is_moved(code: ErrorCode) -> bool {
     matches!(
         code,
-        ErrorCode::UNKNOWN_TOPIC_ID
-            | ErrorCode::INCONSISTENT_TOPIC_ID
-            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::INCONSISTENT_TOPIC_ID
     )
 }
 

@@ -186,6 +186,9 @@ impl Sender {
             sent.push(self.send(*leader, partitions, batches)?);
         }
         if self.rules.acks == Acks::Nobody {
+            for sent in sent {
+                self.client.expect_no_response(sent);
+            }
             for (partition, batch) in std::mem::take(batches) {
                 self.note(partition, &batch, None);
             }
