@@ -1,5 +1,6 @@
 //! `millstream cluster` and `/metrics` beside three real brokers, the first of which is their controller.
 
+use crate::broker::Topic;
 use crate::command_line::{Running, run_at};
 use crate::members::until;
 use crate::metrics::ask;
@@ -187,19 +188,43 @@ fn produce_and_consume_wait_while_a_partition_has_no_leader() {
     let mut consumer = Running::start(three.broker(1), &["consume", "t", "--count", "2"]);
     producer.write("before\n");
     assert_eq!(consumer.read_line(), "before\n");
-    three.take(2).stop();
-    until(
-        || partition(&mut three.client(1), &topic).map(|it| it.leader_id),
-        |leader| *leader == Some(-1),
-    );
+    stop_only_replica(&mut three, &topic);
     producer.write("after\n");
-    // Both commands keep asking for the leader.
-    let lookups = r#"kafka_network_requestmetrics_totaltimems_count{request="Metadata"}"#;
-    let before = three.figure(1, lookups);
-    until(|| three.figure(1, lookups), |count| *count > before + 10.0);
+    await_metadata_retries(&three);
     three.start_broker(2);
     producer.finish().ok();
     assert_eq!(consumer.finish().ok(), "after\n");
+}
+
+#[test]
+fn consume_starts_while_a_partition_has_no_leader() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2]);
+    three.run("produce t", "kept\n").ok();
+    stop_only_replica(&mut three, &topic);
+    let impatient = three.run("consume t --exit --timeout 1", "");
+    assert_eq!(impatient.code, 1);
+    assert!(impatient.err.contains("partition 0: LEADER_NOT_AVAILABLE"));
+    let consumer = Running::start(three.broker(1), &["consume", "t", "--exit"]);
+    await_metadata_retries(&three);
+    three.start_broker(2);
+    assert_eq!(consumer.finish().ok(), "kept\n");
+}
+
+/// Stops broker 2, and waits until broker 1 shows the partition without a leader.
+fn stop_only_replica(three: &mut Three, topic: &Topic) {
+    three.take(2).stop();
+    until(
+        || partition(&mut three.client(1), topic).map(|it| it.leader_id),
+        |leader| *leader == Some(-1),
+    );
+}
+
+/// Waits until the running commands have asked broker 1 for the leader again and again.
+fn await_metadata_retries(three: &Three) {
+    let lookups = r#"kafka_network_requestmetrics_totaltimems_count{request="Metadata"}"#;
+    let before = three.figure(1, lookups);
+    until(|| three.figure(1, lookups), |count| *count > before + 10.0);
 }
 
 #[test]

@@ -57,6 +57,26 @@ pub(crate) fn is_stale(code: ErrorCode) -> bool {
 }
 
 impl Client {
+    /// Like [`Client::offsets`], but waits up to the timeout while one of the partitions has no leader.
+    pub(crate) fn await_offsets(
+        &mut self,
+        topic: &mut TopicState,
+        wanted: &SortedMap<i32, At>,
+        committed: bool,
+    ) -> Result<SortedMap<i32, OffsetAt>, Failure> {
+        let deadline = Deadline::after(self.timeout());
+        loop {
+            let found = self.offsets(topic, wanted, committed);
+            let mut partitions = topic.partitions.iter();
+            let is_leaderless =
+                partitions.any(|it| it.leader.is_none() && wanted.contains_key(&it.index));
+            if found.is_ok() || !is_leaderless || deadline.left().is_none() {
+                return found;
+            }
+            *topic = self.topic_again(&topic.name)?;
+        }
+    }
+
     /// The offsets of these partitions at these times. With `committed`, the end is where the first
     /// undecided transaction begins.
     pub(crate) fn offsets(

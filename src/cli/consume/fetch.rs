@@ -201,7 +201,7 @@ impl Fetcher {
         let mut ask = |at: At| {
             let wanted = wanted.iter().map(|index| (*index, at)).collect();
             self.client
-                .offsets(&mut self.topic, &wanted, self.committed)
+                .await_offsets(&mut self.topic, &wanted, self.committed)
         };
         let starts = ask(At::Earliest)?;
         let ends = match has_end {

@@ -224,11 +224,11 @@ impl Reader<'_> {
         let earliest = self
             .fetcher
             .client
-            .offsets(topic, &all(At::Earliest), false)?;
+            .await_offsets(topic, &all(At::Earliest), false)?;
         let latest = self
             .fetcher
             .client
-            .offsets(topic, &all(At::Latest), false)?;
+            .await_offsets(topic, &all(At::Latest), false)?;
         let Some(committed) = self.fetch_committed(partitions)? else {
             return Ok(());
         };

@@ -204,7 +204,7 @@ impl Consume {
     ) -> Result<SortedMap<i32, Place>, Failure> {
         let mut ask = |at: At| {
             let wanted: SortedMap<i32, At> = partitions.iter().map(|it| (*it, at)).collect();
-            client.offsets(topic, &wanted, self.is_committed())
+            client.await_offsets(topic, &wanted, self.is_committed())
         };
         let ends = ask(At::Latest)?;
         let end = |index: i32| ends[&index].offset.unwrap_or(Offset(0));
