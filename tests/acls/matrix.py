@@ -240,8 +240,9 @@ def mutations(fixture: Fixture) -> Iterator[Response]:
 def compare_tool(work: Path, kafka: Fixture, tested: Fixture) -> None:
     sides = [f"{name}={side.node.address}={work / name}" for name, side in (("kafka", kafka), ("tested", tested))]
     java = ["java", *QUICK, f"-Dlog4j2.configurationFile={JAVA_LOG}", "-cp", f"{CACHE}/classes:{CACHE}/jars/*"]
+    commands = Path(__file__).with_name("tool-commands.txt")
     subprocess.run(
-        [*java, "Tools", Path(__file__).with_name("tool-commands.txt"), work / "out", *sides],
+        [*java, f"-Dkafka.brokers={kafka.node.address}", "Tools", commands, work / "out", *sides],
         check=True,
         stdout=subprocess.DEVNULL,
     )

@@ -64,7 +64,7 @@ public final class Tools {
         tool("produce", "Gui", "before"));
     private static final Pattern TOKEN = Pattern.compile("(?m)^(\\S{22}) (\\S{86}==) ");
     private static final Pattern CHANGES_METADATA = Pattern.compile(
-        "^(topics|configs|client-metrics) .*--(create|alter|delete)|^(reassign-partitions|leader-election) |^admin (create|alter|incrementalAlter|deleteTopics)");
+        "^(topics|configs|client-metrics) .*--(create|alter|delete)|^acls --(add|remove)|^(reassign-partitions|leader-election) |^admin (create|alter|incrementalAlter|deleteTopics)");
     private static final int SECONDS_MAX = 15;
 
     private static final PrintStream REAL_OUT = System.out;
