@@ -1,10 +1,12 @@
 //! `millstream cluster` and `/metrics` beside three real brokers, the first of which is their controller.
 
-use crate::broker::Topic;
+use crate::broker::{Directory, Topic, free_port};
 use crate::command_line::{Running, run_at};
 use crate::members::until;
 use crate::metrics::ask;
+use crate::registration::Quorum;
 use crate::three::{Three, partition};
+use millstream::wire::{DescribeClusterRequest, DescribeClusterResponse};
 use serde_json::Value;
 
 const SETTINGS: [&str; 2] = ["min.insync.replicas=3", "replica.lag.time.max.ms=2000"];
@@ -244,4 +246,33 @@ fn consume_continues_after_one_of_its_leaders_has_crashed() {
     three.take(2).kill();
     three.run("produce t -p 1", "after\n").ok();
     assert_eq!(consumer.finish().ok(), "after\n");
+}
+
+#[test]
+fn produce_does_not_resend_to_one_leader_while_it_retries_another() {
+    let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
+    let reachable = quorum.start(1, &homes[0], &[]);
+    let address = format!("127.0.0.1:{}", free_port());
+    let advertised = format!("advertised.listeners=PLAINTEXT://{address}");
+    let _unreachable = quorum.start(2, &homes[1], &[&advertised]);
+    let run = |command: &str, input: &str| {
+        let arguments: Vec<&str> = command.split(' ').collect();
+        run_at(&reachable, &arguments, input.as_bytes())
+    };
+    let mut client = reachable.client();
+    until(
+        || client.call(1, &DescribeClusterRequest::default()),
+        |cluster: &DescribeClusterResponse| cluster.brokers.len() == 2,
+    );
+    for acks in ["0", "1"] {
+        let create = format!("topics create t{acks} --replica-assignment 1,2");
+        run(&create, "").ok();
+        let produce =
+            format!("produce t{acks} --acks {acks} --partitioner round-robin --timeout 2");
+        let failure = run(&produce, "same\nsame\n").failed(1);
+        assert!(failure.contains(&address), "{failure}");
+        let consume = format!("consume t{acks} --partition 0 --exit");
+        let written = until(|| run(&consume, "").ok(), |lines| !lines.is_empty());
+        assert_eq!(written, "same\n");
+    }
 }

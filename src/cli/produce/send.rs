@@ -154,11 +154,8 @@ impl Sender {
         }
         let deadline = Deadline::after(self.client.timeout());
         loop {
-            let failure = match self.round(&mut batches) {
-                Ok(None) => return Ok(()),
-                Ok(Some(failure)) => failure,
-                Err(failure) if failure.is_connection() => failure,
-                Err(failure) => return Err(failure),
+            let Some(failure) = self.round(&mut batches)? else {
+                return Ok(());
             };
             if deadline.left().is_none() {
                 return Err(failure);
@@ -181,22 +178,32 @@ impl Sender {
                 Err(no_leader) => return Ok(Some(no_leader)),
             }
         }
-        let mut sent = Vec::new();
-        for (leader, partitions) in &by_leader {
-            sent.push(self.send(*leader, partitions, batches)?);
-        }
-        if self.rules.acks == Acks::Nobody {
-            for sent in sent {
-                self.client.expect_no_response(sent);
-            }
-            for (partition, batch) in std::mem::take(batches) {
-                self.note(partition, &batch, None);
-            }
-            return Ok(None);
-        }
+        // A broken connection must not end the round: the retry would duplicate what the other leaders have written.
         let mut kept = None;
-        for sent in sent {
-            let reply = self.client.receive(sent)?;
+        let mut awaited = Vec::new();
+        for (leader, partitions) in by_leader {
+            match self.send(leader, &partitions, batches) {
+                Ok(sent) if self.rules.acks == Acks::Nobody => {
+                    self.client.expect_no_response(sent);
+                    for partition in partitions {
+                        let batch = batches.remove(&partition).expect("it was just sent");
+                        self.note(partition, &batch, None);
+                    }
+                }
+                Ok(sent) => awaited.push(sent),
+                Err(failure) if failure.is_connection() => kept = Some(failure),
+                Err(failure) => return Err(failure),
+            }
+        }
+        for sent in awaited {
+            let reply = match self.client.receive(sent) {
+                Ok(reply) => reply,
+                Err(failure) if failure.is_connection() => {
+                    kept = Some(failure);
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
             let response: ProduceResponse = reply.body()?;
             for answer in response
                 .responses
