@@ -237,24 +237,46 @@ fn a_truncation_that_is_killed_and_repeated_quarantines_committed_records() {
     }
 }
 
-#[test]
-fn a_truncation_that_fails_and_is_repeated_quarantines_committed_records() {
-    let disk = empty_disk(1);
-    let (mut alone, removed) = committed_follower(&disk);
-    begin_truncation(&mut alone);
-    run_until(&mut alone, |alone| pending_load(alone).is_some());
-    let position = pending_load(&alone).unwrap();
+fn fail_truncation(alone: &mut Alone) {
+    begin_truncation(alone);
+    run_until(alone, |alone| pending_load(alone).is_some());
+    let position = pending_load(alone).unwrap();
     let (token, _) = alone.out.operations.remove(position);
     let fault = LoadFault::Io(std::io::Error::from_raw_os_error(libc::EMFILE));
     let outcome = Outcome::Done(TaskOutcome::Loaded(Box::new(Err(fault))));
     alone
         .shard
         .handle_completion(alone.now, Completion { token, outcome }, &mut alone.out);
+}
+
+#[test]
+fn a_truncation_that_fails_and_is_repeated_quarantines_committed_records() {
+    let disk = empty_disk(1);
+    let (mut alone, removed) = committed_follower(&disk);
+    fail_truncation(&mut alone);
     alone.settle();
     assert_eq!(alone.end_here(), 2);
 
     truncate(&mut alone, SECOND_RECORD);
     assert!(quarantined(&disk) == [(Reason::Truncated, removed)]);
+}
+
+#[test]
+fn a_truncation_that_keeps_failing_backs_off() {
+    let disk = empty_disk(1);
+    let (mut alone, _) = committed_follower(&disk);
+    let offline_ms = |alone: &mut Alone| {
+        fail_truncation(alone);
+        let failed_us = alone.now.monotonic_us;
+        run_until(alone, |alone| pending_load(alone).is_some());
+        let pause_us = alone.now.monotonic_us - failed_us;
+        alone.settle();
+        pause_us / 1000
+    };
+    let pauses = [(); 6].map(|()| offline_ms(&mut alone));
+    assert_eq!(pauses, [250, 500, 1000, 2000, 4000, 4000]);
+    alone.now.monotonic_us += 60_000_000;
+    assert_eq!(offline_ms(&mut alone), 250);
 }
 
 #[test]

@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 /// The pause after the first failure, and the longest one.
 const PAUSE_MS: (u64, u64) = (250, 4000);
+/// A partition that goes offline this soon after the last one continues its backoff.
+const RELAPSE_US: u64 = 60_000_000;
 
 /// A partition whose log is not there.
 #[derive(Clone, Debug)]
@@ -44,6 +46,8 @@ pub(super) struct Missing {
     trying: Option<(PartitionId, Option<u64>)>,
     pause_ms: u64,
     due_us: Option<u64>,
+    /// When a partition last went offline, and the pause before its first retry.
+    last_outage: Option<(u64, u64)>,
     /// Partitions that the shard may have: the process can open no more files.
     pub(super) partitions_max: Option<usize>,
 }
@@ -105,6 +109,17 @@ impl Missing {
             retention_percent: 0,
             outlook: Outlook::default(),
         })
+    }
+
+    /// Schedules the first retry. A log that opens but fails again, as in a truncation, must not flap at full speed.
+    fn begin_outage(&mut self, now: Now) {
+        if let Some((began_us, pause_ms)) = self.last_outage
+            && now.monotonic_us < began_us + RELAPSE_US
+        {
+            self.pause_ms = self.pause_ms.max(pause_ms);
+        }
+        self.pause(now);
+        self.last_outage = Some((now.monotonic_us, self.pause_ms));
     }
 
     fn pause(&mut self, now: Now) {
@@ -179,7 +194,7 @@ impl Shard {
         }
         self.missing.waiting.push_back(partition);
         if self.missing.due_us.is_none() && self.missing.trying.is_none() {
-            self.missing.pause(now);
+            self.missing.begin_outage(now);
         }
     }
 
