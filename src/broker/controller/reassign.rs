@@ -7,7 +7,7 @@
 use super::{Cluster, Draft};
 use crate::limits;
 use crate::metadata::{
-    Decision, Election, Partition, PartitionChange, Refusal, Topic, check_assignment,
+    Decision, Election, Partition, PartitionChange, Refusal, Topic, check_replicas,
 };
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex};
@@ -72,7 +72,7 @@ impl Draft {
         let mut change = PartitionChange::new(&self.image, known, *index, partition);
         match &wanted.replicas {
             Some(replicas) => {
-                check_assignment(&self.image, index.0, replicas, None)?;
+                check_replicas(&self.image, replicas)?;
                 if !may_change_factor {
                     check_factor(partition, replicas.len())?;
                 }

@@ -83,12 +83,12 @@ pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
 pub(crate) use takeover::check_features;
 pub use takeover::{Refused, check_bootstrap, check_directories, check_state};
-pub(crate) use topics::TRANSACTIONS_TOPIC_NAME;
 pub use topics::{
     ConfigCheck, CreatedTopic, Decision, METADATA_TOPIC_NAME, MorePartitions, NewTopic,
     OFFSETS_TOPIC_NAME, Refusal, TOPIC_NAME_BYTES_MAX, TopicDefaults, check_assignment,
     check_topic_name, create_topics, delete_topics, grow_topics, topic_id,
 };
+pub(crate) use topics::{TRANSACTIONS_TOPIC_NAME, check_replicas};
 pub use upkeep::{Snapshot, SnapshotRules, Snapshots, is_left_of_snapshot};
 
 #[cfg(test)]

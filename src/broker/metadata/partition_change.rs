@@ -201,15 +201,14 @@ impl<'a> PartitionChange<'a> {
         self.elr = eligible;
     }
 
-    /// `min.insync.replicas`, or all replicas if that is less.
+    /// `min.insync.replicas`, or all replicas if that is less. Adding replicas count, as they do on the leader.
     fn in_sync_min(&self) -> usize {
-        let settled = self.replicas.len() - self.adding.len().min(self.replicas.len());
         let topic = Resource::topic(&self.topic.name);
         let name = "min.insync.replicas";
         let set = self.image.config_value(&topic, name);
         let set = set.or_else(|| self.image.config_value(&Resource::cluster(), name));
         let set = set.and_then(|value| value.trim().parse().ok());
-        set.unwrap_or(1).min(settled.max(1))
+        set.unwrap_or(1).min(self.replicas.len().max(1))
     }
 
     /// Chooses the leader, and makes the other fields fit it.

@@ -476,6 +476,28 @@ pub fn check_assignment(
     assignment: &[NodeId],
     replicas: Option<usize>,
 ) -> Result<(), Refusal> {
+    check_replicas(image, assignment)?;
+    let refuse = |why: String| Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
+    if let Some(replicas) = replicas
+        && replicas != assignment.len()
+    {
+        return refuse(format!(
+            "The manual partition assignment includes a partition with {} replica(s), but this is \
+             not consistent with previous partitions, which have {replicas} replica(s).",
+            assignment.len()
+        ));
+    }
+    if !assignment.iter().any(|broker| is_active(image, *broker)) {
+        return refuse(format!(
+            "All brokers specified in the manual partition assignment for partition {index} are \
+             fenced or in controlled shutdown."
+        ));
+    }
+    Ok(())
+}
+
+/// Validates a replica list. Its brokers may be fenced: a reassignment waits for them.
+pub(crate) fn check_replicas(image: &Image, assignment: &[NodeId]) -> Result<(), Refusal> {
     let refuse = |why: String| Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why));
     if assignment.is_empty() {
         return refuse("The manual partition assignment includes an empty replica list.".into());
@@ -502,21 +524,6 @@ pub fn check_assignment(
                 "The manual partition assignment includes the broker {broker} more than once."
             ));
         }
-    }
-    if let Some(replicas) = replicas
-        && replicas != assignment.len()
-    {
-        return refuse(format!(
-            "The manual partition assignment includes a partition with {} replica(s), but this is \
-             not consistent with previous partitions, which have {replicas} replica(s).",
-            assignment.len()
-        ));
-    }
-    if !assignment.iter().any(|broker| is_active(image, *broker)) {
-        return refuse(format!(
-            "All brokers specified in the manual partition assignment for partition {index} are \
-             fenced or in controlled shutdown."
-        ));
     }
     Ok(())
 }

@@ -317,5 +317,5 @@ fn min_isr(image: &Image, topic: &str, partition: &Partition) -> usize {
         .iter()
         .find_map(|resource| image.config_value(resource, "min.insync.replicas"))
         .map_or(1, |value| value.parse().expect("a number"));
-    configured.min(partition.replicas.len() - partition.adding.len())
+    configured.min(partition.replicas.len())
 }

@@ -125,3 +125,30 @@ fn impossible_moves_are_refused() {
     let factor = ErrorCode::INVALID_REPLICATION_FACTOR;
     assert_eq!(reassign(&mut world, Some(&[1, 2]), false), factor);
 }
+
+#[test]
+fn a_reassignment_waits_for_a_fenced_target() {
+    let mut world = world();
+    world.lose(&[4]);
+    assert_eq!(reassign(&mut world, Some(&[4]), true), ErrorCode::NONE);
+    assert_eq!(world.standing(), (1, vec![1, 2, 3], vec![]));
+    world.beat(4, |_| {}).expect("heard");
+    let request = world.wish(&[1, 2, 3, 4]);
+    world.alter(&request);
+    assert_eq!(world.standing(), (4, vec![4], vec![]));
+}
+
+#[test]
+fn adding_replicas_count_towards_the_minimum_isr_of_the_elr() {
+    let mut world = World::empty();
+    (1..=3).for_each(|id| world.join(id));
+    world.configure("min.insync.replicas", "2");
+    world.create("t", &[&[1]]);
+    reassign(&mut world, Some(&[1, 2, 3]), true);
+    world.sync(&[1, 2]);
+    world.lose(&[2]);
+    assert_eq!(world.standing(), (1, vec![1], vec![2]));
+    world.lose(&[1]);
+    world.beat(2, |_| {}).expect("heard");
+    assert_eq!(world.standing(), (2, vec![2], vec![1]));
+}
