@@ -243,3 +243,17 @@ fn an_io_error_in_a_read_fails_the_log_directory() {
     assert!(fails_directory(None));
     assert!(!fails_directory(Some(libc::ENOMEM)));
 }
+
+#[test]
+fn a_replica_leads_in_an_epoch_that_it_first_saw_without_a_leader() {
+    let mut alone = Alone::new(disk());
+    alone.install();
+    // The image hides this broker's leadership until it knows that the log is back online.
+    for leader in [-1, 1] {
+        alone.take_records(&[partition(&[1], &[1], leader, 5)]);
+        alone.settle();
+    }
+    let ticket = alone.produce(1);
+    alone.settle();
+    assert_eq!(alone.produced(ticket), (ErrorCode::NONE, 0));
+}

@@ -339,7 +339,9 @@ impl Shard {
         if assigned.leader_epoch == partition.epoch {
             let gets_followers =
                 assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
-            if gets_followers || matches!(partition.turn, Some(Turn::Lead(_))) {
+            // While its log was offline, the image showed this epoch without a leader.
+            let is_back_online = assigned.leader == me && !partition.leadership.leads();
+            if gets_followers || is_back_online || matches!(partition.turn, Some(Turn::Lead(_))) {
                 partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
                 self.take_turn(now, slot, image, out);
             } else {
