@@ -71,6 +71,8 @@ pub struct Alone {
     pub said_at_cut: Vec<String>,
     /// The error that the reads of a coordinator's load get.
     pub load_errno: Option<i32>,
+    /// The replicas that the shard reports as offline.
+    pub offline: Vec<PartitionId>,
 }
 
 impl Alone {
@@ -120,6 +122,7 @@ impl Alone {
             answers: Vec::new(),
             said_at_cut: Vec::new(),
             load_errno: None,
+            offline: Vec::new(),
         }
     }
 
@@ -251,6 +254,14 @@ impl Alone {
 
     pub fn deliver(&mut self) {
         while let Some((_, mail)) = self.out.mail.pop_front() {
+            if let Mail::Missing {
+                partition,
+                is_missing,
+            } = mail
+            {
+                self.offline.retain(|id| *id != partition);
+                self.offline.extend(is_missing.then_some(partition));
+            }
             match mail {
                 Mail::Answer {
                     desk,
@@ -267,10 +278,14 @@ impl Alone {
         for _ in 0..200 {
             self.shard.end_round(self.now, &mut self.out);
             self.deliver();
-            self.finish_operations();
-            self.now.monotonic_us += 50_000;
-            self.shard.handle_timeout(self.now, &mut self.out);
+            self.finish_round();
         }
+    }
+
+    fn finish_round(&mut self) {
+        self.finish_operations();
+        self.now.monotonic_us += 50_000;
+        self.shard.handle_timeout(self.now, &mut self.out);
     }
 
     /// Lets everything end that is under way, in no time.
@@ -309,6 +324,19 @@ impl Alone {
         }
         self.disk.perform(operation)
     }
+}
+
+/// Runs the shard until the condition holds, which is checked before each round of disk operations.
+pub fn run_until(alone: &mut Alone, mut condition: impl FnMut(&mut Alone) -> bool) {
+    for _ in 0..200 {
+        alone.shard.end_round(alone.now, &mut alone.out);
+        alone.deliver();
+        if condition(alone) {
+            return;
+        }
+        alone.finish_round();
+    }
+    panic!("the condition never holds");
 }
 
 /// A disk with an empty log directory.

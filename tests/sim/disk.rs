@@ -73,6 +73,8 @@ struct State {
     weather: DiskWeather,
     /// The directory to which ENOSPC and EIO are confined, if any.
     faulty: Option<u64>,
+    /// The directory whose next sync fails, and whether that has happened and left its names read-only.
+    doomed: Option<(u64, bool)>,
     random: Random,
     now_us: u64,
     wall_ms: i64,
@@ -120,6 +122,7 @@ impl SimDisk {
             state: Mutex::new(State {
                 weather: crate::weather::Weather::calm().disk,
                 faulty: None,
+                doomed: None,
                 random,
                 now_us: 0,
                 wall_ms: 0,
@@ -148,6 +151,13 @@ impl SimDisk {
         let mut state = self.state();
         let inode = state.find(directory).expect("the directory exists");
         state.faulty = Some(inode);
+    }
+
+    /// The next sync of this directory fails, and so does every later rename in it, as after a read-only remount.
+    pub fn fail_next_sync_of(&self, directory: &Path) {
+        let mut state = self.state();
+        let inode = state.find(directory).expect("the directory exists");
+        state.doomed = Some((inode, false));
     }
 
     /// Sets the clocks: faults come at moments, files note the calendar.
@@ -440,6 +450,10 @@ impl Disk for SimDisk {
         let mut state = self.state();
         state.tick()?;
         let inode = state.find(path)?;
+        if state.doomed.is_some_and(|(doomed, _)| doomed == inode) {
+            state.doomed = Some((inode, true));
+            return Err(errno(libc::EIO));
+        }
         let directory = state.directory(inode)?;
         directory.durable = directory.entries.clone();
         directory.changes.clear();
@@ -451,6 +465,9 @@ impl Disk for SimDisk {
         state.tick()?;
         let (from_directory, from_name) = state.place(from)?;
         let (to_directory, to_name) = state.place(to)?;
+        if state.doomed == Some((from_directory, true)) {
+            return Err(errno(libc::EROFS));
+        }
 
         let inode = state.find(from)?;
         if let Ok(there) = state.find(to)

@@ -1,12 +1,13 @@
 //! A shard with two log directories, the second of which is full or fails: the first goes on.
 
-use crate::alone::{Alone, PARTITION, disk, topic};
+use crate::alone::{Alone, PARTITION, disk, run_until, topic};
 use crate::disk::SimDisk;
 use crate::weather::{DiskWeather, Weather};
-use millstream::io::Disk;
+use millstream::io::{Disk, Operation};
 use millstream::log::Cut;
 use millstream::metadata::versions::DIRECTORIES;
-use millstream::shard::{Answer, Ask, DeletePart, MovePart};
+use millstream::shard::{Answer, Ask, DeletePart, Mail, MovePart};
+use millstream::store::Task;
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use millstream::wire::{
     ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
@@ -101,6 +102,28 @@ fn deleted(alone: &mut Alone, ticket: u64) -> Result<Offset, ErrorCode> {
     }
 }
 
+fn begin_move(alone: &mut Alone, partition: PartitionId, log_dir: usize) {
+    alone.ask(Ask::MoveReplicas(vec![MovePart {
+        index: 0,
+        partition,
+        log_dir,
+    }]));
+}
+
+/// Whether a task that reopens a log, after a move or a truncation, is about to run.
+fn is_reopening(alone: &mut Alone) -> bool {
+    let mut operations = alone.out.operations.iter();
+    operations.any(|(_, it)| matches!(it, Operation::Task(Task::TakePlace(_) | Task::Load(_))))
+}
+
+fn fail_second(alone: &mut Alone) {
+    let mail = Mail::LogDirFailed {
+        log_dir: 1,
+        why: "a test".into(),
+    };
+    alone.shard.handle_mail(alone.now, mail, &mut alone.out);
+}
+
 #[test]
 fn a_full_disk_does_not_block_a_truncation_on_another() {
     let (disk, mut alone, _) = second_is_full();
@@ -119,14 +142,80 @@ fn a_replica_moves_off_a_full_disk() {
     let (disk, mut alone, _) = second_is_full();
     alone.settle();
     assert!(disk.errors() > 0, "a checkpoint of the full disk fails");
-    alone.ask(Ask::MoveReplicas(vec![MovePart {
-        index: 0,
-        partition: IN_SECOND,
-        log_dir: 0,
-    }]));
+    begin_move(&mut alone, IN_SECOND, 0);
     alone.settle();
     assert!(exists(&disk, "/data/t-1") && !exists(&disk, "/second/t-1"));
     assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn a_move_keeps_its_copy_if_the_source_cannot_get_its_name_back() {
+    let (disk, mut alone) = two_directories();
+    begin_move(&mut alone, IN_SECOND, 0);
+    run_until(&mut alone, is_reopening);
+    disk.fail_next_sync_of(Path::new("/second"));
+    alone.settle();
+    assert!(exists(&disk, "/data/t-1"));
+    assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn a_replica_comes_back_online_if_its_source_fails_at_the_end_of_a_move() {
+    let (_, mut alone) = two_directories();
+    begin_move(&mut alone, IN_SECOND, 0);
+    run_until(&mut alone, is_reopening);
+    fail_second(&mut alone);
+    alone.settle();
+    assert_eq!(alone.offline, []);
+    assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn a_replica_goes_offline_if_its_destination_fails_at_the_end_of_a_move() {
+    let is_closing: fn(&mut Alone) -> bool = |alone| !alone.shard.is_served(PARTITION);
+    for moment in [is_closing, is_reopening] {
+        let (_, mut alone) = two_directories();
+        begin_move(&mut alone, PARTITION, 1);
+        run_until(&mut alone, moment);
+        // Another move makes the shard look at all of them.
+        begin_move(&mut alone, IN_SECOND, 0);
+        fail_second(&mut alone);
+        alone.shard.handle_timeout(alone.now, &mut alone.out);
+        alone.settle();
+        assert!(alone.offline.contains(&PARTITION));
+        assert!(!alone.shard.is_served(PARTITION));
+    }
+}
+
+#[test]
+fn a_replica_stays_offline_if_its_log_directory_fails_during_a_truncation() {
+    let (_, mut alone) = two_directories();
+    let cut = Cut::From(Offset(1));
+    assert_eq!(alone.shard.truncate(IN_SECOND, cut, &mut alone.out), Ok(()));
+    run_until(&mut alone, is_reopening);
+    fail_second(&mut alone);
+    alone.settle();
+    assert_eq!(alone.offline, [IN_SECOND]);
+    assert!(!alone.shard.is_served(IN_SECOND));
+}
+
+#[test]
+fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_over() {
+    for rounds in 0.. {
+        let (disk, mut alone) = two_directories();
+        begin_move(&mut alone, PARTITION, 1);
+        let mut round = 0..rounds;
+        run_until(&mut alone, |_| round.next().is_none());
+        if !alone.shard.is_served(PARTITION) {
+            return assert!(rounds > 2);
+        }
+        let deletion = delete_first_record(&mut alone, PARTITION);
+        run_until(&mut alone, is_reopening);
+        let starts = log_starts(&disk, "/second");
+        assert_eq!(starts.as_deref(), Some("0\n1\nt 0 1\n"), "round {rounds}");
+        alone.settle();
+        assert_eq!(deleted(&mut alone, deletion), Ok(Offset(1)));
+    }
 }
 
 #[test]

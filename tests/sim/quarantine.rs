@@ -1,6 +1,6 @@
 //! The quarantine and the topic id on a simulated disk: snapshots, truncations, power failures, a full disk.
 
-use crate::alone::{Alone, PARTITION, partition, topic};
+use crate::alone::{Alone, PARTITION, partition, run_until, topic};
 use crate::disk::{Crash, SimDisk};
 use crate::disk_faults::restart;
 use crate::random::Random;
@@ -109,21 +109,6 @@ fn restart_follower(disk: &Arc<SimDisk>, high_watermark: Offset) -> Alone {
     alone.take_records(&[topic(), partition(&[1, 2], &[2], 2, 1)]);
     alone.settle();
     alone
-}
-
-/// Runs the shard until the condition holds, which is checked before each round of disk operations.
-fn run_until(alone: &mut Alone, condition: impl Fn(&mut Alone) -> bool) {
-    for _ in 0..200 {
-        alone.shard.end_round(alone.now, &mut alone.out);
-        alone.deliver();
-        if condition(alone) {
-            return;
-        }
-        alone.finish_operations();
-        alone.now.monotonic_us += 50_000;
-        alone.shard.handle_timeout(alone.now, &mut alone.out);
-    }
-    panic!("the condition never holds");
 }
 
 /// The position of the task that opens the log among the pending operations.

@@ -12,7 +12,7 @@ use super::mail::Mail;
 use super::{ControlPlane, Outbox, Partitions, ReplicaNews, Shard};
 use crate::io::File;
 use crate::metadata::versions;
-use crate::store::is_of_the_disk;
+use crate::store::{LoadFault, OpenedLog, is_of_the_disk};
 use crate::types::{PartitionId, ShardId, Uuid};
 use std::io;
 use std::sync::Arc;
@@ -35,6 +35,19 @@ impl Partitions {
         if let Some(log_dir) = log_dirs.position(|(path, _)| path == metadata_dir) {
             self.tell_of_log_dir(log_dir, why, out);
         }
+    }
+
+    /// Discards a reopened log if one of these log directories has failed while the task ran.
+    pub(super) fn unless_failed(
+        &self,
+        log_dirs: &[usize],
+        opened: Result<OpenedLog, LoadFault>,
+    ) -> Result<OpenedLog, LoadFault> {
+        if log_dirs.iter().any(|at| self.failed_dirs.contains(at)) {
+            let error = io::Error::other("a log directory failed while the log was reopened");
+            return Err(LoadFault::Io(error));
+        }
+        opened
     }
 
     /// A task could not read a partition's log.

@@ -58,8 +58,15 @@ struct Move {
     generation: u32,
     /// Bytes that are copied.
     bytes: u64,
-    /// The checkpoints of the new log directory know it.
-    is_noted: bool,
+    checkpoints: Checkpointed,
+}
+
+/// What the checkpoints of the destination say of a replica. The offset is its log start offset there.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Checkpointed {
+    Nothing,
+    Writing(Offset),
+    Written(Offset),
 }
 
 /// The replicas of a shard that move.
@@ -97,7 +104,7 @@ impl Moves {
             relocation: None,
             generation: 0,
             bytes: 0,
-            is_noted: false,
+            checkpoints: Checkpointed::Nothing,
         };
         self.all.insert(id, moving);
         self.due_us = self.due_us.or(Some(0));
@@ -170,6 +177,10 @@ impl Moves {
                 continue;
             };
             let partition = partitions.slot(slot);
+            if matches!(partition.life, Life::Moving(_)) {
+                // Its log is closed, and only the last step opens it again.
+                continue;
+            }
             let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
             let to = self.all[&id].to;
             if is_there == to || is_offline || partitions.failed_dirs.contains(&to) {
@@ -204,13 +215,14 @@ impl Moves {
     ) -> bool {
         let partition = partitions.slot(slot);
         let (parts, generation) = (partition.store.live_parts(), partition.store.generation());
+        let log_start = partition.store.log().log_start();
         let moving = self.all.get_mut(&id).expect("it moves");
         let before = moving.relocation.take();
         let relocation = match before {
             Some(relocation) if moving.generation == generation => relocation,
             // Of a log that was cut since, or compacted, nothing is certain.
             before => {
-                (moving.generation, moving.is_noted) = (generation, false);
+                (moving.generation, moving.checkpoints) = (generation, Checkpointed::Nothing);
                 let known = before.map(|it| it.directory().to_owned());
                 let known = known.or_else(|| moving.found.take());
                 let to = known.unwrap_or_else(|| self.future_directory(partitions, slot, id));
@@ -222,14 +234,17 @@ impl Moves {
             && relocation.missing_bytes(&parts) <= LAST_BYTES;
         let moving = self.all.get_mut(&id).expect("it moves");
         match is_close {
-            true if moving.is_noted => {
-                moving.relocation = Some(relocation);
-                return true;
-            }
             true => {
-                let to = moving.to;
                 moving.relocation = Some(relocation);
-                partitions.tell_of_place(slot, to, out);
+                match moving.checkpoints {
+                    // A DeleteRecords request that came meanwhile is durable only in the source.
+                    Checkpointed::Written(start) if start == log_start => return true,
+                    Checkpointed::Writing(_) => {}
+                    Checkpointed::Nothing | Checkpointed::Written(_) => {
+                        moving.checkpoints = Checkpointed::Writing(log_start);
+                        partitions.tell_of_place(slot, moving.to, out);
+                    }
+                }
             }
             false => {
                 self.begun_us = now.monotonic_us;
@@ -314,16 +329,14 @@ impl Moves {
         is_written: bool,
         out: &mut Outbox,
     ) {
-        let moving = self.all.get_mut(&id);
-        match moving {
-            Some(moving) if is_written => moving.is_noted = true,
-            Some(_) => self.give_move_up(
-                partitions,
-                id,
-                "the checkpoints there cannot be written",
-                out,
-            ),
-            None => {}
+        if let Some(moving) = self.all.get_mut(&id)
+            && let Checkpointed::Writing(log_start) = moving.checkpoints
+        {
+            moving.checkpoints = Checkpointed::Written(log_start);
+            if !is_written {
+                let why = "the checkpoints there cannot be written";
+                self.give_move_up(partitions, id, why, out);
+            }
         }
         self.due_us = Some(0);
     }
@@ -515,7 +528,7 @@ impl Shard {
         } = *placed;
         let partition = self.partitions.slot(slot);
         partition.is_being_opened = false;
-        let (id, shown) = (partition.id, directory.display());
+        let (id, source, shown) = (partition.id, partition.log_dir, directory.display());
         match moved {
             Ok(()) => {
                 tracing::info!("a partition has moved to {shown}");
@@ -525,6 +538,9 @@ impl Shard {
                 tracing::error!("{shown}: the partition stays in its log directory: {error}");
             }
         }
+        // A failed source has taken the replica offline, and a retry brings it back from the destination.
+        let log_dirs = [source, partition.log_dir];
+        let opened = self.partitions.unless_failed(&log_dirs, opened);
         self.partitions
             .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
         self.moves.due_us = Some(0);

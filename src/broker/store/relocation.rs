@@ -213,18 +213,32 @@ impl Relocation {
         }
         files::sync_names(disk, &self.to)?;
         let placed = files::set_aside(disk, &self.to, directory)
-            .and_then(|()| files::set_aside(disk, &self.from, aside));
+            .and_then(|()| self.retire_source(disk, aside));
         placed.inspect_err(|_| {
             // The old one goes on, and the next start must not find two.
-            for (from, to) in [(aside, &self.from), (directory, &self.to)] {
-                match disk.rename(from, to) {
-                    Err(error) if error.kind() != ErrorKind::NotFound => {
-                        tracing::error!("{} stays: {error}", from.display());
-                    }
-                    _ => {}
+            match disk.rename(directory, &self.to) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    tracing::error!("{} stays: {error}", directory.display());
                 }
+                _ => {}
             }
         })
+    }
+
+    /// Renames the source for deletion. Fails only if the source keeps its name, because the copy is then removed.
+    fn retire_source(&self, disk: &dyn Disk, aside: &Path) -> Result<()> {
+        disk.rename(&self.from, aside)?;
+        let synced = aside
+            .parent()
+            .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir));
+        if let Err(error) = &synced
+            && disk.rename(aside, &self.from).is_err()
+        {
+            let source = self.from.display();
+            tracing::error!("failed to sync the removal of {source}; its copy takes over: {error}");
+            return Ok(());
+        }
+        synced
     }
 
     /// What the log does not have any more, the copy does not need.

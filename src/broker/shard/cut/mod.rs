@@ -193,7 +193,10 @@ impl Shard {
         if !matches!(partition.life, Life::Cutting(_)) {
             return self.slot_is_quiet(slot, out);
         }
-        match *loaded {
+        let log_dir = partition.log_dir;
+        let loaded = self.partitions.unless_failed(&[log_dir], *loaded);
+        let partition = self.partitions.slot(slot);
+        match loaded {
             Ok(opened) => {
                 let before = &partition.store;
                 let directory = before.directory().to_owned();
