@@ -242,3 +242,21 @@ fn a_move_resumes_from_a_copy_that_has_no_topic_id_yet() {
     );
     assert_eq!(consume(&broker), lines(0..10));
 }
+
+#[test]
+fn a_copy_whose_source_is_gone_is_kept_as_a_stray() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+    broker.stop();
+    let log_dir = &two.dirs[two.place("t-0").unwrap()];
+    let named = |suffix| log_dir.join(format!("t-0.{:032x}-{suffix}", 7));
+    std::fs::rename(log_dir.join("t-0"), named("future")).unwrap();
+    let segment = |suffix| std::fs::read(named(suffix).join("00000000000000000000.log")).unwrap();
+    let records = segment("future");
+    for _ in 0..2 {
+        two.start(&[]).stop();
+    }
+    assert!(segment("stray") == records);
+}

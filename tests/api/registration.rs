@@ -173,7 +173,18 @@ fn an_unwritable_log_directory_stays_offline_and_its_logs_are_not_created_elsewh
     assert!(!home.data().join("b-0").exists());
     broker.stop();
     fs::remove_dir(second.join(".lock")).unwrap();
-    assert_eq!(consume(&start(), "b"), "kept\n");
+    let broker = start();
+    assert_eq!(consume(&broker, "b"), "kept\n");
+    broker.stop();
+
+    // The metadata does not know of a move that the broker has not reported yet.
+    fs::rename(home.data().join("a-0"), second.join("a-0")).unwrap();
+    let _ = fs::remove_file(second.join(".lock"));
+    fs::create_dir(second.join(".lock")).unwrap();
+    start().stop();
+    assert!(!home.data().join("a-0").exists());
+    fs::remove_dir(second.join(".lock")).unwrap();
+    assert_eq!(consume(&start(), "a"), "kept\n");
 }
 
 #[test]

@@ -180,8 +180,18 @@ impl Alone {
     }
 
     pub fn produce_to(&mut self, partition: PartitionId, acks: i16, value: &[u8]) -> u64 {
+        self.produce_keyed(partition, acks, None, value)
+    }
+
+    pub fn produce_keyed(
+        &mut self,
+        partition: PartitionId,
+        acks: i16,
+        key: Option<&[u8]>,
+        value: &[u8],
+    ) -> u64 {
         let mut builder = Builder::new(Offset(0), LeaderEpoch::UNKNOWN);
-        builder.push(self.now.wall, None, Some(value), &[]);
+        builder.push(self.now.wall, key, Some(value), &[]);
         let part = ProducePart {
             index: 0,
             partition,

@@ -1,16 +1,18 @@
 //! A shard with two log directories, the second of which is full or fails: the first goes on.
 
-use crate::alone::{Alone, PARTITION, disk, run_until, topic};
+use crate::alone::{Alone, PARTITION, disk, partition, run_until, topic};
 use crate::disk::SimDisk;
 use crate::weather::{DiskWeather, Weather};
-use millstream::io::{Disk, Operation};
+use millstream::batch::scan;
+use millstream::io::{Completion, Disk, Operation, Outcome};
 use millstream::log::Cut;
 use millstream::metadata::versions::DIRECTORIES;
 use millstream::shard::{Answer, Ask, DeletePart, Mail, MovePart};
-use millstream::store::Task;
+use millstream::store::{LoadFault, Task, TaskOutcome};
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use millstream::wire::{
-    ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
+    ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionRecord,
+    RegisterBrokerRecord,
 };
 use std::path::Path;
 use std::sync::Arc;
@@ -110,10 +112,44 @@ fn begin_move(alone: &mut Alone, partition: PartitionId, log_dir: usize) {
     }]));
 }
 
+/// The position of such a task among the pending operations.
+fn pending(alone: &Alone, is_wanted: fn(&Task) -> bool) -> Option<usize> {
+    let mut operations = alone.out.operations.iter();
+    operations.position(|(_, it)| matches!(it, Operation::Task(task) if is_wanted(task)))
+}
+
+/// Runs the shard until such a task is about to run, and returns its position.
+fn await_task(alone: &mut Alone, is_wanted: fn(&Task) -> bool) -> usize {
+    run_until(alone, |alone| pending(alone, is_wanted).is_some());
+    pending(alone, is_wanted).unwrap()
+}
+
 /// Whether a task that reopens a log, after a move or a truncation, is about to run.
 fn is_reopening(alone: &mut Alone) -> bool {
-    let mut operations = alone.out.operations.iter();
-    operations.any(|(_, it)| matches!(it, Operation::Task(Task::TakePlace(_) | Task::Load(_))))
+    let reopens = |task: &Task| matches!(task, Task::TakePlace(_) | Task::Load(_));
+    pending(alone, reopens).is_some()
+}
+
+/// Makes the topic a compacted one, and fills a segment of [`PARTITION`] with values of one key. The cleaner is then due.
+fn make_dirty(alone: &mut Alone) {
+    let config = |name: &'static str, value: &'static str| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: 2,
+            resource_name: "t".into(),
+            name: name.into(),
+            value: Some(value.into()),
+        })
+    };
+    alone.take_records(&[
+        config("cleanup.policy", "compact"),
+        config("segment.bytes", "1048576"),
+    ]);
+    for value in 0..4 {
+        let ticket = alone.produce_keyed(PARTITION, 1, Some(b"key"), &vec![value; 300_000]);
+        alone.finish();
+        assert_eq!(alone.produced(ticket).0, ErrorCode::NONE);
+    }
+    alone.now.monotonic_us += 15_000_000;
 }
 
 fn fail_second(alone: &mut Alone) {
@@ -149,13 +185,14 @@ fn a_replica_moves_off_a_full_disk() {
 }
 
 #[test]
-fn a_move_keeps_its_copy_if_the_source_cannot_get_its_name_back() {
+fn a_move_keeps_its_copy_if_the_source_fails_after_it_was_renamed() {
     let (disk, mut alone) = two_directories();
     begin_move(&mut alone, IN_SECOND, 0);
     run_until(&mut alone, is_reopening);
     disk.fail_next_sync_of(Path::new("/second"));
     alone.settle();
     assert!(exists(&disk, "/data/t-1"));
+    assert_eq!(alone.shard.failed_directories(), [SECOND_ID]);
     assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
 }
 
@@ -200,6 +237,32 @@ fn a_replica_stays_offline_if_its_log_directory_fails_during_a_truncation() {
 }
 
 #[test]
+fn a_replica_stays_offline_if_its_log_directory_fails_while_it_is_created() {
+    let (_, mut alone) = two_directories();
+    let new = PartitionId {
+        index: PartitionIndex(2),
+        ..PARTITION
+    };
+    alone.take_records(&[only_replica(new, SECOND_ID)]);
+    run_until(&mut alone, is_reopening);
+    fail_second(&mut alone);
+    alone.settle();
+    assert!(alone.offline.contains(&new));
+    assert!(!alone.shard.is_served(new));
+}
+
+#[test]
+fn other_moves_go_on_after_a_replica_was_removed_at_the_end_of_its_move() {
+    let (disk, mut alone) = two_directories();
+    begin_move(&mut alone, PARTITION, 1);
+    begin_move(&mut alone, IN_SECOND, 0);
+    run_until(&mut alone, |alone| !alone.shard.is_served(PARTITION));
+    alone.take_records(&[partition(&[2], &[2], 2, 1)]);
+    alone.settle();
+    assert!(exists(&disk, "/data/t-1") && !exists(&disk, "/second/t-1"));
+}
+
+#[test]
 fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_over() {
     for rounds in 0.. {
         let (disk, mut alone) = two_directories();
@@ -216,6 +279,68 @@ fn records_deleted_during_a_move_are_deleted_in_the_destination_before_it_takes_
         alone.settle();
         assert_eq!(deleted(&mut alone, deletion), Ok(Offset(1)));
     }
+}
+
+#[test]
+fn a_move_waits_until_the_cleaner_has_swapped_its_segments() {
+    let (disk, mut alone) = two_directories();
+    make_dirty(&mut alone);
+    let position = await_task(&mut alone, |task| matches!(task, Task::SwapSegments { .. }));
+    let swap = alone.out.operations.remove(position);
+    begin_move(&mut alone, PARTITION, 1);
+    alone.settle();
+    assert!(!exists(&disk, "/second/t-0"));
+    alone.out.operations.push(swap);
+    alone.settle();
+    let segment = disk.content(Path::new("/second/t-0/00000000000000000000.log"));
+    let offsets: Vec<_> = scan(&segment.unwrap())
+        .map(|(_, header)| header.base_offset)
+        .collect();
+    assert_eq!(offsets, [Offset(4)]);
+}
+
+#[test]
+fn a_move_begins_again_after_a_truncation_that_took_its_replica_offline() {
+    let (disk, mut alone) = two_directories();
+    // A small log is copied only in the last step.
+    for _ in 0..6 {
+        alone.produce_value(1, &vec![0; 900_000]);
+        alone.finish();
+    }
+    begin_move(&mut alone, PARTITION, 1);
+    for _ in 0..2 {
+        await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+        alone.finish_operations();
+    }
+    let cut = Cut::From(Offset(1));
+    assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
+    let position = await_task(&mut alone, |task| matches!(task, Task::Load(_)));
+    // The task fails after it has truncated the segment.
+    let (token, load) = alone.out.operations.remove(position);
+    disk.perform(load);
+    let fault = LoadFault::Io(std::io::Error::from_raw_os_error(libc::EMFILE));
+    let outcome = Outcome::Done(TaskOutcome::Loaded(Box::new(Err(fault))));
+    alone
+        .shard
+        .handle_completion(alone.now, Completion { token, outcome }, &mut alone.out);
+    alone.settle();
+    assert!(exists(&disk, "/second/t-0"));
+    assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 1));
+}
+
+#[test]
+fn the_cleaner_goes_on_after_a_replica_was_removed_and_added_during_its_pass() {
+    let (_, mut alone) = two_directories();
+    let compacts = |task: &Task| matches!(task, Task::Compact(_));
+    make_dirty(&mut alone);
+    await_task(&mut alone, compacts);
+    alone.finish_operations();
+    for (broker, epoch) in [(2, 1), (1, 2)] {
+        alone.take_records(&[partition(&[broker], &[broker], broker, epoch)]);
+        alone.finish();
+    }
+    make_dirty(&mut alone);
+    await_task(&mut alone, compacts);
 }
 
 #[test]

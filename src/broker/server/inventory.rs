@@ -11,7 +11,7 @@ use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::types::{Offset, PartitionId, Uuid};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Tells shard 0 which partitions have a directory. Returns whether every log with a checkpointed recovery point
 /// still has its records and its topic id, without which it may be quarantined.
@@ -106,11 +106,28 @@ pub(super) fn remember_partitions(
         let source = known.keys().find(|(id, known_name)| {
             id.index == index && *known_name == name && topic.is_none_or(|topic| topic == id.topic)
         });
-        if let Some(&(id, _)) = source {
-            shard.note_interrupted_move(id, log_dir, copy);
+        match source {
+            Some(&(id, _)) => shard.note_interrupted_move(id, log_dir, copy),
+            None => {
+                keep_as_stray(disk, &copy)?;
+                shard.note_quarantine_entry();
+            }
         }
     }
     Ok(is_intact)
+}
+
+/// A copy without a source may be all that is left of a replica, and a later start would remove it as an interrupted move.
+fn keep_as_stray(disk: &dyn Disk, copy: &Path) -> Result<(), StartError> {
+    let name = copy.file_name().unwrap_or_default().to_string_lossy();
+    let stray = copy.with_file_name(format!("{}-stray", name.trim_end_matches("-future")));
+    files::set_aside(disk, copy, &stray).map_err(|error| at(copy, &error))?;
+    tracing::warn!(
+        "{} is a copy of a partition that is in no log directory: renamed to {}",
+        copy.display(),
+        stray.display()
+    );
+    Ok(())
 }
 
 /// `<topic>-<partition>.<hex>-delete`, as brokers name it. An operator's `do-not-delete` is not.

@@ -244,7 +244,11 @@ impl Cleaner {
     ) {
         let partition = partitions.slot(slot);
         partition.store.give_compaction_up(&mut out.operations);
-        let id = partition.id;
+        self.forget_store(partition.id);
+    }
+
+    /// Ends the pass if it is on this partition, whose store takes no further part in it.
+    pub(super) fn forget_store(&mut self, id: PartitionId) {
         if self.of == Some(id) {
             self.end_pass(0);
         }

@@ -37,14 +37,14 @@ impl Partitions {
         }
     }
 
-    /// Discards a reopened log if one of these log directories has failed while the task ran.
+    /// Discards an opened log if one of these log directories has failed while the task ran.
     pub(super) fn unless_failed(
         &self,
         log_dirs: &[usize],
         opened: Result<OpenedLog, LoadFault>,
     ) -> Result<OpenedLog, LoadFault> {
         if log_dirs.iter().any(|at| self.failed_dirs.contains(at)) {
-            let error = io::Error::other("a log directory failed while the log was reopened");
+            let error = io::Error::other("a log directory failed while the log was being opened");
             return Err(LoadFault::Io(error));
         }
         opened

@@ -334,20 +334,18 @@ impl Shard {
                 .found
                 .find(topic, id.index, self.partitions.config.node_id)
                 .cloned();
+            // A replica that the start has not found may be in a directory that it could not read.
+            let unreadable = { self.partitions.failed_dirs.first().copied() }
+                .filter(|_| self.partitions.image_offset.0 < 0)
+                .filter(|_| {
+                    !is_new_follower(assigned, self.partitions.config.node_id, assigned_to)
+                });
             let log_dir = { there.as_ref() }
                 .map(|it| it.log_dir)
+                // The assignment lags behind a move, and an only replica cannot be fetched again.
+                .or(unreadable.filter(|_| assigned.replicas.len() == 1))
                 .or_else(|| self.partitions.placement.find(assigned_to))
-                // A replica that the start has not found may be in a directory that it could not read.
-                .or_else(|| {
-                    self.partitions
-                        .failed_dirs
-                        .first()
-                        .copied()
-                        .filter(|_| self.partitions.image_offset.0 < 0)
-                        .filter(|_| {
-                            !is_new_follower(assigned, self.partitions.config.node_id, assigned_to)
-                        })
-                })
+                .or(unreadable)
                 .unwrap_or_else(|| {
                     emptiest(
                         crowds,
@@ -417,7 +415,7 @@ impl Shard {
         } = creation;
         self.opening.count_opened(self.partitions.id, now);
         let image = self.installs[&install].change.image.clone();
-        match *loaded {
+        match self.partitions.unless_failed(&[partition.log_dir], *loaded) {
             Ok(opened) => self.take_in(now, partition, opened, &image, out),
             Err(fault) => {
                 partition.why = fault.to_string();
@@ -622,6 +620,8 @@ impl Shard {
             .expect("a slot in use");
         self.partitions.metrics.forget(partition.traffic);
         self.partitions.free_slots.push(slot);
+        self.cleaner.forget_store(partition.id);
+        self.moves.forget_store(partition.id);
         partition
     }
 }

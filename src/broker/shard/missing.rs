@@ -263,7 +263,7 @@ impl Shard {
             return self.missing.waiting.push_back(partition);
         }
         let directory = partition.directory.display();
-        let opened = match *loaded {
+        let opened = match self.partitions.unless_failed(&[partition.log_dir], *loaded) {
             Ok(opened) => opened,
             Err(fault) => {
                 let why = fault.to_string();

@@ -13,7 +13,9 @@ use super::mail::{ClosedLog, Produced};
 use super::{Answer, ControlMessage, Life, Outbox, Partitions, ReturnTo, Shard, Waiting};
 use crate::metadata::Partition as Assigned;
 use crate::sorted::SortedMap;
-use crate::store::{CopyStep, LogToLoad, Placed, Relocation, TakePlace, Task, TaskOutcome};
+use crate::store::{
+    CopyStep, LogToLoad, Placed, Relocation, TakePlace, Task, TaskOutcome, is_of_the_disk,
+};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
 use std::path::PathBuf;
@@ -54,8 +56,8 @@ struct Move {
     found: Option<PathBuf>,
     /// Nothing while a step is under way.
     relocation: Option<Relocation>,
-    /// The store's whose files are copied.
-    generation: u32,
+    /// Of the store whose files are copied; none if that store is gone.
+    generation: Option<u32>,
     /// Bytes that are copied.
     bytes: u64,
     checkpoints: Checkpointed,
@@ -102,7 +104,7 @@ impl Moves {
             to,
             found,
             relocation: None,
-            generation: 0,
+            generation: None,
             bytes: 0,
             checkpoints: Checkpointed::Nothing,
         };
@@ -123,6 +125,13 @@ impl Moves {
         }
         if let Some(relocation) = cancelled.relocation {
             partitions.remove_copy(&relocation, out);
+        }
+    }
+
+    /// The partition's store is gone. The next one may hold other records, so the copy begins again.
+    pub(super) fn forget_store(&mut self, id: PartitionId) {
+        if let Some(moving) = self.all.get_mut(&id) {
+            moving.generation = None;
         }
     }
 
@@ -182,10 +191,12 @@ impl Moves {
                 continue;
             }
             let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
+            // While the cleaner swaps segments, their files are not yet what the log says.
+            let may_copy = partition.life == Life::Serving && !partition.store.is_compacting();
             let to = self.all[&id].to;
             if is_there == to || is_offline || partitions.failed_dirs.contains(&to) {
                 self.cancel_move(partitions, id, out);
-            } else if partitions.slot(slot).life == Life::Serving {
+            } else if may_copy {
                 let relocation = self.all[&id].relocation.as_ref();
                 let is_made = relocation.is_some_and(Relocation::is_made);
                 // First each gets its directory, so that a start knows of all.
@@ -196,12 +207,15 @@ impl Moves {
                 next = next.or(Some((slot, id)));
             }
         }
-        if let Some((slot, id)) = next {
-            return self.copy_on(partitions, now, slot, id, out).then_some(slot);
+        if let Some((slot, id)) = next
+            && !self.copy_on(partitions, now, slot, id, out)
+        {
+            return None;
         }
+        // Also beside a last step, which never ends if its replica is removed or fails.
         let is_waiting = !self.all.is_empty();
         self.due_us = is_waiting.then_some(now.monotonic_us + AGAIN_US);
-        None
+        next.map(|(slot, _)| slot)
     }
 
     /// Returns whether the copy is ready to replace the log.
@@ -219,10 +233,10 @@ impl Moves {
         let moving = self.all.get_mut(&id).expect("it moves");
         let before = moving.relocation.take();
         let relocation = match before {
-            Some(relocation) if moving.generation == generation => relocation,
+            Some(relocation) if moving.generation == Some(generation) => relocation,
             // Of a log that was cut since, or compacted, nothing is certain.
             before => {
-                (moving.generation, moving.checkpoints) = (generation, Checkpointed::Nothing);
+                (moving.generation, moving.checkpoints) = (Some(generation), Checkpointed::Nothing);
                 let known = before.map(|it| it.directory().to_owned());
                 let known = known.or_else(|| moving.found.take());
                 let to = known.unwrap_or_else(|| self.future_directory(partitions, slot, id));
@@ -529,18 +543,27 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         partition.is_being_opened = false;
         let (id, source, shown) = (partition.id, partition.log_dir, directory.display());
+        let has_moved = directory != partition.store.directory();
+        if has_moved {
+            tracing::info!("a partition has moved to {shown}");
+            partition.log_dir = log_dir;
+        }
+        // A failed source has taken the replica offline, and a retry brings it back from the destination.
+        let log_dirs = [source, partition.log_dir];
+        let opened = self.partitions.unless_failed(&log_dirs, opened);
         match moved {
-            Ok(()) => {
-                tracing::info!("a partition has moved to {shown}");
-                partition.log_dir = log_dir;
+            Ok(()) => {}
+            Err(error) if has_moved && is_of_the_disk(&error) => {
+                let why = format!("a sync: {error}");
+                self.partitions.tell_of_log_dir(source, &why, out);
+            }
+            Err(error) if has_moved => {
+                tracing::warn!("failed to sync the removal of {}: {error}", left.display());
             }
             Err(error) => {
                 tracing::error!("{shown}: the partition stays in its log directory: {error}");
             }
         }
-        // A failed source has taken the replica offline, and a retry brings it back from the destination.
-        let log_dirs = [source, partition.log_dir];
-        let opened = self.partitions.unless_failed(&log_dirs, opened);
         self.partitions
             .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
         self.moves.due_us = Some(0);

@@ -147,7 +147,7 @@ impl Store {
     }
 
     /// Whether a pass is under way: its segments stay where they are.
-    pub(super) fn is_compacting(&self) -> bool {
+    pub(crate) fn is_compacting(&self) -> bool {
         !matches!(self.cleaning, Cleaning::Idle | Cleaning::Barred)
     }
 

@@ -72,7 +72,7 @@ pub struct TakePlace {
 /// How the last step ended.
 #[derive(Debug)]
 pub struct Placed {
-    /// Why the log is where it was, if it is.
+    /// Why the log is where it was or, if it has moved, why the source's new name is not durable.
     pub moved: Result<()>,
     /// Where it is now.
     pub directory: PathBuf,
@@ -187,7 +187,8 @@ impl Relocation {
         Ok(bytes)
     }
 
-    /// Copies the rest of a log that is closed, and has the copy take its place.
+    /// Copies the rest of a log that is closed, and has the copy take its place. After a failure the source still has
+    /// its name.
     fn finish(
         &mut self,
         disk: &dyn Disk,
@@ -213,7 +214,7 @@ impl Relocation {
         }
         files::sync_names(disk, &self.to)?;
         let placed = files::set_aside(disk, &self.to, directory)
-            .and_then(|()| self.retire_source(disk, aside));
+            .and_then(|()| disk.rename(&self.from, aside));
         placed.inspect_err(|_| {
             // The old one goes on, and the next start must not find two.
             match disk.rename(directory, &self.to) {
@@ -223,22 +224,6 @@ impl Relocation {
                 _ => {}
             }
         })
-    }
-
-    /// Renames the source for deletion. Fails only if the source keeps its name, because the copy is then removed.
-    fn retire_source(&self, disk: &dyn Disk, aside: &Path) -> Result<()> {
-        disk.rename(&self.from, aside)?;
-        let synced = aside
-            .parent()
-            .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir));
-        if let Err(error) = &synced
-            && disk.rename(aside, &self.from).is_err()
-        {
-            let source = self.from.display();
-            tracing::error!("failed to sync the removal of {source}; its copy takes over: {error}");
-            return Ok(());
-        }
-        synced
     }
 
     /// What the log does not have any more, the copy does not need.
@@ -306,11 +291,14 @@ impl CopyStep {
 
 impl TakePlace {
     pub(super) fn run(mut self, disk: &dyn Disk) -> Placed {
-        let moved = self
+        let mut moved = self
             .relocation
             .finish(disk, &self.parts, &self.directory, &self.aside);
         let left = match moved {
             Ok(()) => {
+                // There is no way back: on a disk that fails this sync, renaming the source again may not last.
+                let log_dir = self.aside.parent();
+                moved = log_dir.map_or(Ok(()), |log_dir| disk.sync_directory(log_dir));
                 self.load.directory.clone_from(&self.directory);
                 self.aside
             }
