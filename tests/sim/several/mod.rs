@@ -123,6 +123,7 @@ const COVERAGE: &[&str] = &[
     "duplicate processes",
     "empty disks",
     "incremental fetches",
+    "log directory moves",
     "metadata recoveries",
     "min.insync.replicas changes",
     "offset commits",

@@ -1,8 +1,10 @@
-//! The operator's admin requests: reassignments and their cancellation, preferred and unclean elections, changes of
-//! `min.insync.replicas` and of the ELR feature. Like a person, the operator meddles most with partitions that are in
-//! trouble. Any request may be refused; the cluster has to keep its promises all the same, and to heal.
+//! The operator's admin requests: reassignments and their cancellation, moves between log directories, preferred and
+//! unclean elections, changes of `min.insync.replicas` and of the ELR feature. Like a person, the operator meddles most
+//! with partitions that are in trouble. Any request may be refused; the cluster has to keep its promises all the same,
+//! and to heal.
 
 use super::brokers::{Brokers, Heard, Question};
+use super::cluster::LOG_DIRS;
 use super::ledger::{Ledger, Phase};
 use super::plan::{Plan, Theme};
 use super::replicas::partitions;
@@ -30,6 +32,7 @@ enum Action {
     SetMinIsr,
     DisableElr,
     EnableElr,
+    MoveLog,
 }
 
 /// An action on a topic's partition.
@@ -60,6 +63,9 @@ impl Operator {
         if plan.toggles_elr {
             actions.extend([Action::DisableElr, Action::DisableElr, Action::EnableElr]);
         }
+        if plan.moves_logs {
+            actions.extend(vec![Action::MoveLog; actions.len()]);
+        }
         Operator {
             actions,
             nodes: plan
@@ -87,6 +93,7 @@ impl Operator {
                 Action::Cancel => is_moving && (is_routine || is_offline),
                 Action::ElectPreferred => is_routine,
                 Action::ElectUnclean => is_offline,
+                Action::MoveLog => true,
                 Action::SetMinIsr => is_routine || partition.isr.len() < 2,
                 Action::DisableElr => has_elr && (is_routine || !partition.elr.is_empty()),
                 Action::EnableElr => !has_elr && is_routine && partition.isr.len() < 2,
@@ -144,6 +151,10 @@ impl Operator {
                 let request = min_isr_change(target.0, *stage.random.pick(&[1, 1, 2, 2, 3]));
                 self.brokers.ask(host, stage, 1, &request, pending);
             }
+            Action::MoveLog => {
+                let request = log_dir_change(target, *stage.random.pick(&LOG_DIRS));
+                self.brokers.ask(host, stage, 2, &request, pending);
+            }
             Action::DisableElr => self.brokers.ask(host, stage, 2, &elr_change(0), pending),
             Action::EnableElr => self.brokers.ask(host, stage, 2, &elr_change(1), pending),
         }
@@ -180,6 +191,12 @@ impl Operator {
                 let error = body.responses.first().map(|resource| resource.error_code);
                 ("min.insync.replicas changes", error)
             }
+            Action::MoveLog => {
+                let body: AlterReplicaLogDirsResponse<'_> = answer.body();
+                let topic = body.results.first();
+                let error = topic.map(|topic| topic.partitions[0].error_code);
+                ("log directory moves", error)
+            }
             Action::DisableElr | Action::EnableElr => {
                 let body: UpdateFeaturesResponse<'_> = answer.body();
                 ("ELR feature changes", Some(body.error_code))
@@ -204,6 +221,21 @@ fn reassignment(
             }],
         }],
         ..Default::default()
+    }
+}
+
+fn log_dir_change(
+    (topic, index): (String, i32),
+    log_dir: &'static str,
+) -> AlterReplicaLogDirsRequest<'static> {
+    AlterReplicaLogDirsRequest {
+        dirs: vec![AlterReplicaLogDir {
+            path: log_dir.into(),
+            topics: vec![AlterReplicaLogDirTopic {
+                name: topic.into(),
+                partitions: vec![index],
+            }],
+        }],
     }
 }
 

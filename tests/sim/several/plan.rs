@@ -95,6 +95,9 @@ pub struct Plan {
     pub min_in_sync: u64,
     /// The operator disables the ELR feature, and may enable it again.
     pub toggles_elr: bool,
+    /// The operator moves replicas between log directories. A disk is then not restored on its own: a replica could be
+    /// in two directories, and no broker starts with that.
+    pub moves_logs: bool,
     /// Clients that produce.
     pub producers: u32,
     /// Clients that consume.
@@ -146,12 +149,14 @@ impl Plan {
             };
             (SHARDS[random.below(SHARDS.len() as u64) as usize], clock)
         });
+        let moves_logs = !has(Theme::Disks) && Random::new(seed).fork("moves").one_in(4);
         let mut plan = Plan {
             seed,
             machines: machines.collect(),
             brokers,
             duplicated,
-            log_dirs: 1 + usize::from(has(Theme::Disks) || random.one_in(4)),
+            log_dirs: 1 + usize::from(has(Theme::Disks) || random.one_in(4) || moves_logs),
+            moves_logs,
             themes,
             settings: Vec::new(),
             session_us: random.between(1_500, 4_000) * 1_000,
