@@ -8,14 +8,15 @@ use millstream::batch::{self, Builder, Checked, HEADER_BYTES, Header, TimestampT
 use millstream::io::{Disk, Operation, Outcome, Pieces, Task as _, Token};
 use millstream::log::{self, CompactionRules, FileKind, Isolation, Log, LogConfig, Stage};
 use millstream::store::{
-    Compaction, CompactionMeans, Event, Found, OpenedLog, Scan, SegmentSwap, Stepped, Store,
-    Submissions, Task, Want, files, open_partition, swap_segments,
+    Compaction, CompactionMeans, Event, Found, LogToLoad, OpenedLog, Remembered, Scan, SegmentSwap,
+    Stepped, Store, Submissions, Task, TaskOutcome, Want, files, open_partition, swap_segments,
 };
-use millstream::types::{LeaderEpoch, Now, Offset, Timestamp};
+use millstream::types::{LeaderEpoch, Now, Offset, Timestamp, Uuid};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const DIRECTORY: &str = "/p-0";
+const TOPIC: Uuid = Uuid([7; 16]);
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const RETENTION_MS: i64 = 1_000;
 const RULES: CompactionRules = CompactionRules {
@@ -55,6 +56,9 @@ fn set_up() -> SimDisk {
     let disk = SimDisk::new(Random::new(1));
     let directory = Path::new(DIRECTORY);
     disk.create_directory(directory).expect("calm weather");
+    let topic_id = log::partition_metadata_text(TOPIC);
+    let id_file = directory.join(files::PARTITION_METADATA);
+    files::write_whole(&disk, &id_file, topic_id.as_bytes()).expect("calm weather");
     let mut next = 0;
     for segment in 0..SEGMENTS {
         let base = Offset(next);
@@ -79,10 +83,21 @@ fn set_up() -> SimDisk {
     disk
 }
 
+/// As a replica without checkpoints, whose recovery must tell the cleaner's gaps from lost records.
 fn open(disk: &SimDisk) -> OpenedLog {
-    let directory = Path::new(DIRECTORY);
-    let (point, start) = (Offset(0), Offset(0));
-    let opened = open_partition(disk, directory, config(), point, start, false, NOW);
+    let load = LogToLoad {
+        directory: DIRECTORY.into(),
+        topic: TOPIC,
+        config: config(),
+        remembered: Remembered::default(),
+        is_replicated: true,
+        cut: None,
+        now: NOW,
+    };
+    let task = Operation::Task(Task::Load(Box::new(load)));
+    let Outcome::Done(TaskOutcome::Loaded(opened)) = disk.perform(task) else {
+        unreachable!("a log was to be loaded")
+    };
     opened.unwrap_or_else(|fault| panic!("it does not open: {fault}"))
 }
 
@@ -151,6 +166,27 @@ fn compact_twice(disk: &SimDisk, log: &mut Log) -> Result<(), String> {
     compact(disk, log, NOW)?;
     log.set_cleaned(Offset(0));
     compact(disk, log, Timestamp(NOW.0 + RETENTION_MS))
+}
+
+#[test]
+fn a_gap_before_an_interrupted_swap_is_not_taken_for_lost_records() {
+    let directory = Path::new(DIRECTORY);
+    let second = |kind, stage| directory.join(log::staged_file_name(Offset(6), kind, stage));
+    // Without the snapshot after it, the first segment may never have been closed.
+    for (is_closed, end) in [(true, SEGMENTS * 6), (false, 4)] {
+        let disk = set_up();
+        let first = directory.join(log::file_name(Offset(0), FileKind::Log));
+        let batches = disk.content(&first).unwrap();
+        let (last_batch, _) = batch::scan(&batches).last().unwrap();
+        files::write_whole(&disk, &first, &batches[..last_batch]).unwrap();
+        let swapped = disk.content(&second(FileKind::Log, Stage::Live)).unwrap();
+        files::write_whole(&disk, &second(FileKind::Log, Stage::Swap), &swapped).unwrap();
+        if !is_closed {
+            disk.unlink(&second(FileKind::Snapshot, Stage::Live))
+                .unwrap();
+        }
+        assert_eq!(open(&disk).log.log_end(), Offset(end));
+    }
 }
 
 #[test]

@@ -120,7 +120,9 @@ pub fn plan_tidy(names: &[String], swap_ends: &SortedMap<Offset, Offset>) -> Tid
             Stage::Deleted | Stage::Cleaned => true,
             Stage::Swap => undone_from.is_some_and(|from| base >= from),
             Stage::Live => {
-                if !covered.contains(&base) {
+                // This snapshot describes what precedes the swap, and proves that the previous segment was closed.
+                let is_boundary = kind == FileKind::Snapshot && swap_ends.contains_key(&base);
+                if is_boundary || !covered.contains(&base) {
                     if kind == FileKind::Log {
                         logs.insert(base);
                     }
@@ -225,7 +227,6 @@ mod tests {
             unlinked,
             [
                 "00000000000000000000.log",
-                "00000000000000000000.snapshot",
                 "00000000000000000010.index",
                 "00000000000000000010.log",
                 "00000000000000000010.snapshot"

@@ -361,7 +361,8 @@ fn tidy(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, LoadFault> {
     }
     let plan = log::plan_tidy(&names, &ends);
     for name in &plan.unlink {
-        disk.unlink(&directory.join(name))?;
+        // Retention may be unlinking its `.deleted` files at the same time.
+        files::unlink_if_there(disk, &directory.join(name))?;
     }
     if !plan.unlink.is_empty() && !plan.rename.is_empty() {
         // Without its suffix a file does not say any more what it covers.
