@@ -366,6 +366,32 @@ fn limits_evict_the_oldest_entries_and_never_another_stray() {
 }
 
 #[test]
+fn an_interrupted_eviction_leaves_no_part_of_an_outdated_log_to_be_restored() {
+    let entry = Path::new("/data/t-0.1000-outdated-stray");
+    let [segment, state] =
+        ["00000000000000000000.log", "millstream.outdated"].map(|name| entry.join(name));
+    for calls in 1.. {
+        let disk = empty_disk(1);
+        disk.create_directory(entry).unwrap();
+        for file in [&segment, &state] {
+            files::write_whole(&*disk, file, b"1 1 0 2\n").unwrap();
+        }
+        let mut sweep = Sweep {
+            log_dirs: vec!["/data".into()],
+            expired_before: Some(Timestamp(2000)),
+            ..Sweep::default()
+        };
+        disk.die_after(calls);
+        sweep.run(&*disk);
+        disk.crash(Crash::Kill);
+        assert!(disk.content(&segment).is_ok() || disk.content(&state).is_err());
+        if directories(&disk).is_empty() {
+            break;
+        }
+    }
+}
+
+#[test]
 fn a_failed_append_makes_the_quarantine_give_way() {
     let disk = empty_disk(1);
     let mut alone = with_records(&disk, 2);

@@ -62,6 +62,11 @@ impl OutdatedLog {
         })
     }
 
+    /// Keeps an entry from being restored, before its segments are deleted.
+    pub(super) fn invalidate(disk: &dyn Disk, entry: &Path) -> Result<()> {
+        files::unlink_if_there(disk, &entry.join(STATE_FILE))
+    }
+
     pub(crate) fn since(&self) -> Timestamp {
         self.since
     }

@@ -92,7 +92,9 @@ impl Sweep {
                 continue;
             };
             held[log_dir] -= bytes;
-            match files::remove_directory_with_files(disk, &path) {
+            let removed = super::OutdatedLog::invalidate(disk, &path)
+                .and_then(|()| files::remove_directory_with_files(disk, &path));
+            match removed {
                 Ok(()) => {
                     *count += 1;
                     rooms[log_dir].freed += bytes;
