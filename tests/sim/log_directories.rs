@@ -4,11 +4,11 @@ use crate::alone::{Alone, PARTITION, disk, partition, run_until, topic};
 use crate::disk::SimDisk;
 use crate::weather::{DiskWeather, Weather};
 use millstream::batch::scan;
-use millstream::io::{Completion, Disk, Operation, Outcome};
+use millstream::io::{Completion, Disk, Operation, Outcome, Token};
 use millstream::log::Cut;
 use millstream::metadata::versions::DIRECTORIES;
 use millstream::shard::{Answer, Ask, DeletePart, Mail, MovePart};
-use millstream::store::{LoadFault, Task, TaskOutcome};
+use millstream::store::{LoadFault, Task, TaskOutcome, files};
 use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
 use millstream::wire::{
     ConfigRecord, ErrorCode, FeatureLevelRecord, MetadataRecord, PartitionRecord,
@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 const FIRST_ID: Uuid = Uuid([1; 16]);
 const SECOND_ID: Uuid = Uuid([2; 16]);
+const FIRST_SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 
 /// The partition in the second directory. [`PARTITION`] is in the first.
 const IN_SECOND: PartitionId = PartitionId {
@@ -130,16 +131,45 @@ fn is_reopening(alone: &mut Alone) -> bool {
     pending(alone, reopens).is_some()
 }
 
+fn config(name: &'static str, value: &'static str) -> MetadataRecord<'static> {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: name.into(),
+        value: Some(value.into()),
+    })
+}
+
+/// Begins a move of [`PARTITION`] with six more records, and stops after that many steps. The first makes the directory,
+/// and the second copies the records; a smaller log is copied only in the last step.
+fn copy_large_log(alone: &mut Alone, steps: usize) {
+    for _ in 0..6 {
+        alone.produce_value(1, &vec![0; 900_000]);
+        alone.finish();
+    }
+    begin_move(alone, PARTITION, 1);
+    for _ in 0..steps {
+        await_task(alone, |task| matches!(task, Task::CopyLog(_)));
+        alone.finish_operations();
+    }
+}
+
+/// Lets [`PARTITION`] roll with `flush.messages=1`, and holds back the seal of its first segment.
+fn roll_without_seal(alone: &mut Alone) -> (Token, Operation<Task>) {
+    alone.take_records(&[
+        config("flush.messages", "1"),
+        config("segment.bytes", "1048576"),
+    ]);
+    for value in 0..4 {
+        alone.finish();
+        alone.produce_keyed(PARTITION, 1, Some(b"key"), &vec![value; 300_000]);
+    }
+    let position = await_task(alone, |task| matches!(task, Task::Seal(_)));
+    alone.out.operations.remove(position)
+}
+
 /// Makes the topic a compacted one, and fills a segment of [`PARTITION`] with values of one key. The cleaner is then due.
 fn make_dirty(alone: &mut Alone) {
-    let config = |name: &'static str, value: &'static str| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: 2,
-            resource_name: "t".into(),
-            name: name.into(),
-            value: Some(value.into()),
-        })
-    };
     alone.take_records(&[
         config("cleanup.policy", "compact"),
         config("segment.bytes", "1048576"),
@@ -302,16 +332,7 @@ fn a_move_waits_until_the_cleaner_has_swapped_its_segments() {
 #[test]
 fn a_move_begins_again_after_a_truncation_that_took_its_replica_offline() {
     let (disk, mut alone) = two_directories();
-    // A small log is copied only in the last step.
-    for _ in 0..6 {
-        alone.produce_value(1, &vec![0; 900_000]);
-        alone.finish();
-    }
-    begin_move(&mut alone, PARTITION, 1);
-    for _ in 0..2 {
-        await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
-        alone.finish_operations();
-    }
+    copy_large_log(&mut alone, 2);
     let cut = Cut::From(Offset(1));
     assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
     let position = await_task(&mut alone, |task| matches!(task, Task::Load(_)));
@@ -326,6 +347,68 @@ fn a_move_begins_again_after_a_truncation_that_took_its_replica_offline() {
     alone.settle();
     assert!(exists(&disk, "/second/t-0"));
     assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 1));
+}
+
+#[test]
+fn a_move_copies_the_indexes_of_a_flushed_segment_only_after_its_seal() {
+    let (disk, mut alone) = two_directories();
+    // This move closes the log, which leaves an index of its first records.
+    begin_move(&mut alone, PARTITION, 1);
+    alone.settle();
+    let seal = roll_without_seal(&mut alone);
+    begin_move(&mut alone, PARTITION, 0);
+    alone.settle();
+    alone.out.operations.push(seal);
+    alone.settle();
+    let index = disk.content(Path::new("/data/t-0/00000000000000000000.index"));
+    assert!(!index.unwrap().is_empty());
+}
+
+#[test]
+fn the_cleaner_waits_for_the_seal_of_a_flushed_segment() {
+    let (disk, mut alone) = two_directories();
+    let bytes = || disk.content(Path::new(FIRST_SEGMENT)).unwrap().len();
+    let seal = roll_without_seal(&mut alone);
+    alone.take_records(&[config("cleanup.policy", "compact")]);
+    alone.now.monotonic_us += 15_000_000;
+    alone.settle();
+    assert!(bytes() > 900_000);
+    alone.out.operations.push(seal);
+    alone.now.monotonic_us += 15_000_000;
+    alone.settle();
+    assert!(bytes() < 400_000);
+}
+
+#[test]
+fn a_move_whose_copy_is_deleted_ends_and_keeps_its_source() {
+    for (steps, is_directory_deleted) in [(1, true), (2, true), (2, false)] {
+        let (disk, mut alone) = two_directories();
+        copy_large_log(&mut alone, steps);
+        let mut names = disk.list(Path::new("/second")).unwrap().into_iter();
+        let copy = names.find(|it| it.name.ends_with("-future")).unwrap();
+        let copy = Path::new("/second").join(copy.name);
+        match is_directory_deleted {
+            true => files::remove_directory_with_files(&*disk, &copy).unwrap(),
+            false => files::remove_segments(&*disk, &copy, &[Offset(0)]).unwrap(),
+        }
+        begin_move(&mut alone, IN_SECOND, 0);
+        alone.settle();
+        assert!(exists(&disk, "/data/t-0") && exists(&disk, "/data/t-1"));
+        assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 8));
+    }
+}
+
+#[test]
+fn a_replica_that_is_shorter_after_its_move_stays_offline() {
+    let (disk, mut alone) = two_directories();
+    let mut segment = disk.content(Path::new(FIRST_SEGMENT)).unwrap();
+    let second_batch = segment.len() / 2;
+    segment[second_batch..].fill(0xff);
+    files::write_whole(&*disk, Path::new(FIRST_SEGMENT), &segment).unwrap();
+    begin_move(&mut alone, PARTITION, 1);
+    alone.settle();
+    assert_eq!(alone.offline, [PARTITION]);
+    assert!(!alone.shard.is_served(PARTITION));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::mail::{ClosedLog, Mail};
 use super::{Outbox, Partitions, Shard, Waiting};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
+use crate::sorted::SortedSet;
 use crate::store::{LoadFault, LogToLoad, Remembered, Task, TaskOutcome};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use std::collections::VecDeque;
@@ -44,6 +45,8 @@ pub(super) struct Missing {
     waiting: VecDeque<MissingPartition>,
     /// The partition that is being tried, and the install that deletes its topic meanwhile.
     trying: Option<(PartitionId, Option<u64>)>,
+    /// Of those that wait, the ones that only the next start opens.
+    damaged: SortedSet<PartitionId>,
     pause_ms: u64,
     due_us: Option<u64>,
     /// When a partition last went offline, and the pause before its first retry.
@@ -176,6 +179,21 @@ impl Shard {
         self.keep_offline(now, partition, image, out);
     }
 
+    /// A replica has lost records, so it must neither lead nor count as in sync. The next start reports an unclean
+    /// shutdown, after which it fetches them again.
+    pub(super) fn keep_damaged_offline(
+        &mut self,
+        now: Now,
+        mut partition: MissingPartition,
+        out: &mut Outbox,
+    ) {
+        let (directory, why) = (partition.directory.display(), &partition.why);
+        tracing::error!(%directory, "partition is offline until the next start: {why}");
+        partition.remembered.clean = false;
+        self.missing.damaged.insert(partition.id);
+        self.keep_offline(now, partition, &self.partitions.image.clone(), out);
+    }
+
     /// Reports a replica as offline, and retries it unless its log directory has failed.
     pub(super) fn keep_offline(
         &mut self,
@@ -210,9 +228,10 @@ impl Shard {
             return self.missing.pause(now);
         }
         let waiting = &mut self.missing.waiting;
-        let usable = waiting
-            .iter()
-            .position(|partition| !self.partitions.failed_dirs.contains(&partition.log_dir));
+        let usable = waiting.iter().position(|partition| {
+            !self.partitions.failed_dirs.contains(&partition.log_dir)
+                && !self.missing.damaged.contains(&partition.id)
+        });
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
             return;
         };
@@ -311,6 +330,7 @@ impl Shard {
     }
 
     fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
+        self.missing.damaged.remove(&partition.id);
         self.partitions.tell_of_missing(partition.id, false, out);
         self.put_aside(
             install,

@@ -567,15 +567,24 @@ impl Shard {
         self.partitions
             .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
         self.moves.due_us = Some(0);
+        let partition = self.partitions.slot(slot);
+        let (end, remembered) = (
+            partition.store.log().log_end(),
+            partition.store.remembered(),
+        );
+        let is_dying = matches!(partition.life, Life::Dying { .. });
         match opened {
+            Ok(opened) if opened.log.log_end() < end && !is_dying => {
+                let now_end = opened.log.log_end();
+                let why = format!(
+                    "the log was damaged, and ends at {now_end} instead of {end} after a move"
+                );
+                let missing = self.take_out(slot, (directory, remembered), why, out);
+                self.keep_damaged_offline(now, missing, out);
+            }
             Ok(opened) => self.replace_store(now, slot, directory, opened, out),
-            Err(_) if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) => {
-                self.slot_is_quiet(slot, out);
-            }
-            Err(fault) => {
-                let remembered = self.partitions.slot(slot).store.remembered();
-                self.lose_store(now, slot, (directory, remembered), &fault, out);
-            }
+            Err(_) if is_dying => self.slot_is_quiet(slot, out),
+            Err(fault) => self.lose_store(now, slot, (directory, remembered), &fault, out),
         }
         if let Some((slot, partition)) = self.partitions.find(id) {
             let (log_dir, log) = (partition.log_dir, partition.store.log());

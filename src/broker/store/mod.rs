@@ -1011,10 +1011,8 @@ impl Store {
         self.submit_background(flushing, Operation::Task(task), out);
     }
 
-    /// Seals may end in another order than they began: the log is durable up to the first segment
-    /// that is not, or up to where a flush came in the last one.
-    fn durable_up_to(&mut self, next: Offset) -> Option<Event> {
-        self.durable_to.push(next);
+    /// The end of the first segment whose seal has yet to write its indexes. A flush may have passed that end.
+    fn first_unsealed_end(&self) -> Offset {
         let pending = self
             .background
             .values()
@@ -1024,7 +1022,14 @@ impl Store {
                 _ => None,
             });
         let pending = pending.chain(self.unsealed.iter().map(|(_, next)| *next));
-        let first_pending = pending.min().unwrap_or(Offset(i64::MAX));
+        pending.min().unwrap_or(Offset(i64::MAX))
+    }
+
+    /// Seals may end in another order than they began: the log is durable up to the first segment
+    /// that is not, or up to where a flush came in the last one.
+    fn durable_up_to(&mut self, next: Offset) -> Option<Event> {
+        self.durable_to.push(next);
+        let first_pending = self.first_unsealed_end();
         let durable = self
             .durable_to
             .iter()

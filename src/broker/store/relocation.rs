@@ -13,7 +13,7 @@ use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind, Stage};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Offset;
-use std::io::{ErrorKind, Result};
+use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
 /// Bytes that are read and written at once.
@@ -41,6 +41,8 @@ pub struct Relocation {
     copied: SortedMap<Offset, u64>,
     /// Segments of which everything is there.
     whole: SortedSet<Offset>,
+    /// Segments that a step has not found.
+    vanished: SortedSet<Offset>,
 }
 
 /// One step of copying.
@@ -86,13 +88,14 @@ impl Store {
     /// The segments, as [`Relocation`] copies them.
     pub fn live_parts(&self) -> Vec<LivePart> {
         let segments: Vec<_> = self.log.segments().collect();
+        let unsealed_end = self.first_unsealed_end();
         let ends = segments.iter().skip(1).map(|next| (next.base, true));
         let ends = ends.chain([(self.log.log_end(), false)]);
         { segments.iter().zip(ends) }
             .map(|(segment, (end, is_closed))| LivePart {
                 base: segment.base,
                 size: segment.size,
-                is_sealed: is_closed && end <= self.log.flushed(),
+                is_sealed: is_closed && end <= self.log.flushed() && end < unsealed_end,
             })
             .collect()
     }
@@ -107,6 +110,7 @@ impl Relocation {
             is_made: false,
             copied: SortedMap::new(),
             whole: SortedSet::new(),
+            vanished: SortedSet::new(),
         }
     }
 
@@ -170,8 +174,13 @@ impl Relocation {
             }
             match self.copy_part(disk, part, bytes_max - bytes) {
                 Ok(count) => bytes += count,
-                // Retention has taken it meanwhile.
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                // Retention has taken it meanwhile, unless the next step is asked for it again.
+                Err(error)
+                    if error.kind() == ErrorKind::NotFound
+                        && (part.size == 0 || self.vanished.insert(part.base)) =>
+                {
+                    continue;
+                }
                 Err(error) => return Err(error),
             }
             if bytes >= bytes_max {
@@ -197,6 +206,7 @@ impl Relocation {
         aside: &Path,
     ) -> Result<()> {
         self.step(disk, parts, u64::MAX)?;
+        self.check_complete(disk, parts)?;
         let bases: SortedSet<Offset> = parts.iter().map(|it| it.base).collect();
         for entry in disk.list(&self.from)? {
             let is_missing = match log::parse_file_name(&entry.name) {
@@ -226,6 +236,20 @@ impl Relocation {
         })
     }
 
+    /// Checks the copy's segments on disk, because the source is deleted on the strength of them.
+    fn check_complete(&self, disk: &dyn Disk, parts: &[LivePart]) -> Result<()> {
+        for part in parts.iter().filter(|part| part.size > 0) {
+            let path = self.to.join(log::file_name(part.base, FileKind::Log));
+            let length = disk.info(&disk.open(&path, OpenMode::Read)?)?.length;
+            if length != part.size {
+                let (path, size) = (path.display(), part.size);
+                let why = format!("{path} has {length} bytes instead of {size}");
+                return Err(Error::other(why));
+            }
+        }
+        Ok(())
+    }
+
     /// What the log does not have any more, the copy does not need.
     fn forget_gone(&mut self, disk: &dyn Disk, parts: &[LivePart]) -> Result<()> {
         let bases: SortedSet<Offset> = parts.iter().map(|it| it.base).collect();
@@ -244,8 +268,14 @@ impl Relocation {
     fn copy_part(&mut self, disk: &dyn Disk, part: &LivePart, bytes_max: u64) -> Result<u64> {
         let name = log::file_name(part.base, FileKind::Log);
         let from = disk.open(&self.from.join(&name), OpenMode::Read)?;
-        let to = disk.open(&self.to.join(&name), OpenMode::Create)?;
         let start = self.copied_of(part);
+        // A copy that was deleted meanwhile must not come back with a hole.
+        let mode = if start == 0 {
+            OpenMode::Create
+        } else {
+            OpenMode::Write
+        };
+        let to = disk.open(&self.to.join(&name), mode)?;
         let end = part.size.min(start.saturating_add(bytes_max));
         let mut buffer = vec![0; COPY_BYTES.min((end - start) as usize)];
         let mut position = start;
