@@ -204,7 +204,7 @@ fn consume_starts_while_a_partition_has_no_leader() {
     let topic = three.topic_on("t", &[2]);
     three.run("produce t", "kept\n").ok();
     stop_only_replica(&mut three, &topic);
-    let impatient = three.run("consume t --exit --timeout 1", "");
+    let impatient = three.run("consume t --exit --timeout 5", "");
     assert_eq!(impatient.code, 1);
     assert!(impatient.err.contains("partition 0: LEADER_NOT_AVAILABLE"));
     let consumer = Running::start(three.broker(1), &["consume", "t", "--exit"]);
@@ -268,7 +268,7 @@ fn produce_does_not_resend_to_one_leader_while_it_retries_another() {
         let create = format!("topics create t{acks} --replica-assignment 1,2");
         run(&create, "").ok();
         let produce =
-            format!("produce t{acks} --acks {acks} --partitioner round-robin --timeout 2");
+            format!("produce t{acks} --acks {acks} --partitioner round-robin --timeout 5");
         let failure = run(&produce, "same\nsame\n").failed(1);
         assert!(failure.contains(&address), "{failure}");
         let consume = format!("consume t{acks} --partition 0 --exit");

@@ -398,17 +398,39 @@ fn a_move_whose_copy_is_deleted_ends_and_keeps_its_source() {
     }
 }
 
+/// Overwrites the second of a segment's two batches.
+fn corrupt(disk: &SimDisk, segment: &str) {
+    let mut batches = disk.content(Path::new(segment)).unwrap();
+    let second = batches.len() / 2;
+    batches[second..].fill(0xff);
+    files::write_whole(disk, Path::new(segment), &batches).unwrap();
+}
+
 #[test]
-fn a_replica_that_is_shorter_after_its_move_stays_offline() {
+fn an_in_sync_replica_that_is_shorter_after_its_move_stays_offline() {
+    for does_source_fail in [false, true] {
+        let (disk, mut alone) = two_directories();
+        corrupt(&disk, "/second/t-1/00000000000000000000.log");
+        begin_move(&mut alone, IN_SECOND, 0);
+        run_until(&mut alone, is_reopening);
+        if does_source_fail {
+            fail_second(&mut alone);
+        }
+        alone.settle();
+        assert_eq!(alone.offline, [IN_SECOND]);
+        assert!(!alone.shard.is_served(IN_SECOND));
+    }
+}
+
+#[test]
+fn a_replica_outside_the_isr_that_is_shorter_after_its_move_goes_on() {
     let (disk, mut alone) = two_directories();
-    let mut segment = disk.content(Path::new(FIRST_SEGMENT)).unwrap();
-    let second_batch = segment.len() / 2;
-    segment[second_batch..].fill(0xff);
-    files::write_whole(&*disk, Path::new(FIRST_SEGMENT), &segment).unwrap();
+    alone.take_records(&[partition(&[1, 2], &[2], 2, 1)]);
+    corrupt(&disk, FIRST_SEGMENT);
     begin_move(&mut alone, PARTITION, 1);
     alone.settle();
-    assert_eq!(alone.offline, [PARTITION]);
-    assert!(!alone.shard.is_served(PARTITION));
+    assert!(exists(&disk, "/second/t-0"));
+    assert_eq!(alone.end_here(), 1);
 }
 
 #[test]

@@ -628,10 +628,15 @@ impl Shard {
 
 /// Whether a replica was never placed in a log directory or has lost its log, and cannot be elected before it has fetched the log.
 fn is_new_follower(partition: &metadata::Partition, node: NodeId, directory: Uuid) -> bool {
-    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
     [UNASSIGNED_DIRECTORY, NO_LOG_DIRECTORY].contains(&directory)
         && partition.replicas.len() > 1
-        && !candidates.iter().any(|nodes| nodes.contains(&node))
+        && !is_candidate(partition, node)
+}
+
+/// Whether a replica leads, or can be elected without an operator's consent.
+pub(super) fn is_candidate(partition: &metadata::Partition, node: NodeId) -> bool {
+    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    candidates.iter().any(|nodes| nodes.contains(&node))
 }
 
 /// The log directory for a new partition: where the fewest are, as in Kafka, but for those that are cordoned or have

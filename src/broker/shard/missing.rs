@@ -9,7 +9,7 @@ use super::mail::{ClosedLog, Mail};
 use super::{Outbox, Partitions, Shard, Waiting};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
-use crate::sorted::SortedSet;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{LoadFault, LogToLoad, Remembered, Task, TaskOutcome};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use std::collections::VecDeque;
@@ -45,7 +45,9 @@ pub(super) struct Missing {
     waiting: VecDeque<MissingPartition>,
     /// The partition that is being tried, and the install that deletes its topic meanwhile.
     trying: Option<(PartitionId, Option<u64>)>,
-    /// Of those that wait, the ones that only the next start opens.
+    /// The log end offsets that others rely on, of replicas that went offline in a move.
+    required_ends: SortedMap<PartitionId, Offset>,
+    /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
     damaged: SortedSet<PartitionId>,
     pause_ms: u64,
     due_us: Option<u64>,
@@ -64,6 +66,11 @@ impl Missing {
     /// All that wait to be tried again.
     pub(super) fn ids(&self) -> Vec<PartitionId> {
         self.waiting.iter().map(|it| it.id).collect()
+    }
+
+    /// Keeps a replica offline if its log ends before that offset when it opens.
+    pub(super) fn require_end(&mut self, id: PartitionId, end: Offset) {
+        self.required_ends.insert(id, end);
     }
 
     /// Whether it is one of them.
@@ -179,21 +186,6 @@ impl Shard {
         self.keep_offline(now, partition, image, out);
     }
 
-    /// A replica has lost records, so it must neither lead nor count as in sync. The next start reports an unclean
-    /// shutdown, after which it fetches them again.
-    pub(super) fn keep_damaged_offline(
-        &mut self,
-        now: Now,
-        mut partition: MissingPartition,
-        out: &mut Outbox,
-    ) {
-        let (directory, why) = (partition.directory.display(), &partition.why);
-        tracing::error!(%directory, "partition is offline until the next start: {why}");
-        partition.remembered.clean = false;
-        self.missing.damaged.insert(partition.id);
-        self.keep_offline(now, partition, &self.partitions.image.clone(), out);
-    }
-
     /// Reports a replica as offline, and retries it unless its log directory has failed.
     pub(super) fn keep_offline(
         &mut self,
@@ -294,8 +286,19 @@ impl Shard {
                 return self.missing.pause(now);
             }
         };
+        let (id, end) = (partition.id, opened.log.log_end());
+        if let Some(required) = self.missing.required_ends.remove(&id)
+            && end < required
+        {
+            tracing::error!(
+                %directory,
+                "partition is offline until the next start: its log is corrupt, and ends at {end} instead of {required}"
+            );
+            self.missing.damaged.insert(id);
+            self.missing.waiting.push_back(partition);
+            return self.missing.pause(now);
+        }
         tracing::info!(%directory, "the partition is there now");
-        let id = partition.id;
         let image = self.partitions.newest_image().clone();
         self.take_in(now, partition, opened, &image, out);
         self.partitions.tell_of_missing(id, false, out);
@@ -330,6 +333,7 @@ impl Shard {
     }
 
     fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
+        self.missing.required_ends.remove(&partition.id);
         self.missing.damaged.remove(&partition.id);
         self.partitions.tell_of_missing(partition.id, false, out);
         self.put_aside(

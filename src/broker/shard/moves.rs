@@ -8,7 +8,7 @@
 //! moves, and the place where to. The next start begins the copy anew.
 
 use super::inspect::LogSize;
-use super::install::deleted_name;
+use super::install::{deleted_name, is_candidate};
 use super::mail::{ClosedLog, Produced};
 use super::{Answer, ControlMessage, Life, Outbox, Partitions, ReturnTo, Shard, Waiting};
 use crate::metadata::Partition as Assigned;
@@ -18,6 +18,7 @@ use crate::store::{
 };
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
+use std::io;
 use std::path::PathBuf;
 
 /// Bytes of one step at most and at least.
@@ -423,6 +424,17 @@ impl Partitions {
         }
     }
 
+    /// Where a replica's log must end after it was reopened. One that cannot be elected just fetches what it has lost.
+    fn required_end(&mut self, slot: u32) -> Offset {
+        let partition = self.slot(slot);
+        let (id, end) = (partition.id, partition.store.log().log_end());
+        let assigned = self.newest_image().partition(id.topic, id.index);
+        match assigned.is_some_and(|(_, it)| is_candidate(it, self.config.node_id)) {
+            true => end,
+            false => Offset(0),
+        }
+    }
+
     /// This shard's share.
     fn move_bytes_per_second(&self) -> f64 {
         let rate = self
@@ -567,24 +579,22 @@ impl Shard {
         self.partitions
             .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
         self.moves.due_us = Some(0);
-        let partition = self.partitions.slot(slot);
-        let (end, remembered) = (
-            partition.store.log().log_end(),
-            partition.store.remembered(),
-        );
-        let is_dying = matches!(partition.life, Life::Dying { .. });
+        let required_end = self.partitions.required_end(slot);
+        let opened = opened.and_then(|opened| match opened.log.log_end() < required_end {
+            true => Err(io::Error::other("its log is shorter than before the move").into()),
+            false => Ok(opened),
+        });
         match opened {
-            Ok(opened) if opened.log.log_end() < end && !is_dying => {
-                let now_end = opened.log.log_end();
-                let why = format!(
-                    "the log was damaged, and ends at {now_end} instead of {end} after a move"
-                );
-                let missing = self.take_out(slot, (directory, remembered), why, out);
-                self.keep_damaged_offline(now, missing, out);
-            }
             Ok(opened) => self.replace_store(now, slot, directory, opened, out),
-            Err(_) if is_dying => self.slot_is_quiet(slot, out),
-            Err(fault) => self.lose_store(now, slot, (directory, remembered), &fault, out),
+            Err(_) if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) => {
+                self.slot_is_quiet(slot, out);
+            }
+            Err(fault) => {
+                let mut remembered = self.partitions.slot(slot).store.remembered();
+                remembered.clean = false;
+                self.missing.require_end(id, required_end);
+                self.lose_store(now, slot, (directory, remembered), &fault, out);
+            }
         }
         if let Some((slot, partition)) = self.partitions.find(id) {
             let (log_dir, log) = (partition.log_dir, partition.store.log());

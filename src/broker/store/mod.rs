@@ -1011,7 +1011,7 @@ impl Store {
         self.submit_background(flushing, Operation::Task(task), out);
     }
 
-    /// The end of the first segment whose seal has yet to write its indexes. A flush may have passed that end.
+    /// The end of the first segment whose seal has yet to write its indexes. A flush may have reached that end.
     fn first_unsealed_end(&self) -> Offset {
         let pending = self
             .background

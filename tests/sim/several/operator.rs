@@ -152,7 +152,8 @@ impl Operator {
                 self.brokers.ask(host, stage, 1, &request, pending);
             }
             Action::MoveLog => {
-                let request = log_dir_change(target, *stage.random.pick(&LOG_DIRS));
+                let log_dir = *stage.random.pick(&LOG_DIRS);
+                let request = log_dir_change(target, log_dir);
                 self.brokers.ask(host, stage, 2, &request, pending);
             }
             Action::DisableElr => self.brokers.ask(host, stage, 2, &elr_change(0), pending),

@@ -301,31 +301,20 @@ impl Shard {
         fault: &LoadFault,
         out: &mut Outbox,
     ) {
-        let missing = self.take_out(slot, (directory, remembered), fault.to_string(), out);
-        self.not_made(now, missing, fault, &self.partitions.image.clone(), out);
-    }
-
-    /// Takes a partition whose log is closed out of its slot.
-    pub(super) fn take_out(
-        &mut self,
-        slot: u32,
-        (directory, remembered): (PathBuf, Remembered),
-        why: String,
-        out: &mut Outbox,
-    ) -> MissingPartition {
         let partition = self.vacate(slot, out);
         self.partitions
             .replica_news
             .push(ReplicaNews::Unfollow(partition.id));
         self.partitions.roster.remove_one(partition.id);
         self.partitions.recopies.swaps.remove(&partition.id);
-        MissingPartition {
+        let missing = MissingPartition {
             id: partition.id,
             topic: partition.topic,
             log_dir: partition.log_dir,
             directory,
             remembered,
-            why,
-        }
+            why: fault.to_string(),
+        };
+        self.not_made(now, missing, fault, &self.partitions.image.clone(), out);
     }
 }
