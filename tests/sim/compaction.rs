@@ -34,7 +34,7 @@ const MEANS: CompactionMeans = CompactionMeans {
 };
 const SEGMENTS: i64 = 7;
 
-fn config() -> LogConfig {
+pub fn config() -> LogConfig {
     LogConfig {
         segment_bytes: 700,
         segment_ms: i64::MAX,

@@ -55,6 +55,7 @@ mod disk_faults;
 mod failed_sync;
 mod following;
 mod history;
+mod indexes;
 mod log_directories;
 mod long_polls;
 mod months;

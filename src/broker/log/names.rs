@@ -105,11 +105,10 @@ pub fn swaps_to_finish(names: &[String]) -> Vec<Offset> {
 pub fn plan_tidy(names: &[String], swap_ends: &SortedMap<Offset, Offset>) -> TidyPlan {
     let files = parse_all(names);
     let undone_from = lowest_cleaned(&files);
-    let covered = match (
-        swap_ends.keys().next(),
-        swap_ends.values().max().filter(|_| !swap_ends.is_empty()),
-    ) {
-        (Some(&from), Some(&to)) => from..to,
+    // An empty swap still replaces all files of its own base.
+    let ends = swap_ends.iter().map(|(base, end)| base.plus(1).max(*end));
+    let covered = match (swap_ends.keys().next(), ends.max()) {
+        (Some(&from), Some(to)) => from..to,
         _ => Offset(0)..Offset(0),
     };
     let mut plan = TidyPlan::default();
@@ -235,6 +234,13 @@ mod tests {
         assert_eq!(plan.rename.len(), 2);
         assert_eq!(plan.rename[1].0, "00000000000000000000.log.swap");
         assert_eq!(plan.rename[1].1, "00000000000000000000.log");
+    }
+
+    #[test]
+    fn an_empty_swap_removes_the_old_transaction_index() {
+        let files = names(&[(0, ".log.swap"), (0, ".log"), (0, ".txnindex"), (1, ".log")]);
+        let plan = plan_tidy(&files, &SortedMap::from([(Offset(0), Offset(0))]));
+        assert_eq!(plan.unlink, names(&[(0, ".log"), (0, ".txnindex")]));
     }
 
     #[test]

@@ -139,10 +139,11 @@ pub fn sync_names(disk: &dyn Disk, directory: &Path) -> Result<()> {
     }
 }
 
-/// Writes a segment's derived files.
+/// Writes a segment's derived files, in place: if the log rolls where it was closed before, recovery already trusts them.
 fn write_derived(disk: &dyn Disk, directory: &Path, sealed: &Sealed) -> Result<()> {
     let write = |base, kind, content: &[u8]| {
-        write_whole(disk, &directory.join(log::file_name(base, kind)), content)
+        let path = directory.join(log::file_name(base, kind));
+        disk.sync(&overwrite(disk, &path, content)?)
     };
     write(sealed.base, FileKind::Index, &sealed.index)?;
     write(sealed.base, FileKind::TimeIndex, &sealed.timeindex)?;
@@ -283,13 +284,18 @@ pub fn write_beside(disk: &dyn Disk, path: &Path, suffix: &str, content: &[u8]) 
 /// Makes `path` hold exactly `content`, as long as the machine keeps its power: for what can be made
 /// again.
 pub fn note(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
+    overwrite(disk, path, content).map(drop)
+}
+
+/// Makes `path` hold exactly `content`, without emptying it first.
+fn overwrite(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<File> {
     let file = disk.open(path, OpenMode::Create)?;
     write_all_at(disk, &file, 0, content)?;
     // A cut is dear even where there is nothing to cut.
-    match disk.info(&file)?.length > content.len() as u64 {
-        true => disk.truncate(&file, content.len() as u64),
-        false => Ok(()),
+    if disk.info(&file)?.length > content.len() as u64 {
+        disk.truncate(&file, content.len() as u64)?;
     }
+    Ok(file)
 }
 
 /// Makes `path` hold exactly `content`, durable but for its name.

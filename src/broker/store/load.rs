@@ -426,16 +426,19 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
             closed = true;
             let file = disk.open(&path(rebuilt.base, FileKind::Log), OpenMode::Write)?;
             files::write_again(disk, &file, 0..disk.info(&file)?.length)?;
+            // Only a missing offset index has the next load repeat the rebuild, so it goes first and comes back last.
+            files::unlink_if_there(disk, &path(rebuilt.base, FileKind::Index))?;
         }
         let paths = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex]
             .map(|kind| path(rebuilt.base, kind));
         let [index, timeindex, txnindex] = &paths;
-        let written = write(disk, index, &rebuilt.index)
+        let written = match &rebuilt.txnindex {
+            Some(content) => write(disk, txnindex, content),
+            None => files::unlink_if_there(disk, txnindex),
+        };
+        let written = written
             .and_then(|()| write(disk, timeindex, &rebuilt.timeindex))
-            .and_then(|()| match &rebuilt.txnindex {
-                Some(content) => write(disk, txnindex, content),
-                None => files::unlink_if_there(disk, txnindex),
-            });
+            .and_then(|()| write(disk, index, &rebuilt.index));
         is_complete &= written_or_removed(disk, written, &paths)?;
     }
     for (offset, snapshot) in &loaded.snapshots {
