@@ -167,7 +167,7 @@ impl Replicas {
         for (_, key, partition) in partitions(&self.image).filter(|(topic, ..)| *topic == TOPIC) {
             for node in &partition.replicas {
                 let (disk, log) = self.log(*node, key)?;
-                let text = disk.content(&stored::directory(log).join(LEADER_EPOCHS));
+                let text = disk.content(&stored::directory(disk, log).join(LEADER_EPOCHS));
                 let text = String::from_utf8(text.unwrap_or_default()).unwrap_or_default();
                 let epochs = Epochs::parse(&text).unwrap_or_default();
                 for (_, header) in scan(&stored::segments(disk, log)) {

@@ -22,9 +22,15 @@ pub struct Stored {
     pub id: Option<RecordId>,
 }
 
-/// The directory of an open log.
-pub fn directory(log: &LogReport) -> PathBuf {
-    Path::new(LOG_DIRS[log.log_dir]).join(format!("{}-{}", log.topic, log.partition))
+/// The directory of an open log. The last step of a move renames it before the shard reports the new one.
+pub fn directory(disk: &SimDisk, log: &LogReport) -> PathBuf {
+    let name = format!("{}-{}", log.topic, log.partition);
+    let [reported, other] =
+        [log.log_dir, 1 - log.log_dir].map(|at| Path::new(LOG_DIRS[at]).join(&name));
+    match disk.list(&reported) {
+        Ok(_) => reported,
+        Err(_) => other,
+    }
 }
 
 /// Whether any log directory has that partition.
@@ -37,7 +43,7 @@ pub fn exists(disk: &SimDisk, topic: &str, index: i32) -> bool {
 
 /// The segments of a log, concatenated.
 pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
-    let directory = directory(log);
+    let directory = directory(disk, log);
     let mut bytes = Vec::new();
     for entry in disk.list(&directory).unwrap_or_default() {
         if entry.name.ends_with(".log") {
