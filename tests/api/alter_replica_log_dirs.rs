@@ -260,3 +260,27 @@ fn a_copy_whose_source_is_gone_is_kept_as_a_stray() {
     }
     assert!(segment("stray") == records);
 }
+
+#[test]
+fn a_log_that_loses_records_to_corruption_in_a_move_is_offline_until_an_unclean_start() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    for line in ["kept\n", "lost\n"] {
+        run_at(&broker, &["produce", "t"], line.as_bytes()).ok();
+    }
+    let from = two.place("t-0").unwrap();
+    let segment = two.dirs[from].join("t-0/00000000000000000000.log");
+    let mut batches = std::fs::read(&segment).unwrap();
+    let second = batches.len() / 2;
+    batches[second..].fill(0xff);
+    std::fs::write(segment, batches).unwrap();
+    assert_eq!(two.move_to(&broker, 0, 1 - from), ErrorCode::NONE);
+    until(
+        || broker.said(),
+        |log| log.contains("its log is corrupt, and ends at 1 instead of 2"),
+    );
+    broker.stop();
+    assert!(!two.dirs[1 - from].join(".kafka_cleanshutdown").exists());
+    assert_eq!(consume(&two.start(&[])), "kept\n");
+}

@@ -87,7 +87,10 @@ impl Missing {
             topic: it.topic,
             partition: it.id,
             first_segment: Offset(0),
-            remembered: it.remembered,
+            remembered: Remembered {
+                clean: it.remembered.clean && !self.required_ends.contains_key(&it.id),
+                ..it.remembered
+            },
         })
     }
 
@@ -287,17 +290,19 @@ impl Shard {
             }
         };
         let (id, end) = (partition.id, opened.log.log_end());
-        if let Some(required) = self.missing.required_ends.remove(&id)
+        if let Some(&required) = self.missing.required_ends.get(&id)
             && end < required
         {
             tracing::error!(
                 %directory,
                 "partition is offline until the next start: its log is corrupt, and ends at {end} instead of {required}"
             );
+            super::QuarantineEvent::Admitted.send(out);
             self.missing.damaged.insert(id);
             self.missing.waiting.push_back(partition);
             return self.missing.pause(now);
         }
+        self.missing.required_ends.remove(&id);
         tracing::info!(%directory, "the partition is there now");
         let image = self.partitions.newest_image().clone();
         self.take_in(now, partition, opened, &image, out);

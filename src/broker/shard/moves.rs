@@ -424,7 +424,7 @@ impl Partitions {
         }
     }
 
-    /// Where a replica's log must end after it was reopened. One that cannot be elected just fetches what it has lost.
+    /// Where a replica's log must end after it was reopened. One outside the ISR and the ELR just fetches what it has lost.
     fn required_end(&mut self, slot: u32) -> Offset {
         let partition = self.slot(slot);
         let (id, end) = (partition.id, partition.store.log().log_end());
@@ -590,8 +590,7 @@ impl Shard {
                 self.slot_is_quiet(slot, out);
             }
             Err(fault) => {
-                let mut remembered = self.partitions.slot(slot).store.remembered();
-                remembered.clean = false;
+                let remembered = self.partitions.slot(slot).store.remembered();
                 self.missing.require_end(id, required_end);
                 self.lose_store(now, slot, (directory, remembered), &fault, out);
             }

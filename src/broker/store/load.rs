@@ -426,7 +426,7 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
             closed = true;
             let file = disk.open(&path(rebuilt.base, FileKind::Log), OpenMode::Write)?;
             files::write_again(disk, &file, 0..disk.info(&file)?.length)?;
-            // Only a missing offset index has the next load repeat the rebuild, so it goes first and comes back last.
+            // A missing offset index makes the next load repeat the rebuild, so it is removed first and written last.
             files::unlink_if_there(disk, &path(rebuilt.base, FileKind::Index))?;
         }
         let paths = [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex]
