@@ -221,7 +221,7 @@ impl Audit {
 
     fn update_views(&mut self, world: &World<Worker>) {
         for (machine, known) in self.images.iter_mut().enumerate() {
-            let images = || world.machines[machine].nodes().map(Worker::image);
+            let images = || world.machines[machine].nodes().map(Worker::applied_image);
             let is_unchanged = images().count() == known.len()
                 && images()
                     .zip(&*known)

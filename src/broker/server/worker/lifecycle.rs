@@ -49,6 +49,12 @@ impl Worker {
         self.shard.voter().map(crate::quorum::VoterProbe::new)
     }
 
+    /// The image that this shard has applied, which lags behind [`Worker::image`] on a controller's node.
+    #[cfg(feature = "mutations")]
+    pub fn applied_image(&self) -> &crate::metadata::Image {
+        self.shard.image()
+    }
+
     /// Why the broker stops by itself, if it does. Known to shard 0.
     pub fn failure(&self) -> Option<&str> {
         self.shard.failure().or_else(|| self.cluster.failure())
