@@ -55,6 +55,7 @@ pub struct Membership {
     /// The controller is to hear of the log directories, for which its metadata had no words before.
     registers_again: bool,
     interval_us: u64,
+    registration_timeout_us: u64,
     /// Until when a controller has to take the broker.
     register_until_us: u64,
 }
@@ -99,6 +100,7 @@ impl Membership {
             told: LogDirs::default(),
             registers_again: false,
             interval_us: interval_ms * 1000,
+            registration_timeout_us: registration_timeout_ms * 1000,
             register_until_us: now.monotonic_us + registration_timeout_ms * 1000,
         }
     }
@@ -262,6 +264,12 @@ impl Membership {
     pub fn beaten(&mut self, now: Now, response: &BrokerHeartbeatResponse) -> bool {
         self.asks = false;
         self.due_us = self.due_us.min(now.monotonic_us + self.interval_us);
+        if self.phase == Phase::CatchingUp && response.error_code == ErrorCode::STALE_BROKER_EPOCH {
+            // `cluster recover` loses a registration that no broker had fetched. No log is open yet.
+            (self.phase, self.epoch) = (Phase::Registering, -1);
+            self.register_until_us = now.monotonic_us + self.registration_timeout_us;
+            return true;
+        }
         if response.error_code != ErrorCode::NONE {
             let is_final = matches!(
                 response.error_code,
@@ -450,6 +458,25 @@ mod tests {
         assert_eq!(it.registered(late, &duplicate), Err(duplicate.error_code));
         let foreign = refused(ErrorCode::INCONSISTENT_CLUSTER_ID);
         assert_eq!(it.registered(at(2), &foreign), Err(foreign.error_code));
+    }
+
+    #[test]
+    fn a_lost_registration_is_repeated_only_before_the_logs_are_opened() {
+        let stale = BrokerHeartbeatResponse {
+            error_code: ErrorCode::STALE_BROKER_EPOCH,
+            ..Default::default()
+        };
+        let (mut starting, late_us) = (begun(), 100_000_000);
+        register(&mut starting, at(1), 40);
+        beat(&mut starting, at(late_us), &stale);
+        let retry = at(late_us + INTERVAL_US);
+        assert!(!starting.is_overdue(retry));
+        register(&mut starting, retry, 50);
+        assert_eq!(starting.epoch(), 50);
+
+        let mut running = serving();
+        beat(&mut running, at(late_us), &stale);
+        assert_eq!((running.phase(), running.epoch()), (Phase::Serving, 40));
     }
 
     #[test]
