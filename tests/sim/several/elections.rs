@@ -265,7 +265,9 @@ impl Change<'_> {
     /// and so does the last member of the ISR without the ELR feature.
     fn exhausts_candidates(&self) -> bool {
         let stays = |node: NodeId| {
-            self.after.replicas.len() == 1 || !self.keeps_elr && self.after.isr == [node]
+            // A partition that went offline with an ELR keeps it, and elects from it.
+            let is_without_elr = !self.keeps_elr && !self.before.isr.is_empty();
+            self.after.replicas.len() == 1 || is_without_elr && self.after.isr == [node]
         };
         let is_withdrawn = |node: NodeId| {
             self.restarted.contains(&node) && (stays(node) || !is_candidate(self.after, node))
