@@ -3,14 +3,16 @@
 use crate::broker::{self, Broker, Directory};
 use crate::client::{Client, versions};
 use crate::command_line::run_at;
+use crate::lifecycle::failure;
 use crate::members::until;
 use millstream::wire::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, ApiKey, DescribeLogDirsRequest, DescribeLogDirsResponse,
     ErrorCode,
 };
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 const NEWEST: i16 = 2;
 
@@ -67,9 +69,13 @@ impl Two {
         Two { directory, dirs }
     }
 
-    fn start(&self, more: &[&str]) -> Broker {
+    fn log_dirs(&self) -> String {
         let [first, second] = &self.dirs;
-        let dirs = format!("log.dirs={},{}", first.display(), second.display());
+        format!("log.dirs={},{}", first.display(), second.display())
+    }
+
+    fn start(&self, more: &[&str]) -> Broker {
+        let dirs = self.log_dirs();
         let settings = [&dirs, "node.id=1", "num.shards=2"];
         Broker::start(&self.directory, &[&settings, more].concat())
     }
@@ -95,13 +101,18 @@ impl Two {
 
     /// Directories of copies and of what is being deleted.
     fn remains(&self) -> usize {
+        self.count("-future") + self.count("-delete")
+    }
+
+    /// How many directories of the topic have this suffix.
+    fn count(&self, suffix: &str) -> usize {
         let entries = self
             .dirs
             .iter()
             .flat_map(|it| std::fs::read_dir(it).unwrap());
         let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
         names
-            .filter(|it| it.starts_with("t-") && it.contains('.'))
+            .filter(|it| it.starts_with("t-") && it.ends_with(suffix))
             .count()
     }
 }
@@ -212,18 +223,79 @@ fn a_broker_that_is_killed_while_a_partition_moves_has_all_of_it() {
             consume(&broker) == lines(0..written),
             "round {round}: records are missing"
         );
-        // A kill between the two renames leaves two equal logs, and the start keeps the second as a stray.
-        for entry in std::fs::read_dir(&two.dirs[1]).unwrap() {
-            let path = entry.unwrap().path();
-            if path.to_string_lossy().ends_with("-stray") {
-                std::fs::remove_dir_all(path).unwrap();
-            }
-        }
-        // What had begun goes on. Both directories have the partition for a moment.
-        let placed = || (two.remains(), two.place("t-0").is_some());
-        until(placed, |it| *it == (0, true));
+        until(
+            || (two.remains(), two.place("t-0")),
+            |state| *state == (0, Some(to)),
+        );
     }
     broker.stop();
+}
+
+/// Copies files with their modification times.
+fn copy(from: &[PathBuf], into: &Path) {
+    let status = Command::new("cp").arg("-a").args(from).arg(into).status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
+fn a_crash_between_the_two_renames_of_a_move_completes_it() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+    broker.stop();
+    let names = ["t-0", "recovery-point-offset-checkpoint"];
+    // Both directions, and one of them twice.
+    for round in 1..=3 {
+        let from = two.place("t-0").unwrap();
+        // The clock has since been set back.
+        let metadata = std::fs::File::open(two.dirs[from].join("t-0/partition.metadata"));
+        let later = SystemTime::now() + Duration::from_secs(3600);
+        metadata.unwrap().set_modified(later).unwrap();
+        let saved = Directory::new();
+        copy(&names.map(|name| two.dirs[from].join(name)), saved.path());
+        let broker = two.start(&[]);
+        assert_eq!(two.move_to(&broker, 0, 1 - from), ErrorCode::NONE);
+        until(|| two.place("t-0"), |place| *place == Some(1 - from));
+        broker.kill();
+        copy(&names.map(|name| saved.path().join(name)), &two.dirs[from]);
+
+        let broker = two.start(&[]);
+        assert_eq!(consume(&broker), lines(0..10));
+        assert_eq!(two.place("t-0"), Some(1 - from));
+        assert_eq!(two.count("-duplicate-stray"), round);
+        broker.stop();
+    }
+}
+
+#[test]
+fn a_partition_copied_by_hand_is_quarantined_if_equal_and_refused_otherwise() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+    broker.stop();
+    let from = two.place("t-0").unwrap();
+    let (original, other) = (two.dirs[from].join("t-0"), two.dirs[1 - from].join("t-0"));
+    let copy_by_hand = || {
+        std::fs::create_dir(&other).unwrap();
+        for file in std::fs::read_dir(&original).unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), other.join(file.file_name())).unwrap();
+        }
+    };
+
+    copy_by_hand();
+    let broker = two.start(&[]);
+    assert_eq!(consume(&broker), lines(0..10));
+    assert_eq!(two.place("t-0"), Some(from));
+    assert_eq!(two.count("-duplicate-stray"), 1);
+    broker.stop();
+
+    copy_by_hand();
+    std::fs::write(other.join("00000000000000000000.log"), b"").unwrap();
+    let error = failure(&two.dirs[0], &[&two.log_dirs(), "node.id=1"]);
+    assert!(error.contains("move one of the two out of"), "{error}");
+    assert!(original.exists() && other.exists());
 }
 
 #[test]

@@ -105,12 +105,26 @@ fn deleted(alone: &mut Alone, ticket: u64) -> Result<Offset, ErrorCode> {
     }
 }
 
-fn begin_move(alone: &mut Alone, partition: PartitionId, log_dir: usize) {
+fn begin_move(alone: &mut Alone, partition: PartitionId, log_dir: usize) -> u64 {
     alone.ask(Ask::MoveReplicas(vec![MovePart {
         index: 0,
         partition,
         log_dir,
-    }]));
+    }]))
+}
+
+/// Runs the shard until it responds to a move.
+fn move_response(alone: &mut Alone, ticket: u64) -> ErrorCode {
+    run_until(alone, |alone| alone.is_answered(ticket));
+    match alone.answer(ticket) {
+        Answer::ReplicasMove(results) => results[0].1,
+        other => panic!("{other:?} is no response to AlterReplicaLogDirs"),
+    }
+}
+
+fn has_future_log(disk: &SimDisk, log_dir: &str) -> bool {
+    let entries = disk.list(Path::new(log_dir)).unwrap();
+    entries.iter().any(|entry| entry.name.ends_with("-future"))
 }
 
 /// The position of such a task among the pending operations.
@@ -212,6 +226,72 @@ fn a_replica_moves_off_a_full_disk() {
     alone.settle();
     assert!(exists(&disk, "/data/t-1") && !exists(&disk, "/second/t-1"));
     assert_eq!(produce(&mut alone, IN_SECOND), (ErrorCode::NONE, 2));
+}
+
+#[test]
+fn a_move_is_acknowledged_once_it_has_a_directory_even_while_the_cleaner_delays_it() {
+    let (disk, mut alone) = two_directories();
+    make_dirty(&mut alone);
+    let position = await_task(&mut alone, |task| matches!(task, Task::SwapSegments { .. }));
+    let _swap = alone.out.operations.remove(position);
+    let request = begin_move(&mut alone, PARTITION, 1);
+    assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+    assert!(has_future_log(&disk, "/second"));
+}
+
+#[test]
+fn the_throttle_of_one_move_does_not_delay_the_response_to_another() {
+    for steps in [1, 2] {
+        let (disk, mut alone) = two_directories();
+        alone.take_records(&[MetadataRecord::Config(ConfigRecord {
+            resource_type: 4,
+            resource_name: "".into(),
+            name: "replica.alter.log.dirs.io.max.bytes.per.second".into(),
+            value: Some("1".into()),
+        })]);
+        copy_large_log(&mut alone, steps);
+        alone.shard.handle_timeout(alone.now, &mut alone.out);
+        let request = begin_move(&mut alone, IN_SECOND, 0);
+        assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+        assert!(has_future_log(&disk, "/data"));
+        assert!(exists(&disk, "/data/t-0"), "the first move is throttled");
+    }
+}
+
+#[test]
+fn a_cancellation_is_acknowledged_once_the_future_log_is_gone() {
+    for is_copying in [false, true] {
+        let (disk, mut alone) = two_directories();
+        copy_large_log(&mut alone, 1);
+        if is_copying {
+            await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+        }
+        assert!(has_future_log(&disk, "/second"));
+        let request = begin_move(&mut alone, PARTITION, 0);
+        assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+        assert!(!has_future_log(&disk, "/second"));
+        alone.settle();
+        let left = disk.list(Path::new("/second")).unwrap();
+        assert!(left.iter().all(|entry| !entry.name.starts_with("t-0")));
+    }
+}
+
+#[test]
+fn a_move_that_cannot_get_a_directory_is_refused() {
+    let fill: fn(&mut Alone) = |alone| alone.fill_disk(true);
+    let remove: fn(&mut Alone) = |alone| alone.take_records(&[partition(&[2], &[2], 2, 1)]);
+    for (event, error) in [
+        (fill, ErrorCode::KAFKA_STORAGE_ERROR),
+        (fail_second, ErrorCode::KAFKA_STORAGE_ERROR),
+        (remove, ErrorCode::REPLICA_NOT_AVAILABLE),
+    ] {
+        let (disk, mut alone) = two_directories();
+        let request = begin_move(&mut alone, PARTITION, 1);
+        event(&mut alone);
+        assert_eq!(move_response(&mut alone, request), error);
+        alone.settle();
+        assert!(!has_future_log(&disk, "/second"));
+    }
 }
 
 #[test]
@@ -347,6 +427,34 @@ fn a_move_begins_again_after_a_truncation_that_took_its_replica_offline() {
     alone.settle();
     assert!(exists(&disk, "/second/t-0"));
     assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 1));
+}
+
+#[test]
+fn a_move_begins_again_after_a_truncation_during_a_copy_step() {
+    for is_reopened in [false, true] {
+        let (disk, mut alone) = two_directories();
+        copy_large_log(&mut alone, 1);
+        let position = await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+        let step = alone.out.operations.remove(position);
+        let cut = Cut::From(Offset(1));
+        assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
+        let position = await_task(&mut alone, |task| matches!(task, Task::Load(_)));
+        let load = alone.out.operations.remove(position);
+        let mut completions = [load, step].map(|(token, task)| Completion {
+            token,
+            outcome: disk.perform(task),
+        });
+        if !is_reopened {
+            completions.reverse();
+        }
+        for completion in completions {
+            let out = &mut alone.out;
+            alone.shard.handle_completion(alone.now, completion, out);
+        }
+        alone.settle();
+        assert!(exists(&disk, "/second/t-0") && !exists(&disk, "/data/t-0"));
+        assert_eq!(produce(&mut alone, PARTITION), (ErrorCode::NONE, 1));
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! AlterReplicaLogDirs: replicas of this broker move to other log directories of it. The answer says that they are on
-//! their way; DescribeLogDirs says how far they are.
+//! AlterReplicaLogDirs: replicas of this broker move to other log directories of it. The response says that the moves
+//! have begun and survive a restart; DescribeLogDirs shows their progress.
 
 use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, partition_of};

@@ -15,8 +15,8 @@ use crate::metadata::{self, CleanShutdown, MetaProperties, Refused};
 use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS, Random};
 use crate::sorted::SortedMap;
-use crate::store::{Remembered, files, is_same_log};
-use crate::types::{Now, Offset, PartitionId, PartitionIndex, Uuid};
+use crate::store::{Remembered, files};
+use crate::types::{Now, Offset, PartitionIndex, Uuid};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -504,26 +504,6 @@ fn endpoint(config: &BrokerConfig, name: &str, host: &str, port: u16) -> metadat
 }
 
 // -- partitions
-
-/// Two directories are of one partition. Where it was about to move from one to the other they hold the same log, and
-/// one is set aside under that name.
-pub(super) fn name_of_twin(
-    disk: &dyn Disk,
-    id: PartitionId,
-    kept: &Path,
-    twin: &Path,
-) -> Result<PathBuf, StartError> {
-    if is_same_log(disk, kept, twin).map_err(|error| at(twin, &error))? {
-        return Ok(files::stray_path(twin, u128::from_be_bytes(id.topic.0)));
-    }
-    let parent = |path: &Path| path.parent().unwrap_or(path).display().to_string();
-    let name = kept.file_name().unwrap_or_default().display();
-    Err(StartError(format!(
-        "{name} is in {} and in {}: move one of the two out of log.dirs",
-        parent(kept),
-        parent(twin)
-    )))
-}
 
 /// `<topic>-<partition>.<32 hex>-future`, where a copy is made that is to take the partition's place.
 pub(super) fn parse_future_directory(name: &str) -> Option<(&str, PartitionIndex)> {

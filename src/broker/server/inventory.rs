@@ -1,17 +1,16 @@
 //! The scan of the log directories at start-up: which partitions have a directory, and where.
 
-use super::boot::{
-    Directory, StartError, at, name_of_twin, parse_future_directory, parse_partition_directory,
-};
+use super::boot::{Directory, StartError, at, parse_future_directory, parse_partition_directory};
+use super::duplicates::find_duplicates;
 use super::log_condition::{self, LogCondition};
 use crate::io::Disk;
 use crate::metadata;
 use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
-use crate::sorted::SortedMap;
+use crate::sorted::SortedSet;
 use crate::store::files;
 use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
 use crate::types::{Offset, PartitionId, Uuid};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Tells shard 0 which partitions have a directory. Returns whether every log with a checkpointed recovery point
 /// still has its records and its topic id, without which it may be quarantined.
@@ -21,7 +20,8 @@ pub(super) fn remember_partitions(
     shard: &mut Shard,
 ) -> Result<bool, StartError> {
     let mut is_intact = true;
-    let mut known: SortedMap<(PartitionId, String), PathBuf> = SortedMap::new();
+    let duplicates = find_duplicates(disk, directories)?;
+    let mut known: SortedSet<(PartitionId, String)> = SortedSet::new();
     let mut copies = Vec::new();
     for (log_dir, directory) in directories.iter().enumerate() {
         if directory.is_failed {
@@ -61,21 +61,17 @@ pub(super) fn remember_partitions(
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {
                 continue;
             };
+            if duplicates.contains(&path) {
+                shard.note_duplicate(path);
+                continue;
+            }
             let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
             let id = PartitionId {
                 topic: stored.unwrap_or(Uuid::ZERO),
                 index,
             };
             if stored.is_some() {
-                let key = (id, topic.to_owned());
-                if let Some(kept) = known.get(&key) {
-                    let renamed = name_of_twin(disk, id, kept, &path)?;
-                    disk.rename(&path, &renamed)
-                        .map_err(|error| at(&path, &error))?;
-                    shard.note_quarantine_entry();
-                    continue;
-                }
-                known.insert(key, path.clone());
+                known.insert((id, topic.to_owned()));
             }
             let found = FoundDirectory {
                 topic: topic.into(),
@@ -103,7 +99,7 @@ pub(super) fn remember_partitions(
     // Partitions that were moving to another log directory go on.
     for (topic, name, index, log_dir, copy) in copies {
         // A copy that was interrupted before it had its topic id belongs to the partition of its name.
-        let source = known.keys().find(|(id, known_name)| {
+        let source = known.iter().find(|(id, known_name)| {
             id.index == index && *known_name == name && topic.is_none_or(|topic| topic == id.topic)
         });
         match source {

@@ -9,6 +9,7 @@ mod complaints;
 mod directory_checks;
 mod discover;
 mod discover_voters;
+mod duplicates;
 mod event_loop;
 #[doc(hidden)]
 pub mod http;

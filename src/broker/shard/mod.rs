@@ -205,6 +205,7 @@ enum Waiting {
     Loaded(Box<MissingPartition>),
     Reopened(u32),
     Copied,
+    CopySetAside { copy: PathBuf, renamed: PathBuf },
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
     Quarantined(strays::AfterQuarantine),
@@ -546,6 +547,14 @@ impl Shard {
                     Waiting::Loaded(partition) => self.loaded(now, *partition, outcome, out),
                     Waiting::Reopened(slot) => self.reopened(now, slot, outcome, out),
                     Waiting::Copied => self.moves.copied(&mut self.partitions, outcome, out),
+                    Waiting::CopySetAside { copy, renamed } => {
+                        self.moves.copy_set_aside(
+                            &mut self.partitions,
+                            (copy, renamed),
+                            outcome,
+                            out,
+                        );
+                    }
                     Waiting::Placed { slot, log_dir } => {
                         self.placed(now, slot, log_dir, outcome, out);
                     }

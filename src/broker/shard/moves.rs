@@ -5,14 +5,15 @@
 //! ```
 //!
 //! One replica of a shard is copied at a time. Of a move nothing is remembered but its directory: the name says what
-//! moves, and the place where to. The next start begins the copy anew.
+//! moves, and the place where to. The next start begins the copy anew. As in Kafka, a request is therefore answered only
+//! once the directories of its moves exist, and those of the moves that it cancels are gone.
 
 use super::inspect::LogSize;
 use super::install::{deleted_name, is_candidate};
 use super::mail::{ClosedLog, Produced};
 use super::{Answer, ControlMessage, Life, Outbox, Partitions, ReturnTo, Shard, Waiting};
 use crate::metadata::Partition as Assigned;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{
     CopyStep, LogToLoad, Placed, Relocation, TakePlace, Task, TaskOutcome, is_of_the_disk,
 };
@@ -72,6 +73,12 @@ enum Checkpointed {
     Written(Offset),
 }
 
+/// A response to AlterReplicaLogDirs that waits for the disk.
+struct PendingResponse {
+    to: ReturnTo,
+    results: Vec<(MovePart, ErrorCode)>,
+}
+
 /// The replicas of a shard that move.
 #[derive(Default)]
 pub(super) struct Moves {
@@ -81,6 +88,11 @@ pub(super) struct Moves {
     copying: Copying,
     /// When the last step began.
     begun_us: u64,
+    /// Requested moves that have no directory yet.
+    unrecorded: SortedSet<PartitionId>,
+    /// How many directories of cancelled moves are being renamed.
+    renaming: usize,
+    responses: Vec<PendingResponse>,
 }
 
 /// The step that is under way.
@@ -96,7 +108,9 @@ enum Copying {
 impl Moves {
     /// When the next step is due.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.due_us.filter(|_| self.copying == Copying::Nothing)
+        // A redirected move waits for its old directory to go, so that a start never finds two.
+        self.due_us
+            .filter(|_| self.copying == Copying::Nothing && self.renaming == 0)
     }
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
@@ -121,11 +135,69 @@ impl Moves {
         let Some(cancelled) = self.all.remove(&id) else {
             return;
         };
-        if let Some(directory) = cancelled.found {
-            partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
+        self.unrecorded.remove(&id);
+        if let Some(copy) = cancelled.found {
+            self.discard_copy(partitions, copy, out);
         }
-        if let Some(relocation) = cancelled.relocation {
-            partitions.remove_copy(&relocation, out);
+        if let Some(relocation) = cancelled.relocation.filter(Relocation::is_made) {
+            self.discard_copy(partitions, relocation.directory().to_owned(), out);
+        }
+    }
+
+    /// Cancels a move that cannot go on, and fails the requests for it that are not yet answered.
+    fn fail_move(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        error: ErrorCode,
+        out: &mut Outbox,
+    ) {
+        let to = self.all.get(&id).map(|moving| moving.to);
+        for (part, result) in self.responses.iter_mut().flat_map(|it| &mut it.results) {
+            if part.partition == id && Some(part.log_dir) == to && *result == ErrorCode::NONE {
+                *result = error;
+            }
+        }
+        self.cancel_move(partitions, id, out);
+    }
+
+    /// Renames a copy before removing it: that takes long, and a start would resume the move from what is left.
+    fn discard_copy(&mut self, partitions: &mut Partitions, copy: PathBuf, out: &mut Outbox) {
+        let name = copy.file_name().unwrap_or_default().to_string_lossy();
+        let renamed = copy.with_file_name(format!("{}-delete", name.trim_end_matches("-future")));
+        let task = Task::SetAside {
+            directory: copy.clone(),
+            renamed: renamed.clone(),
+        };
+        self.renaming += 1;
+        partitions.submit_task(Waiting::CopySetAside { copy, renamed }, task, out);
+    }
+
+    pub(super) fn copy_set_aside(
+        &mut self,
+        partitions: &mut Partitions,
+        (copy, renamed): (PathBuf, PathBuf),
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
+        let directory = match outcome {
+            TaskOutcome::Finished(Ok(())) => renamed,
+            // A full disk may refuse the new name.
+            _ => copy,
+        };
+        partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
+        self.renaming -= 1;
+        self.respond_if_recorded(out);
+    }
+
+    /// Sends the pending responses once a start would resume exactly the moves that are under way.
+    fn respond_if_recorded(&mut self, out: &mut Outbox) {
+        if !self.unrecorded.is_empty() || self.renaming > 0 || self.copying == Copying::InVain {
+            return;
+        }
+        for PendingResponse { to, results } in self.responses.drain(..) {
+            let results = results.iter().map(|(part, error)| (part.index, *error));
+            out.answer(to, Answer::ReplicasMove(results.collect()));
         }
     }
 
@@ -181,8 +253,9 @@ impl Moves {
                 let assigned = partitions.image.partition(id.topic, id.index);
                 let is_ours = |it: &Assigned| it.replicas.contains(&partitions.config.node_id);
                 let is_known = partitions.image_offset >= Offset(0);
-                if is_known && !assigned.is_some_and(|(_, it)| is_ours(it)) {
-                    self.cancel_move(partitions, id, out);
+                let has_left = is_known && !assigned.is_some_and(|(_, it)| is_ours(it));
+                if has_left || self.unrecorded.contains(&id) {
+                    self.fail_move(partitions, id, ErrorCode::REPLICA_NOT_AVAILABLE, out);
                 }
                 continue;
             };
@@ -195,9 +268,11 @@ impl Moves {
             // While the cleaner swaps segments, their files are not yet what the log says.
             let may_copy = partition.life == Life::Serving && !partition.store.is_compacting();
             let to = self.all[&id].to;
-            if is_there == to || is_offline || partitions.failed_dirs.contains(&to) {
+            if is_there == to {
                 self.cancel_move(partitions, id, out);
-            } else if may_copy {
+            } else if is_offline || partitions.failed_dirs.contains(&to) {
+                self.fail_move(partitions, id, ErrorCode::KAFKA_STORAGE_ERROR, out);
+            } else if may_copy || self.unrecorded.contains(&id) {
                 let relocation = self.all[&id].relocation.as_ref();
                 let is_made = relocation.is_some_and(Relocation::is_made);
                 // First each gets its directory, so that a start knows of all.
@@ -208,6 +283,7 @@ impl Moves {
                 next = next.or(Some((slot, id)));
             }
         }
+        self.respond_if_recorded(out);
         if let Some((slot, id)) = next
             && !self.copy_on(partitions, now, slot, id, out)
         {
@@ -310,16 +386,30 @@ impl Moves {
         match std::mem::take(&mut self.copying) {
             Copying::Of(id) => {
                 let moving = self.all.get_mut(&id).expect("it moves");
+                // A truncation does not wait for a step, whose source may thus have shrunk or gone.
+                let is_outdated = relocation.is_made()
+                    && partitions.find(id).is_none_or(|(_, partition)| {
+                        partition.life != Life::Serving
+                            || moving.generation != Some(partition.store.generation())
+                    });
                 moving.bytes = relocation.bytes();
                 moving.relocation = Some(relocation);
+                self.unrecorded.remove(&id);
                 match result {
+                    // The rate does not delay a response.
+                    Ok(_) if !self.unrecorded.is_empty() => {}
                     Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
+                    Err(_) if is_outdated => moving.generation = None,
                     Err(error) => self.give_move_up(partitions, id, &error.to_string(), out),
                 }
             }
-            _ => partitions.remove_copy(&relocation, out),
+            _ if relocation.is_made() => {
+                self.discard_copy(partitions, relocation.directory().to_owned(), out);
+            }
+            _ => {}
         }
         self.due_us = Some(self.begun_us.saturating_add(pause_us));
+        self.respond_if_recorded(out);
     }
 
     fn give_move_up(
@@ -333,7 +423,7 @@ impl Moves {
             let directory = partition.store.directory().display();
             tracing::error!(%directory, "the partition stays in its log directory: {why}");
         }
-        self.cancel_move(partitions, id, out);
+        self.fail_move(partitions, id, ErrorCode::KAFKA_STORAGE_ERROR, out);
     }
 
     /// They know it, or could not be written.
@@ -417,13 +507,6 @@ impl Moves {
 }
 
 impl Partitions {
-    fn remove_copy(&mut self, relocation: &Relocation, out: &mut Outbox) {
-        if relocation.is_made() {
-            let directory = relocation.directory().to_owned();
-            self.submit_task(Waiting::Removed, Task::Remove { directory }, out);
-        }
-    }
-
     /// Where a replica's log must end after it was reopened. One outside the ISR and the ELR just fetches what it has lost.
     fn required_end(&mut self, slot: u32) -> Offset {
         let partition = self.slot(slot);
@@ -470,10 +553,13 @@ impl Shard {
     ) {
         let results = parts.iter().map(|part| {
             let result = self.begin_move(now, part.partition, part.log_dir, out);
-            (part.index, result.err().unwrap_or(ErrorCode::NONE))
+            (*part, result.err().unwrap_or(ErrorCode::NONE))
         });
-        let answer = Answer::ReplicasMove(results.collect());
-        out.answer(from, answer);
+        let results = results.collect();
+        self.moves
+            .responses
+            .push(PendingResponse { to: from, results });
+        self.moves.respond_if_recorded(out);
     }
 
     /// REPLICA_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, INVALID_REPLICA_ASSIGNMENT.
@@ -510,7 +596,8 @@ impl Shard {
             self.cleaner
                 .give_compaction_up(&mut self.partitions, slot, out);
             self.moves.resume_move(id, to, None);
-            self.moves.due_us = self.moves.due_us.or(Some(now.monotonic_us));
+            self.moves.unrecorded.insert(id);
+            self.moves.due_us = Some(now.monotonic_us);
         }
         Ok(())
     }

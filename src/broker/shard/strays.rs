@@ -37,6 +37,8 @@ pub(super) struct Inventory {
     pub(super) moves: Vec<(PartitionId, usize, PathBuf)>,
     /// Replicas whose directory has lost all its records.
     wiped: SortedSet<PartitionId>,
+    /// Directories of which an equal copy is kept in another log directory.
+    duplicates: Vec<PathBuf>,
 }
 
 impl Inventory {
@@ -88,6 +90,11 @@ impl Shard {
         self.found.moves.push((id, log_dir, copy));
     }
 
+    /// Registers a redundant copy of a log, which is quarantined with the strays (shard 0).
+    pub(crate) fn note_duplicate(&mut self, directory: PathBuf) {
+        self.found.duplicates.push(directory);
+    }
+
     /// The start has found a partition's directory without the records that it had (shard 0).
     pub(crate) fn note_wiped_log(&mut self, id: PartitionId) {
         self.found.wiped.insert(id);
@@ -120,7 +127,8 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let inventory = std::mem::take(&mut self.found);
-        let mut logs = Vec::new();
+        let duplicates = inventory.duplicates.iter().cloned();
+        let mut logs: Vec<_> = duplicates.map(|path| (path, Reason::Duplicate)).collect();
         for (stored, found) in inventory.by_name.values().flatten() {
             let index = stored.index;
             if let Some(topic) = change.image.topic(&found.topic)
@@ -165,7 +173,7 @@ impl Shard {
     }
 
     /// A log that could not be quarantined stays where it is. Opening a partition checks the topic id again, so it is
-    /// never served.
+    /// never served. A duplicate would pass that check at a later start, when it may be stale, so it stops the broker.
     pub(super) fn quarantined(
         &mut self,
         next: AfterQuarantine,
@@ -176,6 +184,14 @@ impl Shard {
             tracing::warn!(
                 "quarantining stray logs failed and is retried at the next start: {error}"
             );
+            if let AfterQuarantine::FirstImage(..) = next
+                && let Some(duplicate) = self.found.duplicates.first()
+            {
+                self.control.fail(format!(
+                    "failed to quarantine duplicate logs such as {}: {error}; move them out of log.dirs",
+                    duplicate.display()
+                ));
+            }
         }
         QuarantineEvent::Admitted.send(out);
         match next {

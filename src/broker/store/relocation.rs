@@ -4,7 +4,7 @@
 //! derived from it behind it, so that what is there is the beginning of a log at any time. Segments that are closed and
 //! durable do not change any more, compaction apart, which pauses meanwhile. When little is missing the log is closed,
 //! and the last step copies the rest, makes all of it durable and renames both directories. A process that dies between
-//! the two leaves two equal logs, of which the next start takes one.
+//! the two leaves two equal logs, of which the next start takes the copy.
 
 use super::Store;
 use super::files::{self, FileSource};
@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 /// Bytes that are read and written at once.
 const COPY_BYTES: usize = 1 << 20;
+/// Some file systems store modification times in whole seconds.
+const TIMESTAMP_RESOLUTION_MS: i64 = 1000;
 
 /// A segment as its log has it now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -158,7 +160,9 @@ impl Relocation {
             }
         }
         let identity = files::read_whole(disk, &self.from.join(files::PARTITION_METADATA))?;
-        files::note(disk, &self.to.join(files::PARTITION_METADATA), &identity)
+        files::note(disk, &self.to.join(files::PARTITION_METADATA), &identity)?;
+        let log_dir = self.to.parent();
+        log_dir.map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))
     }
 
     /// Copies what comes next, durably. Returns how many bytes.
@@ -222,6 +226,7 @@ impl Relocation {
                 self.copy_whole(disk, &entry.name)?;
             }
         }
+        self.mark_as_newer(disk)?;
         files::sync_names(disk, &self.to)?;
         let placed = files::set_aside(disk, &self.to, directory)
             .and_then(|()| disk.rename(&self.from, aside));
@@ -234,6 +239,14 @@ impl Relocation {
                 _ => {}
             }
         })
+    }
+
+    /// Dates the copy's `partition.metadata` after the source's, which is how a start tells the two apart.
+    fn mark_as_newer(&self, disk: &dyn Disk) -> Result<()> {
+        let source = disk.open(&self.from.join(files::PARTITION_METADATA), OpenMode::Read)?;
+        let copy = disk.open(&self.to.join(files::PARTITION_METADATA), OpenMode::Write)?;
+        let source_ms = disk.info(&source)?.modified_ms;
+        disk.set_modified(&copy, source_ms.saturating_add(TIMESTAMP_RESOLUTION_MS))
     }
 
     /// Checks the copy's segments on disk, because the source is deleted on the strength of them.

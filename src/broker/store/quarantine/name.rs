@@ -17,15 +17,18 @@ pub enum Reason {
     Damaged,
     /// A compacted replica may have missed tombstones, and is copied again.
     Outdated,
+    /// Another log directory has an equal log, as after a crash at the end of a move.
+    Duplicate,
 }
 
 impl Reason {
-    const ALL: [Reason; 5] = [
+    const ALL: [Reason; 6] = [
         Reason::Unassigned,
         Reason::Unidentified,
         Reason::Truncated,
         Reason::Damaged,
         Reason::Outdated,
+        Reason::Duplicate,
     ];
 
     /// The word in directory names and listings.
@@ -36,6 +39,7 @@ impl Reason {
             Reason::Truncated => "truncated",
             Reason::Damaged => "damaged",
             Reason::Outdated => "outdated",
+            Reason::Duplicate => "duplicate",
         }
     }
 
@@ -46,6 +50,7 @@ impl Reason {
             Reason::Truncated => "the leader lacks records below this replica's high watermark",
             Reason::Damaged => "the log is damaged below its high watermark",
             Reason::Outdated => "the replica may have missed tombstones",
+            Reason::Duplicate => "another log directory has the same log",
         }
     }
 }
