@@ -371,7 +371,11 @@ class History:
         found = []
         for partition in range(len(self.checked)):
             start = self.checked[partition].start
-            logs = [log_bytes(node, self.writer.topic, partition, start) for node in nodes]
+            try:
+                logs = [log_bytes(node, self.writer.topic, partition, start) for node in nodes]
+            except FileNotFoundError as error:
+                found.append(f"{self.writer.topic}-{partition}: a replica is deleting {error.filename}")
+                continue
             if len(set(logs)) > 1:
                 sizes = ", ".join(f"{node} {len(log)}" for node, log in zip(nodes, logs))
                 found.append(f"{self.writer.topic}-{partition}: {sizes}")
@@ -391,7 +395,7 @@ class History:
                     result.result(60)
             except KafkaException as error:
                 # librdkafka does not retry DeleteRecords when its metadata names a broker that is not the leader.
-                if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+                if error.args[0].code() not in (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.LEADER_NOT_AVAILABLE):
                     raise
                 admin.list_topics(self.writer.topic, timeout=10)
                 return False

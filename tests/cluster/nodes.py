@@ -106,7 +106,10 @@ def wait_until_released(addresses: str) -> None:
             try:
                 tried.bind((host, int(port)))
             except OSError as error:
-                # An address of another network namespace cannot be tried.
+                if error.errno == errno.EADDRNOTAVAIL:
+                    # An address of another network namespace cannot be bound from here.
+                    tried.settimeout(1)
+                    return tried.connect_ex((host, int(port))) != 0
                 return error.errno != errno.EADDRINUSE
         return True
 
