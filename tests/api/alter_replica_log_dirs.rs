@@ -237,6 +237,12 @@ fn copy(from: &[PathBuf], into: &Path) {
     assert!(status.unwrap().success());
 }
 
+fn date_ahead(file: &Path) {
+    let later = SystemTime::now() + Duration::from_secs(3600);
+    let file = std::fs::File::open(file).unwrap();
+    file.set_modified(later).unwrap();
+}
+
 #[test]
 fn a_crash_between_the_two_renames_of_a_move_completes_it() {
     let two = Two::new();
@@ -249,9 +255,7 @@ fn a_crash_between_the_two_renames_of_a_move_completes_it() {
     for round in 1..=3 {
         let from = two.place("t-0").unwrap();
         // The clock has since been set back.
-        let metadata = std::fs::File::open(two.dirs[from].join("t-0/partition.metadata"));
-        let later = SystemTime::now() + Duration::from_secs(3600);
-        metadata.unwrap().set_modified(later).unwrap();
+        date_ahead(&two.dirs[from].join("t-0/partition.metadata"));
         let saved = Directory::new();
         copy(&names.map(|name| two.dirs[from].join(name)), saved.path());
         let broker = two.start(&[]);
@@ -266,6 +270,31 @@ fn a_crash_between_the_two_renames_of_a_move_completes_it() {
         assert_eq!(two.count("-duplicate-stray"), round);
         broker.stop();
     }
+}
+
+#[test]
+fn of_two_equal_logs_the_one_with_the_later_log_start_offset_is_kept() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    broker.topic("t", 1);
+    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+    broker.stop();
+    let from = two.place("t-0").unwrap();
+    let names = ["t-0", "recovery-point-offset-checkpoint"];
+    copy(
+        &names.map(|name| two.dirs[from].join(name)),
+        &two.dirs[1 - from],
+    );
+    date_ahead(&two.dirs[1 - from].join("t-0/partition.metadata"));
+    std::fs::write(
+        two.dirs[from].join("log-start-offset-checkpoint"),
+        "0\n1\nt 0 4\n",
+    )
+    .unwrap();
+
+    let broker = two.start(&[]);
+    assert_eq!(consume(&broker), lines(4..10));
+    assert_eq!(two.place("t-0"), Some(from));
 }
 
 #[test]

@@ -277,6 +277,31 @@ fn a_cancellation_is_acknowledged_once_the_future_log_is_gone() {
 }
 
 #[test]
+fn a_cancellation_waits_for_the_removal_of_a_future_log_that_cannot_be_renamed() {
+    let (disk, mut alone) = two_directories();
+    copy_large_log(&mut alone, 1);
+    let request = begin_move(&mut alone, PARTITION, 0);
+    let position = await_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
+    let (token, _) = alone.out.operations.remove(position);
+    let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
+    let outcome = Outcome::Done(TaskOutcome::Finished(Err(error)));
+    alone
+        .shard
+        .handle_completion(alone.now, Completion { token, outcome }, &mut alone.out);
+    assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+    assert!(!has_future_log(&disk, "/second"));
+}
+
+#[test]
+fn a_move_is_refused_if_its_directory_cannot_be_made_durable() {
+    let (disk, mut alone) = two_directories();
+    disk.fail_next_sync_of(Path::new("/second"));
+    let request = begin_move(&mut alone, PARTITION, 1);
+    let error = move_response(&mut alone, request);
+    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+#[test]
 fn a_move_that_cannot_get_a_directory_is_refused() {
     let fill: fn(&mut Alone) = |alone| alone.fill_disk(true);
     let remove: fn(&mut Alone) = |alone| alone.take_records(&[partition(&[2], &[2], 2, 1)]);

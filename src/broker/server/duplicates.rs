@@ -5,19 +5,28 @@
 
 use super::boot::{Directory, StartError, at, parse_partition_directory};
 use crate::io::{Disk, OpenMode};
+use crate::log::{self, FileKind, Stage};
+use crate::metadata;
 use crate::shard::RECOVERY_POINTS;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{files, is_same_log};
+use crate::types::{Offset, PartitionIndex};
 use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A partition's directory.
-struct Candidate {
-    path: PathBuf,
-    /// Whether its log directory's checkpoints list it, as they do for the destination of a move. A copy made by hand
-    /// lacks them, and with them its log start offset.
+/// A topic's name and a partition.
+type Name = (String, PartitionIndex);
+
+/// Of equal logs, the one with the highest rank is kept. The fields are compared in order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Deleted records must not return.
+    log_start: Offset,
+    /// The checkpoints of a move's destination list the partition. Those beside a copy made by hand do not.
     is_checkpointed: bool,
+    /// A move dates the copy's `partition.metadata` after the source's.
+    metadata_modified_ms: i64,
 }
 
 /// The directories that are redundant, because an equal log is kept in another log directory.
@@ -29,22 +38,16 @@ pub(super) fn find_duplicates(
     directories: &[Directory],
 ) -> Result<SortedSet<PathBuf>, StartError> {
     let mut duplicates = SortedSet::new();
-    let by_name = candidates_by_name(disk, directories)?;
-    for candidates in by_name.values().filter(|candidates| candidates.len() > 1) {
+    for (name, places) in repeated_names(disk, directories)? {
         let mut ranked = Vec::new();
-        for candidate in candidates {
-            let path = &candidate.path;
-            if let Some(topic) = files::topic_of(disk, path).map_err(|error| at(path, &error))? {
-                let modified_ms =
-                    metadata_modified_ms(disk, path).map_err(|error| at(path, &error))?;
-                ranked.push((
-                    Reverse((candidate.is_checkpointed, modified_ms)),
-                    topic,
-                    path,
-                ));
+        for (directory, path) in &places {
+            let fault = |error: io::Error| at(path, &error);
+            if let Some(topic) = files::topic_of(disk, path).map_err(fault)? {
+                let rank = rank(disk, directory, &name, path).map_err(fault)?;
+                ranked.push((rank, topic, path));
             }
         }
-        ranked.sort_by_key(|(rank, ..)| *rank);
+        ranked.sort_by_key(|(rank, ..)| Reverse(*rank));
         let mut kept_by_topic = SortedMap::new();
         for (_, topic, path) in ranked {
             let kept = *kept_by_topic.entry(topic).or_insert(path);
@@ -57,11 +60,14 @@ pub(super) fn find_duplicates(
     Ok(duplicates)
 }
 
-fn candidates_by_name(
+/// The log directories that have a partition directory of one name, each with its path.
+type Places<'a> = Vec<(&'a Directory, PathBuf)>;
+
+fn repeated_names<'a>(
     disk: &dyn Disk,
-    directories: &[Directory],
-) -> Result<SortedMap<(String, i32), Vec<Candidate>>, StartError> {
-    let mut by_name: SortedMap<(String, i32), Vec<Candidate>> = SortedMap::new();
+    directories: &'a [Directory],
+) -> Result<SortedMap<Name, Places<'a>>, StartError> {
+    let mut by_name: SortedMap<Name, Places<'a>> = SortedMap::new();
     if directories.len() == 1 {
         return Ok(by_name);
     }
@@ -69,25 +75,39 @@ fn candidates_by_name(
         let log_dir = &directory.path;
         for entry in disk.list(log_dir).map_err(|error| at(log_dir, &error))? {
             if entry.is_directory
-                && entry.name != crate::metadata::DIRECTORY
+                && entry.name != metadata::DIRECTORY
                 && let Some((topic, index)) = parse_partition_directory(&entry.name)
             {
-                let key = (topic.to_owned(), index.0);
-                let candidate = Candidate {
-                    path: log_dir.join(&entry.name),
-                    is_checkpointed: directory.checkpoints[RECOVERY_POINTS].contains_key(&key),
-                };
-                by_name.entry(key).or_default().push(candidate);
+                let places = by_name.entry((topic.to_owned(), index)).or_default();
+                places.push((directory, log_dir.join(&entry.name)));
             }
         }
     }
+    by_name.retain(|_, places| places.len() > 1);
     Ok(by_name)
 }
 
-/// The modification time of `partition.metadata`. A move dates the copy's after the source's.
-fn metadata_modified_ms(disk: &dyn Disk, directory: &Path) -> io::Result<i64> {
-    let file = disk.open(&directory.join(files::PARTITION_METADATA), OpenMode::Read)?;
-    Ok(disk.info(&file)?.modified_ms)
+fn rank(
+    disk: &dyn Disk,
+    directory: &Directory,
+    (topic, index): &Name,
+    path: &Path,
+) -> io::Result<Rank> {
+    let entries = disk.list(path)?;
+    let segments = entries
+        .iter()
+        .filter_map(|entry| match log::parse_file_name(&entry.name) {
+            Some((base, FileKind::Log, Stage::Live)) => Some(base),
+            _ => None,
+        });
+    let first_segment = segments.min().unwrap_or(Offset(0));
+    let file = disk.open(&path.join(files::PARTITION_METADATA), OpenMode::Read)?;
+    let key = (topic.clone(), index.0);
+    Ok(Rank {
+        log_start: first_segment.max(directory.remembered(topic, *index).log_start),
+        is_checkpointed: directory.checkpoints[RECOVERY_POINTS].contains_key(&key),
+        metadata_modified_ms: disk.info(&file)?.modified_ms,
+    })
 }
 
 fn check_equal(disk: &dyn Disk, kept: &Path, other: &Path) -> Result<(), StartError> {

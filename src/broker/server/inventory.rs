@@ -61,10 +61,6 @@ pub(super) fn remember_partitions(
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {
                 continue;
             };
-            if duplicates.contains(&path) {
-                shard.note_duplicate(path);
-                continue;
-            }
             let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
             let id = PartitionId {
                 topic: stored.unwrap_or(Uuid::ZERO),
@@ -78,6 +74,10 @@ pub(super) fn remember_partitions(
                 log_dir,
                 remembered: directory.remembered(topic, index),
             };
+            if duplicates.contains(&path) {
+                shard.note_duplicate(id, found);
+                continue;
+            }
             let recovery_point = found.remembered.recovery_point;
             match log_condition::inspect(disk, &path, found.remembered) {
                 Ok(LogCondition::Wiped) => shard.note_wiped_log(id),

@@ -206,6 +206,7 @@ enum Waiting {
     Reopened(u32),
     Copied,
     CopySetAside { copy: PathBuf, renamed: PathBuf },
+    CopyRemoved,
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
     Quarantined(strays::AfterQuarantine),
@@ -554,6 +555,10 @@ impl Shard {
                             outcome,
                             out,
                         );
+                    }
+                    Waiting::CopyRemoved => {
+                        self.partitions.removed(outcome);
+                        self.moves.copy_discarded(out);
                     }
                     Waiting::Placed { slot, log_dir } => {
                         self.placed(now, slot, log_dir, outcome, out);

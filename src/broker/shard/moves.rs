@@ -90,8 +90,8 @@ pub(super) struct Moves {
     begun_us: u64,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
-    /// How many directories of cancelled moves are being renamed.
-    renaming: usize,
+    /// How many cancelled moves still have a `-future` directory.
+    discarding: usize,
     responses: Vec<PendingResponse>,
 }
 
@@ -110,7 +110,7 @@ impl Moves {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         // A redirected move waits for its old directory to go, so that a start never finds two.
         self.due_us
-            .filter(|_| self.copying == Copying::Nothing && self.renaming == 0)
+            .filter(|_| self.copying == Copying::Nothing && self.discarding == 0)
     }
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
@@ -169,7 +169,7 @@ impl Moves {
             directory: copy.clone(),
             renamed: renamed.clone(),
         };
-        self.renaming += 1;
+        self.discarding += 1;
         partitions.submit_task(Waiting::CopySetAside { copy, renamed }, task, out);
     }
 
@@ -180,19 +180,23 @@ impl Moves {
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        let directory = match outcome {
-            TaskOutcome::Finished(Ok(())) => renamed,
+        if let TaskOutcome::Finished(Ok(())) = outcome {
+            partitions.submit_task(Waiting::Removed, Task::Remove { directory: renamed }, out);
+            self.copy_discarded(out);
+        } else {
             // A full disk may refuse the new name.
-            _ => copy,
-        };
-        partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
-        self.renaming -= 1;
+            partitions.submit_task(Waiting::CopyRemoved, Task::Remove { directory: copy }, out);
+        }
+    }
+
+    pub(super) fn copy_discarded(&mut self, out: &mut Outbox) {
+        self.discarding -= 1;
         self.respond_if_recorded(out);
     }
 
     /// Sends the pending responses once a start would resume exactly the moves that are under way.
     fn respond_if_recorded(&mut self, out: &mut Outbox) {
-        if !self.unrecorded.is_empty() || self.renaming > 0 || self.copying == Copying::InVain {
+        if !self.unrecorded.is_empty() || self.discarding > 0 || self.copying == Copying::InVain {
             return;
         }
         for PendingResponse { to, results } in self.responses.drain(..) {

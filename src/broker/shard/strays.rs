@@ -38,7 +38,7 @@ pub(super) struct Inventory {
     /// Replicas whose directory has lost all its records.
     wiped: SortedSet<PartitionId>,
     /// Directories of which an equal copy is kept in another log directory.
-    duplicates: Vec<PathBuf>,
+    duplicates: Candidates,
 }
 
 impl Inventory {
@@ -65,7 +65,7 @@ impl IntoIterator for Inventory {
 
     fn into_iter(self) -> Self::IntoIter {
         let all = self.by_name.values().flatten().cloned();
-        all.collect::<Vec<_>>().into_iter()
+        all.chain(self.duplicates).collect::<Vec<_>>().into_iter()
     }
 }
 
@@ -91,8 +91,8 @@ impl Shard {
     }
 
     /// Registers a redundant copy of a log, which is quarantined with the strays (shard 0).
-    pub(crate) fn note_duplicate(&mut self, directory: PathBuf) {
-        self.found.duplicates.push(directory);
+    pub(crate) fn note_duplicate(&mut self, id: PartitionId, found: FoundDirectory) {
+        self.found.duplicates.push((id, found));
     }
 
     /// The start has found a partition's directory without the records that it had (shard 0).
@@ -127,8 +127,12 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let inventory = std::mem::take(&mut self.found);
-        let duplicates = inventory.duplicates.iter().cloned();
-        let mut logs: Vec<_> = duplicates.map(|path| (path, Reason::Duplicate)).collect();
+        let mut logs = Vec::new();
+        for (id, found) in &inventory.duplicates {
+            let placement = &self.partitions.placement;
+            let directory = placement.partition_directory(found.log_dir, &found.topic, id.index);
+            logs.push((directory, Reason::Duplicate));
+        }
         for (stored, found) in inventory.by_name.values().flatten() {
             let index = stored.index;
             if let Some(topic) = change.image.topic(&found.topic)
@@ -185,11 +189,11 @@ impl Shard {
                 "quarantining stray logs failed and is retried at the next start: {error}"
             );
             if let AfterQuarantine::FirstImage(..) = next
-                && let Some(duplicate) = self.found.duplicates.first()
+                && let Some((id, found)) = self.found.duplicates.first()
             {
                 self.control.fail(format!(
-                    "failed to quarantine duplicate logs such as {}: {error}; move them out of log.dirs",
-                    duplicate.display()
+                    "{}-{} was in two log directories, and quarantining failed: {error}",
+                    found.topic, id.index
                 ));
             }
         }

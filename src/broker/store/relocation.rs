@@ -154,15 +154,16 @@ impl Relocation {
     fn make(&mut self, disk: &dyn Disk) -> Result<()> {
         files::make_directory(disk, &self.to)?;
         self.is_made = true;
+        if let Some(log_dir) = self.to.parent() {
+            disk.sync_directory(log_dir)?;
+        }
         for entry in disk.list(&self.to)? {
             if entry.name != files::PARTITION_METADATA {
                 disk.unlink(&self.to.join(entry.name))?;
             }
         }
         let identity = files::read_whole(disk, &self.from.join(files::PARTITION_METADATA))?;
-        files::note(disk, &self.to.join(files::PARTITION_METADATA), &identity)?;
-        let log_dir = self.to.parent();
-        log_dir.map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))
+        files::note(disk, &self.to.join(files::PARTITION_METADATA), &identity)
     }
 
     /// Copies what comes next, durably. Returns how many bytes.
