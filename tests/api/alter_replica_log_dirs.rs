@@ -69,6 +69,16 @@ impl Two {
         Two { directory, dirs }
     }
 
+    /// The directories of a stopped broker whose only partition has `lines(0..10)`.
+    fn with_ten_records() -> Two {
+        let two = Two::new();
+        let broker = two.start(&[]);
+        broker.topic("t", 1);
+        run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
+        broker.stop();
+        two
+    }
+
     fn log_dirs(&self) -> String {
         let [first, second] = &self.dirs;
         format!("log.dirs={},{}", first.display(), second.display())
@@ -245,11 +255,7 @@ fn date_ahead(file: &Path) {
 
 #[test]
 fn a_crash_between_the_two_renames_of_a_move_completes_it() {
-    let two = Two::new();
-    let broker = two.start(&[]);
-    broker.topic("t", 1);
-    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
-    broker.stop();
+    let two = Two::with_ten_records();
     let names = ["t-0", "recovery-point-offset-checkpoint"];
     // Both directions, and one of them twice.
     for round in 1..=3 {
@@ -274,11 +280,7 @@ fn a_crash_between_the_two_renames_of_a_move_completes_it() {
 
 #[test]
 fn of_two_equal_logs_the_one_with_the_later_log_start_offset_is_kept() {
-    let two = Two::new();
-    let broker = two.start(&[]);
-    broker.topic("t", 1);
-    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
-    broker.stop();
+    let two = Two::with_ten_records();
     let from = two.place("t-0").unwrap();
     let names = ["t-0", "recovery-point-offset-checkpoint"];
     copy(
@@ -299,11 +301,7 @@ fn of_two_equal_logs_the_one_with_the_later_log_start_offset_is_kept() {
 
 #[test]
 fn a_partition_copied_by_hand_is_quarantined_if_equal_and_refused_otherwise() {
-    let two = Two::new();
-    let broker = two.start(&[]);
-    broker.topic("t", 1);
-    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
-    broker.stop();
+    let two = Two::with_ten_records();
     let from = two.place("t-0").unwrap();
     let (original, other) = (two.dirs[from].join("t-0"), two.dirs[1 - from].join("t-0"));
     let copy_by_hand = || {
@@ -329,11 +327,7 @@ fn a_partition_copied_by_hand_is_quarantined_if_equal_and_refused_otherwise() {
 
 #[test]
 fn a_move_resumes_from_a_copy_that_has_no_topic_id_yet() {
-    let two = Two::new();
-    let broker = two.start(&[]);
-    broker.topic("t", 1);
-    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
-    broker.stop();
+    let two = Two::with_ten_records();
     let to = 1 - two.place("t-0").unwrap();
     std::fs::create_dir(two.dirs[to].join(format!("t-0.{:032x}-future", 7))).unwrap();
     let broker = two.start(&[]);
@@ -346,11 +340,7 @@ fn a_move_resumes_from_a_copy_that_has_no_topic_id_yet() {
 
 #[test]
 fn a_copy_whose_source_is_gone_is_kept_as_a_stray() {
-    let two = Two::new();
-    let broker = two.start(&[]);
-    broker.topic("t", 1);
-    run_at(&broker, &["produce", "t"], lines(0..10).as_bytes()).ok();
-    broker.stop();
+    let two = Two::with_ten_records();
     let log_dir = &two.dirs[two.place("t-0").unwrap()];
     let named = |suffix| log_dir.join(format!("t-0.{:032x}-{suffix}", 7));
     std::fs::rename(log_dir.join("t-0"), named("future")).unwrap();

@@ -4,9 +4,10 @@
 //! copying, step by step, while the log goes on -> the new directory's checkpoints know it -> closed -> in its new place
 //! ```
 //!
-//! One replica of a shard is copied at a time. Of a move nothing is remembered but its directory: the name says what
-//! moves, and the place where to. The next start begins the copy anew. As in Kafka, a request is therefore answered only
-//! once the directories of its moves exist, and those of the moves that it cancels are gone.
+//! A shard copies one replica at a time. The future log's directory is the only durable record of a move: its name
+//! identifies the partition, and its parent is the destination. After a restart the copy starts over.
+//!
+//! As in Kafka, a response waits until the request's future logs have been created or, for a cancellation, removed.
 
 use super::inspect::LogSize;
 use super::install::{deleted_name, is_candidate};
@@ -108,7 +109,7 @@ enum Copying {
 impl Moves {
     /// When the next step is due.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        // A redirected move waits for its old directory to go, so that a start never finds two.
+        // A redirected move waits until its old future log is gone, so that startup never finds two.
         self.due_us
             .filter(|_| self.copying == Copying::Nothing && self.discarding == 0)
     }
@@ -161,7 +162,7 @@ impl Moves {
         self.cancel_move(partitions, id, out);
     }
 
-    /// Renames a copy before removing it: that takes long, and a start would resume the move from what is left.
+    /// Renames a future log before deleting it, so that a crash during the slow deletion does not resume the move.
     fn discard_copy(&mut self, partitions: &mut Partitions, copy: PathBuf, out: &mut Outbox) {
         let name = copy.file_name().unwrap_or_default().to_string_lossy();
         let renamed = copy.with_file_name(format!("{}-delete", name.trim_end_matches("-future")));
@@ -194,7 +195,7 @@ impl Moves {
         self.respond_if_recorded(out);
     }
 
-    /// Sends the pending responses once a start would resume exactly the moves that are under way.
+    /// Sends the pending responses once every active move has a future log, and no cancelled one has.
     fn respond_if_recorded(&mut self, out: &mut Outbox) {
         if !self.unrecorded.is_empty() || self.discarding > 0 || self.copying == Copying::InVain {
             return;
@@ -400,7 +401,7 @@ impl Moves {
                 moving.relocation = Some(relocation);
                 self.unrecorded.remove(&id);
                 match result {
-                    // The rate does not delay a response.
+                    // The throttle must not delay a pending response.
                     Ok(_) if !self.unrecorded.is_empty() => {}
                     Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
                     Err(_) if is_outdated => moving.generation = None,
