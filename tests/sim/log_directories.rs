@@ -139,6 +139,18 @@ fn await_task(alone: &mut Alone, is_wanted: fn(&Task) -> bool) -> usize {
     pending(alone, is_wanted).unwrap()
 }
 
+/// Completes the next such task with ENOSPC instead of running it.
+fn fail_task(alone: &mut Alone, is_wanted: fn(&Task) -> bool) {
+    let position = await_task(alone, is_wanted);
+    let (token, _) = alone.out.operations.remove(position);
+    let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
+    let outcome = Outcome::Done(TaskOutcome::Finished(Err(error)));
+    let completion = Completion { token, outcome };
+    alone
+        .shard
+        .handle_completion(alone.now, completion, &mut alone.out);
+}
+
 /// Whether a task that reopens a log, after a move or a truncation, is about to run.
 fn is_reopening(alone: &mut Alone) -> bool {
     let reopens = |task: &Task| matches!(task, Task::TakePlace(_) | Task::Load(_));
@@ -281,15 +293,71 @@ fn a_cancellation_waits_for_the_removal_of_a_future_log_that_cannot_be_renamed()
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     let request = begin_move(&mut alone, PARTITION, 0);
-    let position = await_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
-    let (token, _) = alone.out.operations.remove(position);
-    let error = std::io::Error::from_raw_os_error(libc::ENOSPC);
-    let outcome = Outcome::Done(TaskOutcome::Finished(Err(error)));
-    alone
-        .shard
-        .handle_completion(alone.now, Completion { token, outcome }, &mut alone.out);
+    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
     assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
     assert!(!has_future_log(&disk, "/second"));
+}
+
+#[test]
+fn a_cancellation_is_refused_if_the_future_log_stays() {
+    let (disk, mut alone) = two_directories();
+    copy_large_log(&mut alone, 1);
+    let request = begin_move(&mut alone, PARTITION, 0);
+    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::Remove { .. }));
+    let error = move_response(&mut alone, request);
+    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
+    assert!(has_future_log(&disk, "/second"));
+}
+
+#[test]
+fn a_cancellation_that_hangs_delays_no_other_move() {
+    let (disk, mut alone) = two_directories();
+    copy_large_log(&mut alone, 1);
+    let cancellation = begin_move(&mut alone, PARTITION, 0);
+    let position = await_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
+    let rename = alone.out.operations.remove(position);
+    let redirection = begin_move(&mut alone, PARTITION, 1);
+
+    let other = begin_move(&mut alone, IN_SECOND, 0);
+    assert_eq!(move_response(&mut alone, other), ErrorCode::NONE);
+    run_until(&mut alone, |_| exists(&disk, "/data/t-1"));
+    assert!(!alone.is_answered(cancellation) && !alone.is_answered(redirection));
+    let entries = disk.list(Path::new("/second")).unwrap();
+    let future_logs = entries.iter().filter(|it| it.name.ends_with("-future"));
+    assert_eq!(future_logs.count(), 1);
+
+    alone.out.operations.push(rename);
+    for request in [cancellation, redirection] {
+        assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+    }
+    run_until(&mut alone, |_| exists(&disk, "/second/t-0"));
+}
+
+#[test]
+fn a_destination_that_hangs_delays_no_response_that_needs_no_disk() {
+    let (_disk, mut alone) = two_directories();
+    let hanging = begin_move(&mut alone, PARTITION, 1);
+    let position = await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+    let _step = alone.out.operations.remove(position);
+    let stays = begin_move(&mut alone, IN_SECOND, 1);
+    assert_eq!(move_response(&mut alone, stays), ErrorCode::NONE);
+    assert!(!alone.is_answered(hanging));
+}
+
+#[test]
+fn a_truncation_does_not_hide_that_a_future_log_is_not_durable() {
+    let (disk, mut alone) = two_directories();
+    let request = begin_move(&mut alone, PARTITION, 1);
+    await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+    disk.fail_next_sync_of(Path::new("/second"));
+    let cut = Cut::From(Offset(1));
+    assert_eq!(alone.shard.truncate(PARTITION, cut, &mut alone.out), Ok(()));
+    alone.finish_operations();
+    alone.deliver();
+    assert!(has_future_log(&disk, "/second"));
+    assert!(!alone.is_answered(request));
+    run_until(&mut alone, |alone| alone.is_answered(request));
 }
 
 #[test]

@@ -205,8 +205,8 @@ enum Waiting {
     Loaded(Box<MissingPartition>),
     Reopened(u32),
     Copied,
-    CopySetAside { copy: PathBuf, renamed: PathBuf },
-    CopyRemoved,
+    CopySetAside(Box<moves::DiscardedCopy>),
+    CopyRemoved(PartitionId),
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
     Quarantined(strays::AfterQuarantine),
@@ -548,17 +548,13 @@ impl Shard {
                     Waiting::Loaded(partition) => self.loaded(now, *partition, outcome, out),
                     Waiting::Reopened(slot) => self.reopened(now, slot, outcome, out),
                     Waiting::Copied => self.moves.copied(&mut self.partitions, outcome, out),
-                    Waiting::CopySetAside { copy, renamed } => {
-                        self.moves.copy_set_aside(
-                            &mut self.partitions,
-                            (copy, renamed),
-                            outcome,
-                            out,
-                        );
+                    Waiting::CopySetAside(copy) => {
+                        self.moves
+                            .copy_set_aside(&mut self.partitions, *copy, outcome, out);
                     }
-                    Waiting::CopyRemoved => {
-                        self.partitions.removed(outcome);
-                        self.moves.copy_discarded(out);
+                    Waiting::CopyRemoved(id) => {
+                        self.moves
+                            .copy_removed(&mut self.partitions, id, outcome, out);
                     }
                     Waiting::Placed { slot, log_dir } => {
                         self.placed(now, slot, log_dir, outcome, out);

@@ -80,6 +80,13 @@ struct PendingResponse {
     results: Vec<(MovePart, ErrorCode)>,
 }
 
+/// The future log of a cancelled move, with its path before and after the rename.
+pub(super) struct DiscardedCopy {
+    id: PartitionId,
+    copy: PathBuf,
+    renamed: PathBuf,
+}
+
 /// The replicas of a shard that move.
 #[derive(Default)]
 pub(super) struct Moves {
@@ -91,8 +98,8 @@ pub(super) struct Moves {
     begun_us: u64,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
-    /// How many cancelled moves still have a `-future` directory.
-    discarding: usize,
+    /// Cancelled moves that still have a `-future` directory, or a copy step that may create one.
+    discarding: SortedSet<PartitionId>,
     responses: Vec<PendingResponse>,
 }
 
@@ -103,15 +110,13 @@ enum Copying {
     Nothing,
     Of(PartitionId),
     /// Its move was called off.
-    InVain,
+    InVain(PartitionId),
 }
 
 impl Moves {
     /// When the next step is due.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        // A redirected move waits until its old future log is gone, so that startup never finds two.
-        self.due_us
-            .filter(|_| self.copying == Copying::Nothing && self.discarding == 0)
+        self.due_us.filter(|_| self.copying == Copying::Nothing)
     }
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
@@ -131,17 +136,18 @@ impl Moves {
     /// The replica stays where it is.
     fn cancel_move(&mut self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
         if self.copying == Copying::Of(id) {
-            self.copying = Copying::InVain;
+            self.copying = Copying::InVain(id);
+            self.discarding.insert(id);
         }
         let Some(cancelled) = self.all.remove(&id) else {
             return;
         };
         self.unrecorded.remove(&id);
         if let Some(copy) = cancelled.found {
-            self.discard_copy(partitions, copy, out);
+            self.discard_copy(partitions, id, copy, out);
         }
         if let Some(relocation) = cancelled.relocation.filter(Relocation::is_made) {
-            self.discard_copy(partitions, relocation.directory().to_owned(), out);
+            self.discard_copy(partitions, id, relocation.directory().to_owned(), out);
         }
     }
 
@@ -154,53 +160,100 @@ impl Moves {
         out: &mut Outbox,
     ) {
         let to = self.all.get(&id).map(|moving| moving.to);
-        for (part, result) in self.responses.iter_mut().flat_map(|it| &mut it.results) {
-            if part.partition == id && Some(part.log_dir) == to && *result == ErrorCode::NONE {
-                *result = error;
-            }
-        }
+        self.fail_requests(
+            |part| part.partition == id && Some(part.log_dir) == to,
+            error,
+        );
         self.cancel_move(partitions, id, out);
     }
 
+    fn fail_requests(&mut self, has_failed: impl Fn(&MovePart) -> bool, error: ErrorCode) {
+        for (part, result) in self.responses.iter_mut().flat_map(|it| &mut it.results) {
+            if has_failed(part) && *result == ErrorCode::NONE {
+                *result = error;
+            }
+        }
+    }
+
     /// Renames a future log before deleting it, so that a crash during the slow deletion does not resume the move.
-    fn discard_copy(&mut self, partitions: &mut Partitions, copy: PathBuf, out: &mut Outbox) {
+    fn discard_copy(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        copy: PathBuf,
+        out: &mut Outbox,
+    ) {
         let name = copy.file_name().unwrap_or_default().to_string_lossy();
         let renamed = copy.with_file_name(format!("{}-delete", name.trim_end_matches("-future")));
         let task = Task::SetAside {
             directory: copy.clone(),
             renamed: renamed.clone(),
         };
-        self.discarding += 1;
-        partitions.submit_task(Waiting::CopySetAside { copy, renamed }, task, out);
+        self.discarding.insert(id);
+        let discarded = Box::new(DiscardedCopy { id, copy, renamed });
+        partitions.submit_task(Waiting::CopySetAside(discarded), task, out);
     }
 
     pub(super) fn copy_set_aside(
         &mut self,
         partitions: &mut Partitions,
-        (copy, renamed): (PathBuf, PathBuf),
+        DiscardedCopy { id, copy, renamed }: DiscardedCopy,
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
         if let TaskOutcome::Finished(Ok(())) = outcome {
             partitions.submit_task(Waiting::Removed, Task::Remove { directory: renamed }, out);
-            self.copy_discarded(out);
+            self.copy_discarded(id, out);
         } else {
             // A full disk may refuse the new name.
-            partitions.submit_task(Waiting::CopyRemoved, Task::Remove { directory: copy }, out);
+            partitions.submit_task(
+                Waiting::CopyRemoved(id),
+                Task::Remove { directory: copy },
+                out,
+            );
         }
     }
 
-    pub(super) fn copy_discarded(&mut self, out: &mut Outbox) {
-        self.discarding -= 1;
+    /// A future log that stays resumes its move at the next start, so its cancellation or redirection has failed.
+    pub(super) fn copy_removed(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        outcome: TaskOutcome,
+        out: &mut Outbox,
+    ) {
+        if let TaskOutcome::Finished(Err(error)) = outcome
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            if let Some((_, partition)) = partitions.find(id) {
+                let (topic, index) = (&partition.topic, id.index);
+                tracing::error!("failed to remove the future log of {topic}-{index}: {error}");
+            }
+            self.fail_requests(|part| part.partition == id, ErrorCode::KAFKA_STORAGE_ERROR);
+            self.cancel_move(partitions, id, out);
+        }
+        self.copy_discarded(id, out);
+    }
+
+    fn copy_discarded(&mut self, id: PartitionId, out: &mut Outbox) {
+        self.discarding.remove(&id);
+        if self.unrecorded.contains(&id) {
+            self.due_us = Some(0);
+        }
         self.respond_if_recorded(out);
     }
 
-    /// Sends the pending responses once every active move has a future log, and no cancelled one has.
+    /// Sends each pending response whose accepted moves have a future log, and whose cancelled ones have none.
     fn respond_if_recorded(&mut self, out: &mut Outbox) {
-        if !self.unrecorded.is_empty() || self.discarding > 0 || self.copying == Copying::InVain {
-            return;
-        }
-        for PendingResponse { to, results } in self.responses.drain(..) {
+        let is_recorded = |(part, error): &(MovePart, ErrorCode)| {
+            let id = &part.partition;
+            *error != ErrorCode::NONE
+                || !self.unrecorded.contains(id) && !self.discarding.contains(id)
+        };
+        let ready = self
+            .responses
+            .extract_if(.., |response| response.results.iter().all(is_recorded));
+        for PendingResponse { to, results } in ready {
             let results = results.iter().map(|(part, error)| (part.index, *error));
             out.answer(to, Answer::ReplicasMove(results.collect()));
         }
@@ -277,11 +330,14 @@ impl Moves {
                 self.cancel_move(partitions, id, out);
             } else if is_offline || partitions.failed_dirs.contains(&to) {
                 self.fail_move(partitions, id, ErrorCode::KAFKA_STORAGE_ERROR, out);
+            } else if self.discarding.contains(&id) {
+                // A redirected move waits until its old future log is gone, so that startup never finds two.
+                continue;
             } else if may_copy || self.unrecorded.contains(&id) {
                 let relocation = self.all[&id].relocation.as_ref();
                 let is_made = relocation.is_some_and(Relocation::is_made);
                 // First each gets its directory, so that a start knows of all.
-                if !is_made {
+                if !is_made || self.unrecorded.contains(&id) {
                     next = Some((slot, id));
                     break;
                 }
@@ -399,19 +455,26 @@ impl Moves {
                     });
                 moving.bytes = relocation.bytes();
                 moving.relocation = Some(relocation);
-                self.unrecorded.remove(&id);
+                if result.is_ok() {
+                    self.unrecorded.remove(&id);
+                }
                 match result {
                     // The throttle must not delay a pending response.
-                    Ok(_) if !self.unrecorded.is_empty() => {}
+                    Ok(_)
+                        if self
+                            .unrecorded
+                            .iter()
+                            .any(|id| !self.discarding.contains(id)) => {}
                     Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
-                    Err(_) if is_outdated => moving.generation = None,
+                    Err(_) if is_outdated => (moving.generation, pause_us) = (None, AGAIN_US),
                     Err(error) => self.give_move_up(partitions, id, &error.to_string(), out),
                 }
             }
-            _ if relocation.is_made() => {
-                self.discard_copy(partitions, relocation.directory().to_owned(), out);
+            Copying::InVain(id) if relocation.is_made() => {
+                self.discard_copy(partitions, id, relocation.directory().to_owned(), out);
             }
-            _ => {}
+            Copying::InVain(id) => self.copy_discarded(id, out),
+            Copying::Nothing => unreachable!("a copy step was in flight"),
         }
         self.due_us = Some(self.begun_us.saturating_add(pause_us));
         self.respond_if_recorded(out);
