@@ -4,7 +4,7 @@
 //! runner waits for those that are still in flight at its end.
 
 use crate::cluster::Cluster;
-use crate::generator::{Generator, Status};
+use crate::generator::{Generator, ScheduleEnd, Status};
 use crate::report::{BrokerStages, Delivery, Drain, HistogramLog, Interval, Phase, Report, Trial};
 use crate::sample::{Metric, Sample};
 use crate::settings::{Mode, Rate, Settings};
@@ -112,11 +112,11 @@ impl Runner<'_> {
         }
         let measurement = match (mode, rate) {
             (Mode::Consume, _) => self.consume()?,
-            (Mode::Backlog, _) => self.measure(rate, u64::MAX, Runner::build_and_drain_backlog)?,
+            (Mode::Backlog, _) => {
+                self.measure(rate, ScheduleEnd::Open, Runner::build_and_drain_backlog)?
+            }
             (_, Rate::PerSecond(start)) if self.settings.max_rate => self.search(start)?,
-            _ => self.measure(rate, u64::MAX, |runner| {
-                runner.finish_after(Phase::Measure, duration)
-            })?,
+            _ => self.measure_for(rate, duration, Phase::Measure)?,
         };
         self.verify()?;
         Ok(measurement)
@@ -126,7 +126,7 @@ impl Runner<'_> {
         if self.settings.warmup == Some(Duration::ZERO) {
             return Ok(());
         }
-        self.begin(self.settings.rate, u64::MAX);
+        self.begin(self.settings.rate, ScheduleEnd::Open);
         if let Some(time) = self.settings.warmup {
             return self.observe(Phase::Warmup, nanoseconds(time), None);
         }
@@ -183,9 +183,7 @@ impl Runner<'_> {
 
     fn try_rate(&mut self, rate: f64, time: Duration, phase: Phase) -> Result<(bool, Measurement)> {
         let rate = rate.round();
-        let measurement = self.measure(Rate::PerSecond(rate), u64::MAX, |runner| {
-            runner.finish_after(phase, time)
-        })?;
+        let measurement = self.measure_for(Rate::PerSecond(rate), time, phase)?;
         let sample = &measurement.sample;
         let p99_us = sample.latencies.quantile_us(self.main_metric(), 0.99);
         let is_fast = self
@@ -214,11 +212,10 @@ impl Runner<'_> {
 
     fn consume(&mut self) -> Result<Measurement> {
         if self.cluster.topics.iter().any(|topic| topic.has_producers) {
-            self.begin(
-                Rate::Unlimited,
-                self.backlog_target()
-                    .div_ceil(self.settings.fan_out() as u64),
-            );
+            let records = self
+                .backlog_target()
+                .div_ceil(self.settings.fan_out() as u64);
+            self.begin(Rate::Unlimited, ScheduleEnd::AfterRecords(records));
             let mut is_filled = |runner: &Self| {
                 matches!(
                     runner.generator.status(),
@@ -244,7 +241,7 @@ impl Runner<'_> {
                     .into(),
             );
         }
-        self.measure(Rate::Unlimited, 0, |runner| {
+        self.measure(Rate::Unlimited, ScheduleEnd::AfterRecords(0), |runner| {
             runner.generator.pause_consumers(false);
             let mut is_read = |runner: &Self| {
                 runner.generator.has_consumed(ends.clone())
@@ -300,26 +297,37 @@ impl Runner<'_> {
             records_per_second,
             bytes_per_second,
         });
-        self.finish_after(Phase::Measure, self.settings.duration)
+        let time_ns = nanoseconds(self.settings.duration);
+        self.generator
+            .stop_at(self.generator.sampled_ns() + time_ns);
+        self.observe(Phase::Measure, time_ns, None)
     }
 
-    fn begin(&mut self, rate: Rate, records: u64) {
+    fn begin(&mut self, rate: Rate, end: ScheduleEnd) {
         self.current = Measurement {
             target_rate: rate.per_second(),
             ..Measurement::default()
         };
-        self.generator.produce(rate, records);
+        self.generator.produce(rate, end);
         self.progress_ns = now_ns();
+    }
+
+    /// The schedule starts with its end, so that a stall of this thread cannot prolong the load.
+    fn measure_for(&mut self, rate: Rate, time: Duration, phase: Phase) -> Result<Measurement> {
+        let time_ns = nanoseconds(time);
+        self.measure(rate, ScheduleEnd::AfterNs(time_ns), |runner| {
+            runner.observe(phase, time_ns, None)
+        })
     }
 
     fn measure(
         &mut self,
         rate: Rate,
-        records: u64,
+        end: ScheduleEnd,
         phases: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<Measurement> {
         self.probe.read();
-        self.begin(rate, records);
+        self.begin(rate, end);
         let cpu_before = self.broker_cpu();
         phases(self)?;
         let broker_cpu = self
@@ -375,12 +383,6 @@ impl Runner<'_> {
         } else {
             Metric::EndToEnd
         }
-    }
-
-    fn finish_after(&mut self, phase: Phase, time: Duration) -> Result<()> {
-        self.generator
-            .stop_at(self.generator.sampled_ns() + nanoseconds(time));
-        self.observe(phase, nanoseconds(time), None)
     }
 
     /// Samples once a second until `limit_ns` has elapsed or `is_done`.

@@ -16,7 +16,7 @@ use client::{Client, Recorder};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::reactor::{Reactor, Waker};
-use millstream_client::{Config, NEWEST, Retries};
+use millstream_client::{Config, NEVER, NEWEST, Retries};
 use source::Load;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -31,6 +31,14 @@ const METADATA_POLL: Duration = Duration::from_millis(50);
 /// Finds the new leaders when a broker hangs without closing its connections.
 const METADATA_AGE_MAX_NS: u64 = 30 * SECOND_NS;
 const CLOSE_TIMEOUT_NS: u64 = 5 * SECOND_NS;
+
+/// When the producers' schedule ends, unless it is stopped earlier.
+#[derive(Clone, Copy)]
+pub(crate) enum ScheduleEnd {
+    Open,
+    AfterRecords(u64),
+    AfterNs(u64),
+}
 
 /// The state of all clients. Counts are since the start of the run.
 #[derive(Clone, Copy, Default)]
@@ -183,14 +191,20 @@ impl Generator {
         self.shared.last_retried.lock().ok()?.clone()
     }
 
-    /// Starts a phase with a new schedule of at most `records`, and discards what has not been sampled.
-    pub(crate) fn produce(&mut self, rate: Rate, records: u64) {
+    /// Starts a phase with a new schedule, and discards what has not been sampled.
+    pub(crate) fn produce(&mut self, rate: Rate, end: ScheduleEnd) {
         self.sampled_ns = now_ns();
+        let (records, stop_ns) = match end {
+            ScheduleEnd::Open => (u64::MAX, NEVER),
+            ScheduleEnd::AfterRecords(records) => (records, NEVER),
+            ScheduleEnd::AfterNs(ns) => (u64::MAX, self.sampled_ns.saturating_add(ns)),
+        };
         let load = Load {
             rate,
             records,
             producers: self.producers,
             start_ns: self.sampled_ns,
+            stop_ns,
         };
         self.workers.each(move |worker| {
             worker.take_sample();

@@ -22,6 +22,7 @@ pub(super) struct Load {
     pub(super) records: u64,
     pub(super) producers: usize,
     pub(super) start_ns: u64,
+    pub(super) stop_ns: u64,
 }
 
 /// What the sources of a run share.
@@ -76,7 +77,7 @@ impl Source {
     }
 
     pub(super) fn start(&mut self, load: Load) {
-        self.stop_ns = NEVER;
+        self.stop_ns = load.stop_ns;
         self.remaining = load.records.div_ceil(load.producers as u64);
         self.schedule = load.rate.per_second().map(|total| {
             let own = total / load.producers as f64;
