@@ -213,8 +213,21 @@ fn a_producer_over_its_quota_is_answered_at_once_and_then_not_read_for_the_time_
 #[test]
 fn a_quota_counts_all_connections_of_its_client_on_all_shards() {
     let directory = Directory::new();
-    let quota = set("producer_byte_rate", 300_000.0);
-    let (broker, topic) = limited(&directory, "many", quota);
+    // So long a window that the time between the requests does not matter.
+    let window = [
+        "num.shards=3",
+        "quota.window.num=2",
+        "quota.window.size.seconds=1000",
+    ];
+    let broker = Broker::start(&directory, &window);
+    let topic = broker.topic("t", 6);
+    let quota = set("producer_byte_rate", 300.0);
+    alter(
+        &mut broker.client(),
+        NEWEST,
+        &[("client-id", Some("many"))],
+        &[quota],
+    );
     let owners: std::collections::BTreeSet<u16> =
         (0..6).map(|index| shard_of(&topic, index, 3)).collect();
     assert_eq!(owners.len(), 3);
@@ -223,7 +236,7 @@ fn a_quota_counts_all_connections_of_its_client_on_all_shards() {
     for (at, client) in clients.iter_mut().enumerate() {
         told.push(produce(client, &topic, at as i32, 100_000));
     }
-    // The first three are the quota of a second; from then on every connection is held back, and
+    // The first three are the quota of a window; from then on every connection is held back, and
     // longer and longer, whichever shard it is on.
     assert_eq!(told[..2], [0, 0], "{told:?}");
     assert!(told[4] > 0 && told[5] > told[4], "{told:?}");

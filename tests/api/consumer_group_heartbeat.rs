@@ -242,6 +242,7 @@ fn a_silent_member_loses_its_partitions_when_its_session_ends() {
     let request = a.request();
     assert_eq!(a.ask(&request).heartbeat_interval_ms, 100);
     let began = Instant::now();
+    b.beat();
     // Only one of them goes on.
     b.owned.clear();
     settle(&mut [&mut a], &expected);

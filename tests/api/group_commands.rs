@@ -1,7 +1,7 @@
 //! `millstream groups` and `millstream consume --group`: the real binary against the real broker, what
 //! people and programs see of groups of either kind, and what becomes of their offsets.
 
-use crate::broker::{Broker, Directory, Topic, of_groups};
+use crate::broker::{Broker, Directory, Topic, free_port, of_groups};
 use crate::command_line::{Ran, Running, run_at};
 use crate::members::{Member, commit, offsets, topic_of, until};
 use crate::records::{batch, batch_at, now_ms};
@@ -10,7 +10,6 @@ use millstream::batch::Codec;
 use millstream::wire::{ConsumerProtocolAssignment, ConsumerProtocolTopic};
 use serde_json::{Value, json};
 use std::fs;
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 /// Runs the command, its words separated by spaces, against the broker that the tests of groups share.
@@ -629,10 +628,7 @@ fn a_rebalance_may_take_longer_than_the_timeout_of_consume() {
 
 #[test]
 fn where_the_broker_tells_it_the_last_commit_has_a_column() {
-    let port = {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        free.local_addr().expect("its address").port()
-    };
+    let port = free_port();
     let directory = Directory::new();
     let listener = format!("millstream.metrics.listener=127.0.0.1:{port}");
     let broker = Broker::start(&directory, &[&listener, "num.shards=2"]);

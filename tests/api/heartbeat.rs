@@ -64,9 +64,9 @@ fn the_others_hear_of_a_member_whose_session_has_ended() {
     first.settle(b"all");
     let mut second = Member::of(broker, "heartbeat-others");
     second.session_timeout_ms = 1_500;
+    let start = Instant::now();
     join_beside(&mut first, &mut second);
     share(&mut first, b"a", &mut second, b"b");
-    let start = Instant::now();
     assert_eq!(
         first.heartbeat_until_news(),
         ErrorCode::REBALANCE_IN_PROGRESS

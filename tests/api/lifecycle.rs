@@ -2,7 +2,8 @@
 //! says that cannot start.
 
 use crate::broker::{Broker, Directory, command, ended};
-use crate::client::{FETCH, PRODUCE, fetch_request, produce_request};
+use crate::client::{Client, FETCH, PRODUCE, fetch_request, produce_request};
+use crate::members::until;
 use crate::records::{batch, headers, large, sequenced, values};
 use millstream::wire::{
     ErrorCode, FetchResponse, MetadataRequest, MetadataResponse, ProduceResponse,
@@ -382,16 +383,11 @@ fn a_port_is_free_again_as_soon_as_the_broker_has_ended() {
     broker.stop();
 }
 
-#[test]
-fn sigint_stops_as_sigterm_does_and_a_later_signal_ends_at_once() {
-    let directory = Directory::new();
-    let broker = Broker::start(&directory, &[]);
-    broker.interrupt();
-    assert!(broker.ended().success());
-    assert!(directory.data().join(MARKER).exists(), "the stop was clean");
-
-    let broker = Broker::start(&directory, &[]);
-    let topic = broker.topic("t", 1);
+/// A broker whose clean stop waits for the returned client, after two signals in a row as timeout(1) sends them.
+/// `None` if it took them for two requests.
+fn interrupted_twice(directory: &Directory, attempt: u32) -> Option<(Broker, Client)> {
+    let broker = Broker::start(directory, &[]);
+    let topic = broker.topic(&format!("t{attempt}"), 1);
     let mut client = broker.client();
     // More than the buffers of the sockets take.
     for _ in 0..24 {
@@ -402,15 +398,25 @@ fn sigint_stops_as_sigterm_does_and_a_later_signal_ends_at_once() {
     fetch.topics[0].partitions[0].partition_max_bytes = i32::MAX;
     client.send(FETCH, &fetch);
     client.stream.peek(&mut [0]).expect("an answer begins");
-    // As timeout(1) does: twice, and yet one request.
     broker.interrupt();
-    while !broker.said().contains("stopping") {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    until(|| broker.said(), |log| log.contains("stopping"));
     broker.interrupt();
-    while !broker.said().contains("again, together with the first") {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    until(|| broker.said(), |log| log.contains("SIGINT again"));
+    let is_one_request = broker.said().contains("again, together with the first");
+    is_one_request.then_some((broker, client))
+}
+
+#[test]
+fn sigint_stops_as_sigterm_does_and_a_later_signal_ends_at_once() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    broker.interrupt();
+    assert!(broker.ended().success());
+    assert!(directory.data().join(MARKER).exists(), "the stop was clean");
+
+    // A stall of this thread can part the two signals.
+    let mut attempts = (0..5).filter_map(|attempt| interrupted_twice(&directory, attempt));
+    let (broker, _reader) = attempts.next().expect("two signals are one request");
     std::thread::sleep(Duration::from_millis(300));
     let began = Instant::now();
     broker.interrupt();

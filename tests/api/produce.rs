@@ -4,7 +4,7 @@
 use crate::broker::{self, Broker, Directory, Topic, shard_of};
 use crate::client::{PRODUCE, fetch_request, produce_request, produce_topic, versions};
 use crate::records::{
-    batch, batch_in, headers, large, now_ms, placed, put, seen, sequenced, values,
+    batch, batch_at, batch_in, headers, large, now_ms, placed, put, seen, sequenced, values,
 };
 use millstream::batch::{CRC, CRC_START, Codec, LENGTH, crc32c};
 use millstream::types::Uuid;
@@ -428,15 +428,15 @@ fn a_segment_rolls_by_size_and_by_time() {
     );
 
     let by_time = broker.topic_with("roll-time", 1, &[("segment.ms", "300")]);
-    client.append(&by_time, 0, batch(&["a"]));
-    client.append(&by_time, 0, batch(&["b"]));
-    std::thread::sleep(std::time::Duration::from_millis(400));
-    client.append(&by_time, 0, batch(&["c"]));
+    let now = now_ms();
+    for later_ms in [0, 299, 400] {
+        client.append(&by_time, 0, batch_at(Codec::None, &[now + later_ms]));
+    }
     assert_eq!(
         segments(&by_time),
         ["00000000000000000000.log", "00000000000000000002.log"]
     );
-    assert_eq!(values(client.fetch(&by_time, 0, 2).records), ["c"]);
+    assert_eq!(values(client.fetch(&by_time, 0, 2).records), ["at"]);
 }
 
 /// What a topic with these settings makes of batches of every codec, mixed and pipelined: all are

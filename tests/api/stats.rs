@@ -1,19 +1,20 @@
 //! `millstream stats`: what it shows came between two looks, for people and for programs.
 
-use crate::broker::{Broker, Directory};
+use crate::broker::{Broker, Directory, free_port};
 use crate::command_line::run_at;
 use crate::records::batch;
 use serde_json::Value;
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Runs the command while a client produces to a topic of that name, ten records at a time.
 pub fn while_producing(broker: &Broker, name: &str, arguments: &[&str]) -> String {
     let topic = broker.topic(name, 1);
     let done = AtomicBool::new(false);
+    let mut client = broker.client();
+    // The first append may wait for the partition's files.
+    client.append(&topic, 0, batch(&["x"; 10]));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut client = broker.client();
             while !done.load(Ordering::Relaxed) {
                 client.append(&topic, 0, batch(&["x"; 10]));
             }
@@ -67,12 +68,6 @@ fn programs_get_one_object_per_look() {
         assert!(append["per_second"].as_f64().unwrap() > 0.0);
         assert_eq!(object["shards"].as_array().unwrap().len(), 2);
     }
-}
-
-/// A port that was free a moment ago.
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("its address").port()
 }
 
 #[test]

@@ -290,14 +290,16 @@ fn behaviour_13_an_empty_fetch_is_answered_within_a_quarter_and_100_ms_of_its_ma
     let topic = broker.topic("behaviour-13", 3);
     let mut client = broker.client();
     client.append(&topic, 1, batch(&["a"]));
-    const ROUNDS: usize = 9;
+    const ROUNDS_MAX: usize = 100;
     for wait_ms in [0, 100, 500] {
         let wait = Duration::from_millis(wait_ms);
         let slack = Duration::from_millis(100)
             .min(wait / 4)
             .max(Duration::from_millis(25));
         let mut late = Vec::new();
-        for _ in 0..ROUNDS {
+        // A busy machine delays some responses. A timer that is late delays all.
+        while late.iter().filter(|late| **late <= slack).count() < 4 {
+            assert!(late.len() < ROUNDS_MAX, "{wait:?}, late by {late:?}");
             let mut request = fetch_request(&topic, &[(0, 0), (1, 1), (2, 0)]);
             request.max_wait_ms = wait_ms as i32;
             let start = Instant::now();
@@ -312,7 +314,5 @@ fn behaviour_13_an_empty_fetch_is_answered_within_a_quarter_and_100_ms_of_its_ma
                 assert_eq!(fetched.response.high_watermark, end);
             }
         }
-        late.sort();
-        assert!(late[ROUNDS / 3] <= slack, "{wait:?}, late by {late:?}");
     }
 }

@@ -148,8 +148,6 @@ fn behaviour_11_min_bytes_of_read_committed_count_up_to_the_last_stable_offset()
     let mut client = broker.client();
     let one = transactional(9, (103, 0, 0), &["aborted"]).len() as i32;
     let three = one + (marker(7, 102, 0, true).len() + plain(8, &["e"]).len()) as i32;
-    const WAIT_MS: i32 = 500;
-    let wait = Duration::from_millis(WAIT_MS as u64);
     // Behind the last stable offset there is nothing; before it there are three batches from 7 on.
     for (offset, batches_before, min_bytes, waits) in [
         (STABLE, 0, 1, true),
@@ -162,7 +160,9 @@ fn behaviour_11_min_bytes_of_read_committed_count_up_to_the_last_stable_offset()
             let mut request = fetch_request(&topic, &[(0, offset)]);
             request.isolation_level = isolation;
             request.min_bytes = min_bytes;
-            request.max_wait_ms = WAIT_MS;
+            let must_wait = waits && isolation == 1;
+            request.max_wait_ms = if must_wait { 500 } else { 8_000 };
+            let wait = Duration::from_millis(request.max_wait_ms as u64);
             let start = Instant::now();
             client.send(FETCH, &request);
             // Neither does what is written meanwhile count.
@@ -171,7 +171,7 @@ fn behaviour_11_min_bytes_of_read_committed_count_up_to_the_last_stable_offset()
             let (response, frame) = client.receive(FETCH);
             let fetched = crate::client::fetched(response, frame).remove(0);
             let sits_it_out = start.elapsed() >= wait;
-            assert_eq!(sits_it_out, waits && isolation == 1, "from {offset}");
+            assert_eq!(sits_it_out, must_wait, "from {offset}");
             let batches = scan(fetched.records).count();
             match isolation {
                 1 => assert_eq!(batches, batches_before),
