@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# hostile.sh [SECONDS]: hostile bytes (go/cmd/hostile) against a broker under a memory limit of 512 MiB (cgroup v1).
+# hostile.sh [SECONDS [FACTOR]]: hostile bytes (go/cmd/hostile) against a broker under a memory limit of 512 MiB (cgroup v1).
+# The healthy client's p99 may rise by FACTOR (2); with 0 it is only reported.
 # Where no memory cgroup can be made, the peak of its resident memory is held against the limit instead.
 # Apache Kafka, which keeps a buffer of the announced size for each connection, dies of this in 512 MiB; it gets 4 GiB
 # and may slow down.
@@ -8,7 +9,7 @@ source "$(dirname "$0")/broker.sh"
 seconds=${1:-20}
 limit=$((512 << 20))
 work_dir hostile
-factor=2
+factor=${2:-2}
 if [ "$KIND" = kafka ]; then
     export KAFKA_HEAP="-Xms256m -Xmx3g"
     limit=$((4 << 30)) factor=0

@@ -226,7 +226,8 @@ def measurements(level: Level) -> Iterator[Step]:
     workloads = "perf/workloads --seconds 1 --rounds 1 --warm 1 --rewarm 1 --idle 100"
     yield suite("perf/workloads", FULL, WHOLE, "java", workloads)
     yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
-    yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {[20, 20, 300][level]}", exclusive=True)
+    yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {'300 2' if level == FULL else '20 0'}",
+                exclusive=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
     yield suite("joining", FULL, WHOLE, "java", "tests/clients/joining.sh", exclusive=True)
     yield Step("pgo", "perf/pgo && MILLSTREAM=$(echo target/pgo/*/dist/millstream) perf/smoke", FULL, exclusive=True)

@@ -7,7 +7,7 @@ from driver import Driver
 from harness import KIND, committed_offset, crash, expect, read, start_cluster, txns
 from nodes import Cluster, Failed, say, tool, wait
 
-LONG_MS, SHORT_MS = 300_000, 3000
+LONG_MS, SHORT_MS = 300_000, 8000
 
 
 def run(work: Path, libraries: list[str], transaction_version: int) -> None:

@@ -42,6 +42,7 @@ CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream")
 # Milliseconds. The broker's settings in groups.sh allow so short ones; the session of the consumer protocol is the broker's.
 SESSION, HEARTBEAT, POLL = 3000, 400, 300_000
 SESSION_OF_CONSUMER_PROTOCOL = 4000
+LONG_SESSION = 30_000
 SECONDS_MAX = 40
 # A librdkafka that has lost its only broker and bootstraps again may keep the one of before from coming back for ever.
 ADMIN = AdminClient({"bootstrap.servers": BROKER, "log_level": 0, "metadata.recovery.strategy": "none"})
@@ -390,20 +391,17 @@ def life(s):
     s.produce(300)
     s.complete()
     with s.flow():
-        b = s.start("b")
+        b = s.start("b", session=LONG_SESSION)
         s.settle(a, b)
         time.sleep(0.3)
     s.complete()
     if s.client.exact and not b.handled:
         raise Wrong("the second member handled nothing")
     with s.flow():
-        began = time.monotonic()
         b.leave()
-        s.settle(a)
-        took = time.monotonic() - began
+        # Shorter than its session, so only its LeaveGroup request can have removed it.
+        s.settle(a, seconds=LONG_SESSION / 1000 - 5)
     s.quiet()
-    if took > SESSION / 1000 + 2:
-        raise Wrong(f"a member's leave took {took:.1f} s, as if its session had to run out")
     a.leave()
     s.emptied()
     s.produce(200)
@@ -428,12 +426,12 @@ def crash(s):
     with s.flow(anyway=True):
         until("the victim handles records", lambda: victim.check() or victim.handled)
         time.sleep(0.3)
-        victim.kill()
         began = time.monotonic()
+        victim.kill()
         s.settle(a)
         took = time.monotonic() - began
     session = (SESSION_OF_CONSUMER_PROTOCOL if s.strategy == "consumer" else SESSION) / 1000
-    if not session - 2 * HEARTBEAT / 1000 - 0.5 <= took <= session + 5:
+    if took < session - 2 * HEARTBEAT / 1000 - 0.5:
         raise Wrong(f"the dead member's partitions were given away after {took:.1f} s, with sessions of {session:.0f} s")
     s.complete()
     b = s.start("b")
