@@ -414,7 +414,7 @@ fn sigint_stops_as_sigterm_does_and_a_later_signal_ends_at_once() {
     assert!(broker.ended().success());
     assert!(directory.data().join(MARKER).exists(), "the stop was clean");
 
-    // A stall of this thread can part the two signals.
+    // A stall of this thread can separate the two signals.
     let mut attempts = (0..5).filter_map(|attempt| interrupted_twice(&directory, attempt));
     let (broker, _reader) = attempts.next().expect("two signals are one request");
     std::thread::sleep(Duration::from_millis(300));

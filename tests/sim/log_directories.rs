@@ -308,6 +308,42 @@ fn a_cancellation_is_refused_if_the_future_log_stays() {
     let error = move_response(&mut alone, request);
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(has_future_log(&disk, "/second"));
+
+    let retry = begin_move(&mut alone, PARTITION, 0);
+    assert_eq!(move_response(&mut alone, retry), ErrorCode::NONE);
+    assert!(!has_future_log(&disk, "/second"));
+}
+
+#[test]
+fn a_cancellation_is_refused_if_its_rename_cannot_be_made_durable() {
+    let (disk, mut alone) = two_directories();
+    copy_large_log(&mut alone, 1);
+    disk.fail_next_sync_of(Path::new("/second"));
+    let request = begin_move(&mut alone, PARTITION, 0);
+    let error = move_response(&mut alone, request);
+    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+#[test]
+fn no_move_begins_while_any_log_directory_is_offline() {
+    let disk = disk();
+    let log_dirs = [
+        ("/data", FIRST_ID),
+        ("/second", SECOND_ID),
+        ("/third", Uuid([3; 16])),
+    ];
+    for (path, _) in &log_dirs[1..] {
+        disk.create_directory(Path::new(path)).unwrap();
+    }
+    let mut alone = Alone::with_log_dirs(disk.clone(), &log_dirs);
+    alone.take_records(&[topic(), only_replica(PARTITION, FIRST_ID)]);
+    alone.settle();
+    fail_second(&mut alone);
+    for (log_dir, error) in [(2, ErrorCode::KAFKA_STORAGE_ERROR), (0, ErrorCode::NONE)] {
+        let request = begin_move(&mut alone, PARTITION, log_dir);
+        assert_eq!(move_response(&mut alone, request), error);
+    }
+    assert!(!has_future_log(&disk, "/third"));
 }
 
 #[test]
@@ -356,8 +392,8 @@ fn a_truncation_does_not_hide_that_a_future_log_is_not_durable() {
     alone.finish_operations();
     alone.deliver();
     assert!(has_future_log(&disk, "/second"));
-    assert!(!alone.is_answered(request));
-    run_until(&mut alone, |alone| alone.is_answered(request));
+    let error = move_response(&mut alone, request);
+    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
 #[test]

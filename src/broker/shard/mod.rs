@@ -206,7 +206,7 @@ enum Waiting {
     Reopened(u32),
     Copied,
     CopySetAside(Box<moves::DiscardedCopy>),
-    CopyRemoved(PartitionId),
+    CopyRemoved(Box<moves::DiscardedCopy>),
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
     Quarantined(strays::AfterQuarantine),
@@ -550,11 +550,11 @@ impl Shard {
                     Waiting::Copied => self.moves.copied(&mut self.partitions, outcome, out),
                     Waiting::CopySetAside(copy) => {
                         self.moves
-                            .copy_set_aside(&mut self.partitions, *copy, outcome, out);
+                            .copy_set_aside(&mut self.partitions, copy, outcome, out);
                     }
-                    Waiting::CopyRemoved(id) => {
+                    Waiting::CopyRemoved(copy) => {
                         self.moves
-                            .copy_removed(&mut self.partitions, id, outcome, out);
+                            .copy_removed(&mut self.partitions, *copy, outcome, out);
                     }
                     Waiting::Placed { slot, log_dir } => {
                         self.placed(now, slot, log_dir, outcome, out);

@@ -100,6 +100,8 @@ pub(super) struct Moves {
     unrecorded: SortedSet<PartitionId>,
     /// Cancelled moves that still have a `-future` directory, or a copy step that may create one.
     discarding: SortedSet<PartitionId>,
+    /// Future logs that could not be removed. The partition's next request tries again.
+    leftovers: SortedMap<PartitionId, PathBuf>,
     responses: Vec<PendingResponse>,
 }
 
@@ -197,38 +199,46 @@ impl Moves {
     pub(super) fn copy_set_aside(
         &mut self,
         partitions: &mut Partitions,
-        DiscardedCopy { id, copy, renamed }: DiscardedCopy,
+        discarded: Box<DiscardedCopy>,
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        if let TaskOutcome::Finished(Ok(())) = outcome {
-            partitions.submit_task(Waiting::Removed, Task::Remove { directory: renamed }, out);
-            self.copy_discarded(id, out);
-        } else {
+        match outcome {
+            TaskOutcome::Finished(Ok(())) => {
+                let directory = discarded.renamed;
+                partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
+                self.copy_discarded(discarded.id, out);
+            }
+            TaskOutcome::Finished(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+                self.copy_discarded(discarded.id, out);
+            }
             // A full disk may refuse the new name.
-            partitions.submit_task(
-                Waiting::CopyRemoved(id),
-                Task::Remove { directory: copy },
-                out,
-            );
+            _ => {
+                let directory = discarded.copy.clone();
+                partitions.submit_task(
+                    Waiting::CopyRemoved(discarded),
+                    Task::Remove { directory },
+                    out,
+                );
+            }
         }
     }
 
-    /// A future log that stays resumes its move at the next start, so its cancellation or redirection has failed.
+    /// A leftover future log would resume its move at the next start, so the cancellation or redirection has failed.
+    /// That includes a missing one, whose rename was not synced.
     pub(super) fn copy_removed(
         &mut self,
         partitions: &mut Partitions,
-        id: PartitionId,
+        DiscardedCopy { id, copy, .. }: DiscardedCopy,
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
-        if let TaskOutcome::Finished(Err(error)) = outcome
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            if let Some((_, partition)) = partitions.find(id) {
-                let (topic, index) = (&partition.topic, id.index);
-                tracing::error!("failed to remove the future log of {topic}-{index}: {error}");
-            }
+        if let TaskOutcome::Finished(Err(error)) = outcome {
+            tracing::error!(
+                "failed to remove the future log {}: {error}",
+                copy.display()
+            );
+            self.leftovers.insert(id, copy);
             self.fail_requests(|part| part.partition == id, ErrorCode::KAFKA_STORAGE_ERROR);
             self.cancel_move(partitions, id, out);
         }
@@ -653,11 +663,19 @@ impl Shard {
             // It is about to lie elsewhere, from where it can be moved.
             return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
         }
+        let is_any_offline = !self.partitions.failed_dirs.is_empty();
+        if !is_any_offline && let Some(copy) = self.moves.leftovers.remove(&id) {
+            self.moves.discard_copy(&mut self.partitions, id, copy, out);
+        }
         if known == Some(to) || is_there && known.is_none() {
             return Ok(());
         }
         if is_cordoned && !is_there {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+        }
+        if is_any_offline && !is_there {
+            // As in Kafka: the offline directory may hold a future log of the partition.
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         self.moves.cancel_move(&mut self.partitions, id, out);
         if !is_there {
