@@ -34,7 +34,7 @@ import traceback
 from pathlib import Path
 
 from confluent_kafka import Consumer, ConsumerGroupState, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec
 
 BROKER = os.environ["BROKER"]
 HERE = Path(__file__).resolve().parent
@@ -367,6 +367,13 @@ def described(group):
     return it.state, has if len(has) == len(it.members) else {}
 
 
+def set_session(group, milliseconds):
+    """Sets the session timeout of a group of the consumer protocol, whose members cannot choose it."""
+    entry = ConfigEntry("consumer.session.timeout.ms", str(milliseconds), incremental_operation=AlterConfigOpType.SET)
+    resource = ConfigResource(ConfigResource.Type.GROUP, group, incremental_configs=[entry])
+    ADMIN.incremental_alter_configs([resource])[resource].result(30)
+
+
 def offsets(group, places):
     """What the group has committed of these partitions."""
     with asking:
@@ -386,6 +393,8 @@ askers, asking = {}, threading.Lock()
 def life(s):
     """Members join and leave; who comes later goes on where the group was."""
     s.topic(6)
+    if s.strategy == "consumer":
+        set_session(s.group, LONG_SESSION)
     a = s.start("a")
     s.settle(a)
     s.produce(300)
