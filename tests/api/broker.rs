@@ -2,10 +2,11 @@
 //! its own.
 
 use crate::client::Client;
-use crate::members::{HASTY, until};
+use crate::members::{HASTY, all_loaded, until};
 use millstream::types::{PartitionIndex, Uuid};
 use millstream::wire::{
     CreateTopic, CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, ErrorCode,
+    FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
@@ -90,7 +91,23 @@ fn lasting(overrides: &[&str]) -> Broker {
     let delay = "log.initial.task.delay.ms=0";
     let broker = Broker::start(&directory, &[overrides, &[keeps, delay]].concat());
     keep(&broker, directory);
+    // Only the client that causes an internal topic to be created waits for all shards. As in Kafka, a concurrent one
+    // may find its coordinator first and then get NOT_COORDINATOR.
+    create_internal_topics(&broker);
     broker
+}
+
+fn create_internal_topics(broker: &Broker) {
+    for key_type in [0, 1] {
+        let request = FindCoordinatorRequest {
+            key: "first".into(),
+            key_type,
+            ..Default::default()
+        };
+        let response: FindCoordinatorResponse = broker.client().call(3, &request);
+        assert_eq!(response.error_code, ErrorCode::NONE, "{response:?}");
+    }
+    all_loaded(broker);
 }
 
 /// Statics are never dropped: a shell waits for the end of this process, which closes its stdin, then

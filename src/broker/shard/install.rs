@@ -1,7 +1,7 @@
 //! A new image takes force on a shard: partitions are made, changed and deleted.
 //!
-//! The image is shown to clients only when the partitions that this shard owns in it are ready, so
-//! clients can use every topic that they see.
+//! A shard shows the image to its clients only when the partitions that it owns in it are ready. Those of other
+//! shards may still be opening, and give a retriable error until then.
 //!
 //! Only a metadata record deletes a log. A log that is merely absent from an image that came from a snapshot is
 //! quarantined.
