@@ -35,8 +35,27 @@ pub(super) fn agree(
         return Ok(true);
     }
     // Compaction leaves a gap before the first batch.
-    let first = first_of(&segments[0])?.filter(|it| it.leader_epoch.0 >= 0);
-    Ok(first.is_none_or(|it| epochs.epoch_of(it.base_offset).is_some()))
+    let first = first_live_header(segments, log_start)?.filter(|it| it.leader_epoch.0 >= 0);
+    Ok(first.is_none_or(|it| epochs.epoch_of(it.base_offset.max(log_start)).is_some()))
+}
+
+/// The first batch that has records at or above the log start offset.
+fn first_live_header(
+    segments: &[SegmentFiles<'_>],
+    log_start: Offset,
+) -> Result<Option<Header>, LoadError> {
+    for files in segments {
+        let mut walk = Walk::headers(files.log, files.log.length());
+        let error = failed(files.base, FileKind::Log);
+        let mut position = 0;
+        while let Some(header) = walk.header(position).map_err(&error)? {
+            if header.last_offset() >= log_start {
+                return Ok(Some(header));
+            }
+            position += header.size() as u64;
+        }
+    }
+    Ok(None)
 }
 
 /// The epochs as the batches of these segments have them. Where the next segment begins in the same epoch, only the

@@ -401,6 +401,26 @@ fn a_checkpoint_of_epochs_that_is_older_than_durable_batches_is_built_anew() {
 }
 
 #[test]
+fn only_live_batches_contradict_the_leader_epoch_checkpoint() {
+    let at = |base| placed(&batch(2, 50, NOW.0), Offset(base), LeaderEpoch(0));
+    let mut disk = Disk {
+        epochs: Some("0\n1\n0 116\n".into()),
+        ..Disk::default()
+    };
+    disk.files
+        .insert((Offset(0), FileKind::Log), [at(0), at(2)].concat());
+    disk.files.insert((Offset(116), FileKind::Log), at(116));
+    for (log_start, rewritten) in [
+        (2, Some("0\n1\n0 2\n")),
+        (3, Some("0\n1\n0 3\n")),
+        (4, None),
+    ] {
+        let loaded = disk.try_load(config(), 118, log_start, true).unwrap();
+        assert_eq!(loaded.epochs.as_deref(), rewritten, "{log_start}");
+    }
+}
+
+#[test]
 fn a_replica_is_cut_where_a_segment_has_lost_its_end() {
     let each = batch(1, 100, NOW.0);
     let config = LogConfig {
