@@ -324,8 +324,8 @@ fn a_cancellation_is_refused_if_its_rename_cannot_be_made_durable() {
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
-#[test]
-fn no_move_begins_while_any_log_directory_is_offline() {
+/// [`PARTITION`] is in the first of three directories.
+fn three_directories() -> (Arc<SimDisk>, Alone) {
     let disk = disk();
     let log_dirs = [
         ("/data", FIRST_ID),
@@ -338,6 +338,28 @@ fn no_move_begins_while_any_log_directory_is_offline() {
     let mut alone = Alone::with_log_dirs(disk.clone(), &log_dirs);
     alone.take_records(&[topic(), only_replica(PARTITION, FIRST_ID)]);
     alone.settle();
+    (disk, alone)
+}
+
+#[test]
+fn a_failed_cancellation_is_retried_while_another_log_directory_is_offline() {
+    let (disk, mut alone) = three_directories();
+    let request = begin_move(&mut alone, PARTITION, 2);
+    assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+    let request = begin_move(&mut alone, PARTITION, 0);
+    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::Remove { .. }));
+    let error = move_response(&mut alone, request);
+    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
+    fail_second(&mut alone);
+    let retry = begin_move(&mut alone, PARTITION, 0);
+    assert_eq!(move_response(&mut alone, retry), ErrorCode::NONE);
+    assert!(!has_future_log(&disk, "/third"));
+}
+
+#[test]
+fn no_move_begins_while_any_log_directory_is_offline() {
+    let (disk, mut alone) = three_directories();
     fail_second(&mut alone);
     for (log_dir, error) in [(2, ErrorCode::KAFKA_STORAGE_ERROR), (0, ErrorCode::NONE)] {
         let request = begin_move(&mut alone, PARTITION, log_dir);

@@ -39,12 +39,13 @@ pub(super) fn agree(
     Ok(first.is_none_or(|it| epochs.epoch_of(it.base_offset.max(log_start)).is_some()))
 }
 
-/// The first batch that has records at or above the log start offset.
+/// The first batch that has records at or above the log start offset. If damage may hide it, its segment's first batch.
 fn first_live_header(
     segments: &[SegmentFiles<'_>],
     log_start: Offset,
 ) -> Result<Option<Header>, LoadError> {
-    for files in segments {
+    let begun = segments.partition_point(|files| files.base <= log_start);
+    for files in &segments[begun.saturating_sub(1)..] {
         let mut walk = Walk::headers(files.log, files.log.length());
         let error = failed(files.base, FileKind::Log);
         let mut position = 0;
@@ -53,6 +54,9 @@ fn first_live_header(
                 return Ok(Some(header));
             }
             position += header.size() as u64;
+        }
+        if position < files.log.length() {
+            return first_of(files);
         }
     }
     Ok(None)

@@ -21,7 +21,7 @@ use crate::store::{
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use crate::wire::ErrorCode;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Bytes of one step at most and at least.
 const STEP_BYTES: (u64, u64) = (64 * 1024, 8 * 1024 * 1024);
@@ -100,7 +100,7 @@ pub(super) struct Moves {
     unrecorded: SortedSet<PartitionId>,
     /// Cancelled moves that still have a `-future` directory, or a copy step that may create one.
     discarding: SortedSet<PartitionId>,
-    /// Future logs that could not be removed. The partition's next request tries again.
+    /// Future logs that could not be removed. The partition's next request tries again, unless their disk is offline.
     leftovers: SortedMap<PartitionId, PathBuf>,
     responses: Vec<PendingResponse>,
 }
@@ -596,6 +596,11 @@ impl Partitions {
         }
     }
 
+    fn is_in_offline_dir(&self, copy: &Path) -> bool {
+        let mut offline = self.failed_dirs.iter();
+        offline.any(|index| copy.parent() == Some(&self.placement.log_dirs[*index].0))
+    }
+
     /// This shard's share.
     fn move_bytes_per_second(&self) -> f64 {
         let rate = self
@@ -663,8 +668,9 @@ impl Shard {
             // It is about to lie elsewhere, from where it can be moved.
             return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
         }
-        let is_any_offline = !self.partitions.failed_dirs.is_empty();
-        if !is_any_offline && let Some(copy) = self.moves.leftovers.remove(&id) {
+        if let Some(copy) = self.moves.leftovers.remove(&id)
+            && !self.partitions.is_in_offline_dir(&copy)
+        {
             self.moves.discard_copy(&mut self.partitions, id, copy, out);
         }
         if known == Some(to) || is_there && known.is_none() {
@@ -673,7 +679,7 @@ impl Shard {
         if is_cordoned && !is_there {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
-        if is_any_offline && !is_there {
+        if !is_there && !self.partitions.failed_dirs.is_empty() {
             // As in Kafka: the offline directory may hold a future log of the partition.
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }

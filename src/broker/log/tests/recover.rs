@@ -418,6 +418,10 @@ fn only_live_batches_contradict_the_leader_epoch_checkpoint() {
         let loaded = disk.try_load(config(), 118, log_start, true).unwrap();
         assert_eq!(loaded.epochs.as_deref(), rewritten, "{log_start}");
     }
+    // Damage may hide live batches.
+    *disk.log(0) = [at(0), vec![0xff; 100], at(4)].concat();
+    let loaded = disk.try_load(config(), 118, 2, true).unwrap();
+    assert_eq!(loaded.epochs.as_deref(), Some("0\n1\n0 2\n"));
 }
 
 #[test]
