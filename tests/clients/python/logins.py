@@ -21,9 +21,6 @@ WRONG = "wrong"
 def confluent(mechanism, password, value):
     from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-    def on_error(error):
-        raise KafkaException(error)
-
     config = {"ssl.ca.location": str(SECRETS / "ca.pem"), "broker.address.family": "v4", "log_level": 0}
     if mechanism == MUTUAL_TLS:
         config |= {"bootstrap.servers": os.environ["MUTUAL_BROKER"], "security.protocol": "SSL",
@@ -34,13 +31,18 @@ def confluent(mechanism, password, value):
                    "sasl.mechanism": mechanism, "sasl.username": "alice", "sasl.password": password}
     if mechanism == "OAUTHBEARER":
         config["oauth_cb"] = lambda _: (TOKEN, time.time() + 600)
-    offsets = []
-    producer = Producer(config | {"error_cb": on_error})
+    offsets, errors = [], []
+    producer = Producer(config | {"error_cb": errors.append})
     producer.produce(TOPIC, value, on_delivery=lambda _, message: offsets.append(message.offset()))
     # `flush` would raise the error of a login only after its timeout.
     deadline = time.monotonic() + 30
-    while not offsets and time.monotonic() < deadline:
+    while not offsets and not errors and time.monotonic() < deadline:
         producer.poll(0.1)
+    # An undelivered record keeps the producer alive, and its next login would race with OpenSSL's cleanup at exit.
+    producer.purge()
+    producer.flush(30)
+    if errors:
+        raise KafkaException(errors[0])
     consumer = Consumer(config | {"group.id": "logins", "enable.auto.commit": False, "fetch.wait.max.ms": 10})
     consumer.assign([TopicPartition(TOPIC, 0, offsets[0])])
     message = consumer.poll(30)
