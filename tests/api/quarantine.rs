@@ -6,6 +6,8 @@ use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, builder, changed, placed, put, sequenced, values};
 use crate::three::{Three, partition};
+use millstream::io::Disk;
+use millstream::sys::Files;
 use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
@@ -237,6 +239,23 @@ fn purge_deletes_only_entries_and_only_when_told_to() {
     assert_eq!(left(), [true, true, false, true]);
     quarantine("purge --execute", &paths[1]).ok();
     assert_eq!(left(), [true, false, false, true]);
+}
+
+#[test]
+fn purge_keeps_an_outdated_log_that_the_broker_is_restoring() {
+    let directory = Directory::new();
+    let outdated = entry(directory.path(), "t-0.5-outdated-stray", b"");
+    let lock = Files.lock(&outdated.join("millstream.outdated")).unwrap();
+    let refused = quarantine("purge --execute", &outdated);
+    assert!(refused.failed(1).contains("restoring"));
+    assert!(outdated.join(SEGMENT).exists());
+    drop(lock);
+    // A child process that another test is starting may hold the lock for a moment.
+    let purge = || {
+        quarantine("purge --execute", &outdated);
+        outdated.exists()
+    };
+    until(purge, |exists| !exists);
 }
 
 #[test]

@@ -80,4 +80,6 @@ fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {
 }
 
 #[cfg(test)]
+mod race_tests;
+#[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use crate::output::{Out, Table, or_none};
 use crate::time;
 use clap::{Args, Subcommand};
 use millstream::store::files;
-use millstream::store::quarantine::{EntryName, Reason, segment_bytes};
+use millstream::store::quarantine::{EntryName, Reason, prepare_deletion, segment_bytes};
 use millstream::sys::Files;
 use millstream::types::Timestamp;
 use serde_json::{Value, json};
@@ -189,7 +189,9 @@ fn purge(entries: Vec<Entry>, execute: bool, out: &mut Out) -> Result<(), Failur
     let documents: Value = chosen.iter().map(Entry::json).collect::<Result<_, _>>()?;
     if execute {
         for entry in &chosen {
-            match fs::remove_dir_all(&entry.path) {
+            match prepare_deletion(&Files, &entry.path)
+                .and_then(|()| fs::remove_dir_all(&entry.path))
+            {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(failure(&entry.path, &error));
                 }

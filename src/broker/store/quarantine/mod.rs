@@ -13,6 +13,7 @@ mod truncation;
 
 pub(crate) use name::with_suffix;
 pub use name::{EntryName, Reason};
+pub use outdated::prepare_deletion;
 pub(crate) use outdated::{OutdatedLog, Swap, SwapAndLoad};
 pub use sweep::{Evictions, Sweep};
 pub(super) use truncation::save_truncated;

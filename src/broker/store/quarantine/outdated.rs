@@ -1,11 +1,11 @@
 //! Keeps an outdated replica's whole log while it is copied again, so that an unclean election can fall back to it.
 
 use super::{Reason, name, warn};
-use crate::io::Disk;
+use crate::io::{Disk, File, OpenMode};
 use crate::log::Log;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, files};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
-use std::io::Result;
+use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
 /// In the entry: `<log end> <high watermark> <leader epoch> <leader's high watermark>`.
@@ -62,11 +62,6 @@ impl OutdatedLog {
         })
     }
 
-    /// Keeps an entry from being restored, before its segments are deleted.
-    pub(super) fn invalidate(disk: &dyn Disk, entry: &Path) -> Result<()> {
-        files::unlink_if_there(disk, &entry.join(STATE_FILE))
-    }
-
     pub(crate) fn since(&self) -> Timestamp {
         self.since
     }
@@ -96,9 +91,22 @@ impl OutdatedLog {
         disk.rename(directory, &self.entry)
     }
 
-    /// Returns whether the entry still existed.
-    fn restore(&self, disk: &dyn Disk, directory: &Path, now: Timestamp) -> Result<bool> {
-        if files::read_if_there(disk, &self.entry.join(STATE_FILE))?.is_none() {
+    /// Returns false, and changes nothing, if the entry's deletion has begun.
+    pub(crate) fn restore(
+        &self,
+        disk: &dyn Disk,
+        directory: &Path,
+        now: Timestamp,
+    ) -> Result<bool> {
+        let _lock = match lock(disk, &self.entry) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) => {
+                return Ok(false);
+            }
+            result => result?,
+        };
+        // Locking creates an empty state file if a deletion has just removed the real one.
+        let state = files::read_if_there(disk, &self.entry.join(STATE_FILE))?;
+        if state.is_none_or(|state| state.is_empty()) {
             return Ok(false);
         }
         super::admit_all(disk, &[(directory.to_owned(), Reason::Truncated)], now)?;
@@ -107,6 +115,30 @@ impl OutdatedLog {
         files::unlink_if_there(disk, &directory.join(STATE_FILE))?;
         Ok(true)
     }
+}
+
+/// Locks an entry's state file, so that a restore and a deletion exclude each other, even across processes.
+fn lock(disk: &dyn Disk, entry: &Path) -> Result<File> {
+    let path = entry.join(STATE_FILE);
+    disk.open(&path, OpenMode::Read)?;
+    disk.lock(&path)
+}
+
+/// Durably prevents an entry from being restored. Call it before deleting any of the entry's files.
+///
+/// # Errors
+/// The broker is restoring the entry (`WouldBlock`), or the disk has failed.
+pub fn prepare_deletion(disk: &dyn Disk, entry: &Path) -> Result<()> {
+    let _lock = match lock(disk, entry) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            let message = "another task is restoring or deleting it";
+            return Err(Error::new(ErrorKind::WouldBlock, message));
+        }
+        result => result?,
+    };
+    files::unlink_if_there(disk, &entry.join(STATE_FILE))?;
+    disk.sync_directory(entry)
 }
 
 /// What happens to a closed log's directory before it is opened again.

@@ -1,6 +1,6 @@
 //! Enforces the quarantine's limits of age, size and free disk space, and measures what remains.
 
-use super::{EntryName, reserve, segment_bytes};
+use super::{EntryName, prepare_deletion, reserve, segment_bytes};
 use crate::io::{Disk, OpenMode};
 use crate::limits;
 use crate::sorted::{SortedMap, SortedSet};
@@ -92,7 +92,7 @@ impl Sweep {
                 continue;
             };
             held[log_dir] -= bytes;
-            let removed = super::OutdatedLog::invalidate(disk, &path)
+            let removed = prepare_deletion(disk, &path)
                 .and_then(|()| files::remove_directory_with_files(disk, &path));
             match removed {
                 Ok(()) => {
