@@ -230,6 +230,14 @@ impl SimDisk {
         parent.durable.insert(name, inode);
     }
 
+    /// The names in a directory as of its last sync.
+    pub fn durable_names(&self, path: &Path) -> Vec<String> {
+        let mut state = self.state();
+        let inode = state.find(path).expect("the directory exists");
+        let directory = state.directory(inode).expect("a directory");
+        directory.durable.keys().cloned().collect()
+    }
+
     /// The process is gone, and with `PowerLoss` what was not durable.
     pub fn crash(&self, how: Crash) {
         let mut state = self.state();

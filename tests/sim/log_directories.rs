@@ -122,9 +122,19 @@ fn move_response(alone: &mut Alone, ticket: u64) -> ErrorCode {
     }
 }
 
-fn has_future_log(disk: &SimDisk, log_dir: &str) -> bool {
+fn future_logs(disk: &SimDisk, log_dir: &str) -> Vec<String> {
     let entries = disk.list(Path::new(log_dir)).unwrap();
-    entries.iter().any(|entry| entry.name.ends_with("-future"))
+    let names = entries.into_iter().map(|entry| entry.name);
+    names.filter(|name| name.ends_with("-future")).collect()
+}
+
+fn has_future_log(disk: &SimDisk, log_dir: &str) -> bool {
+    !future_logs(disk, log_dir).is_empty()
+}
+
+fn has_durable_future_log(disk: &SimDisk, log_dir: &str) -> bool {
+    let names = disk.durable_names(Path::new(log_dir));
+    names.iter().any(|name| name.ends_with("-future"))
 }
 
 /// The position of such a task among the pending operations.
@@ -292,10 +302,13 @@ fn a_cancellation_is_acknowledged_once_the_future_log_is_gone() {
 fn a_cancellation_waits_for_the_removal_of_a_future_log_that_cannot_be_renamed() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
+    let name = future_logs(&disk, "/second")[0].replace("-future", "-delete");
+    let obstacle = Path::new("/second").join(name);
+    disk.create_directory(&obstacle).unwrap();
+    files::write_whole(&*disk, &obstacle.join("file"), b"").unwrap();
     let request = begin_move(&mut alone, PARTITION, 0);
-    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
     assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
-    assert!(!has_future_log(&disk, "/second"));
+    assert!(!has_durable_future_log(&disk, "/second"));
 }
 
 #[test]
@@ -303,8 +316,7 @@ fn a_cancellation_is_refused_if_the_future_log_stays() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     let request = begin_move(&mut alone, PARTITION, 0);
-    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
-    fail_task(&mut alone, |task| matches!(task, Task::Remove { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
     let error = move_response(&mut alone, request);
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(has_future_log(&disk, "/second"));
@@ -319,9 +331,11 @@ fn a_cancellation_is_refused_if_its_rename_cannot_be_made_durable() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     disk.fail_next_sync_of(Path::new("/second"));
-    let request = begin_move(&mut alone, PARTITION, 0);
-    let error = move_response(&mut alone, request);
-    assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
+    for attempt in 0..2 {
+        let request = begin_move(&mut alone, PARTITION, 0);
+        let error = move_response(&mut alone, request);
+        assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR, "attempt {attempt}");
+    }
 }
 
 /// [`PARTITION`] is in the first of three directories.
@@ -347,14 +361,28 @@ fn a_failed_cancellation_is_retried_while_another_log_directory_is_offline() {
     let request = begin_move(&mut alone, PARTITION, 2);
     assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
     let request = begin_move(&mut alone, PARTITION, 0);
-    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
-    fail_task(&mut alone, |task| matches!(task, Task::Remove { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
     let error = move_response(&mut alone, request);
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
     fail_second(&mut alone);
     let retry = begin_move(&mut alone, PARTITION, 0);
     assert_eq!(move_response(&mut alone, retry), ErrorCode::NONE);
     assert!(!has_future_log(&disk, "/third"));
+}
+
+#[test]
+fn the_future_log_of_a_failed_move_is_gone_before_the_next_move_is_acknowledged() {
+    let (disk, mut alone) = three_directories();
+    begin_move(&mut alone, PARTITION, 1);
+    run_until(&mut alone, is_reopening);
+    let obstacle = Path::new("/second/t-0");
+    disk.create_directory(obstacle).unwrap();
+    files::write_whole(&*disk, &obstacle.join("file"), b"").unwrap();
+    run_until(&mut alone, |alone| alone.shard.is_served(PARTITION));
+    let request = begin_move(&mut alone, PARTITION, 2);
+    assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
+    assert!(has_durable_future_log(&disk, "/third"));
+    assert!(!has_durable_future_log(&disk, "/second"));
 }
 
 #[test]
@@ -373,7 +401,7 @@ fn a_cancellation_that_hangs_delays_no_other_move() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     let cancellation = begin_move(&mut alone, PARTITION, 0);
-    let position = await_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
+    let position = await_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
     let rename = alone.out.operations.remove(position);
     let redirection = begin_move(&mut alone, PARTITION, 1);
 
@@ -381,9 +409,7 @@ fn a_cancellation_that_hangs_delays_no_other_move() {
     assert_eq!(move_response(&mut alone, other), ErrorCode::NONE);
     run_until(&mut alone, |_| exists(&disk, "/data/t-1"));
     assert!(!alone.is_answered(cancellation) && !alone.is_answered(redirection));
-    let entries = disk.list(Path::new("/second")).unwrap();
-    let future_logs = entries.iter().filter(|it| it.name.ends_with("-future"));
-    assert_eq!(future_logs.count(), 1);
+    assert_eq!(future_logs(&disk, "/second").len(), 1);
 
     alone.out.operations.push(rename);
     for request in [cancellation, redirection] {

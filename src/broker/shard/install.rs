@@ -123,7 +123,9 @@ impl Partitions {
     }
 
     pub(super) fn removed(&mut self, outcome: TaskOutcome) {
-        if let TaskOutcome::Finished(Err(error)) = outcome {
+        if let TaskOutcome::Finished(Err(error)) = outcome
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
             tracing::warn!("a deleted partition's files stay until the next start: {error}");
         }
     }

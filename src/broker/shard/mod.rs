@@ -205,8 +205,7 @@ enum Waiting {
     Loaded(Box<MissingPartition>),
     Reopened(u32),
     Copied,
-    CopySetAside(Box<moves::DiscardedCopy>),
-    CopyRemoved(Box<moves::DiscardedCopy>),
+    CopyDiscarded(Box<moves::DiscardedCopy>),
     Placed { slot: u32, log_dir: usize },
     SetAside { install: u64, renamed: PathBuf },
     Quarantined(strays::AfterQuarantine),
@@ -548,13 +547,9 @@ impl Shard {
                     Waiting::Loaded(partition) => self.loaded(now, *partition, outcome, out),
                     Waiting::Reopened(slot) => self.reopened(now, slot, outcome, out),
                     Waiting::Copied => self.moves.copied(&mut self.partitions, outcome, out),
-                    Waiting::CopySetAside(copy) => {
+                    Waiting::CopyDiscarded(copy) => {
                         self.moves
-                            .copy_set_aside(&mut self.partitions, copy, outcome, out);
-                    }
-                    Waiting::CopyRemoved(copy) => {
-                        self.moves
-                            .copy_removed(&mut self.partitions, *copy, outcome, out);
+                            .handle_discarded(&mut self.partitions, *copy, outcome, out);
                     }
                     Waiting::Placed { slot, log_dir } => {
                         self.placed(now, slot, log_dir, outcome, out);

@@ -187,49 +187,20 @@ impl Moves {
     ) {
         let name = copy.file_name().unwrap_or_default().to_string_lossy();
         let renamed = copy.with_file_name(format!("{}-delete", name.trim_end_matches("-future")));
-        let task = Task::SetAside {
-            directory: copy.clone(),
+        let task = Task::DiscardCopy {
+            copy: copy.clone(),
             renamed: renamed.clone(),
         };
         self.discarding.insert(id);
         let discarded = Box::new(DiscardedCopy { id, copy, renamed });
-        partitions.submit_task(Waiting::CopySetAside(discarded), task, out);
-    }
-
-    pub(super) fn copy_set_aside(
-        &mut self,
-        partitions: &mut Partitions,
-        discarded: Box<DiscardedCopy>,
-        outcome: TaskOutcome,
-        out: &mut Outbox,
-    ) {
-        match outcome {
-            TaskOutcome::Finished(Ok(())) => {
-                let directory = discarded.renamed;
-                partitions.submit_task(Waiting::Removed, Task::Remove { directory }, out);
-                self.copy_discarded(discarded.id, out);
-            }
-            TaskOutcome::Finished(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-                self.copy_discarded(discarded.id, out);
-            }
-            // A full disk may refuse the new name.
-            _ => {
-                let directory = discarded.copy.clone();
-                partitions.submit_task(
-                    Waiting::CopyRemoved(discarded),
-                    Task::Remove { directory },
-                    out,
-                );
-            }
-        }
+        partitions.submit_task(Waiting::CopyDiscarded(discarded), task, out);
     }
 
     /// A leftover future log would resume its move at the next start, so the cancellation or redirection has failed.
-    /// That includes a missing one, whose rename was not synced.
-    pub(super) fn copy_removed(
+    pub(super) fn handle_discarded(
         &mut self,
         partitions: &mut Partitions,
-        DiscardedCopy { id, copy, .. }: DiscardedCopy,
+        DiscardedCopy { id, copy, renamed }: DiscardedCopy,
         outcome: TaskOutcome,
         out: &mut Outbox,
     ) {
@@ -241,6 +212,8 @@ impl Moves {
             self.leftovers.insert(id, copy);
             self.fail_requests(|part| part.partition == id, ErrorCode::KAFKA_STORAGE_ERROR);
             self.cancel_move(partitions, id, out);
+        } else {
+            partitions.submit_task(Waiting::Removed, Task::Remove { directory: renamed }, out);
         }
         self.copy_discarded(id, out);
     }
@@ -755,8 +728,12 @@ impl Shard {
                 tracing::error!("{shown}: the partition stays in its log directory: {error}");
             }
         }
-        self.partitions
-            .submit_task(Waiting::Removed, Task::Remove { directory: left }, out);
+        if has_moved {
+            let task = Task::Remove { directory: left };
+            self.partitions.submit_task(Waiting::Removed, task, out);
+        } else {
+            self.moves.discard_copy(&mut self.partitions, id, left, out);
+        }
         self.moves.due_us = Some(0);
         let required_end = self.partitions.required_end(slot);
         let opened = opened.and_then(|opened| match opened.log.log_end() < required_end {

@@ -357,6 +357,21 @@ impl TakePlace {
     }
 }
 
+/// Durably takes a future log out of use, so that no restart resumes its move. Renaming is quicker than deleting, but
+/// a full disk may refuse the new name.
+pub(super) fn discard_copy(disk: &dyn Disk, copy: &Path, renamed: &Path) -> Result<()> {
+    let discarded = disk
+        .rename(copy, renamed)
+        .or_else(|_| files::remove_directory_with_files(disk, copy));
+    match discarded {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        // A missing one may be the result of an earlier attempt whose sync failed.
+        _ => copy
+            .parent()
+            .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir)),
+    }
+}
+
 /// Whether two directories hold the same log, as a process leaves them that dies between the last two steps: the same
 /// segments, each as long as the other.
 pub fn is_same_log(disk: &dyn Disk, one: &Path, other: &Path) -> Result<bool> {
