@@ -273,7 +273,15 @@ fn a_deleted_key_does_not_return_with_a_restored_replica() {
     assert!(!serves(&mut three.client(2), &topic, "deleted"));
 }
 
-fn unclean_election_during_a_recopy_keeps_old_keys(restarts: bool) {
+/// What else happens to a replica that is elected while it copies its log again.
+#[derive(Clone, Copy, PartialEq)]
+enum Mishap {
+    None,
+    Restart,
+    FailedRestore,
+}
+
+fn unclean_election_during_a_recopy_keeps_old_keys(mishap: Mishap) {
     let mut three = Three::start(
         &[
             &EAGER_CLEANER[..],
@@ -316,12 +324,32 @@ fn unclean_election_during_a_recopy_keeps_old_keys(restarts: bool) {
         || three.broker(3).said(),
         |log| log.contains("-outdated-stray"),
     );
-    if restarts {
-        three.take(3).kill();
-    }
-    three.take(2).kill();
-    if restarts {
-        three.start_broker(3);
+    match mishap {
+        Mishap::None => {
+            three.take(2).kill();
+        }
+        Mishap::Restart => {
+            three.take(3).kill();
+            three.take(2).kill();
+            three.start_broker(3);
+        }
+        Mishap::FailedRestore => {
+            let directory = three.broker(3).partition(&topic, 0);
+            let entries = fs::read_dir(directory.parent().unwrap()).unwrap();
+            let mut paths = entries.map(|entry| entry.unwrap().path());
+            let entry = paths.find(|path| path.to_string_lossy().ends_with("-outdated-stray"));
+            let state = entry.unwrap().join("millstream.outdated");
+            let hidden = state.with_extension("hidden");
+            fs::rename(&state, &hidden).unwrap();
+            std::os::unix::fs::symlink(".", &state).unwrap();
+            three.take(2).kill();
+            until(
+                || three.broker(3).said(),
+                |log| log.contains("cannot be opened"),
+            );
+            fs::rename(&hidden, &state).unwrap();
+            until(|| three.broker(3).said(), |log| log.contains("restored"));
+        }
     }
     three.wait_for_leader(&topic, 3);
     let mut client = three.client(3);
@@ -337,12 +365,17 @@ fn unclean_election_during_a_recopy_keeps_old_keys(restarts: bool) {
 
 #[test]
 fn unclean_election_during_a_recopy_restores_the_old_log() {
-    unclean_election_during_a_recopy_keeps_old_keys(false);
+    unclean_election_during_a_recopy_keeps_old_keys(Mishap::None);
 }
 
 #[test]
 fn outdated_log_is_restored_after_a_restart() {
-    unclean_election_during_a_recopy_keeps_old_keys(true);
+    unclean_election_during_a_recopy_keeps_old_keys(Mishap::Restart);
+}
+
+#[test]
+fn a_failed_restore_of_an_outdated_log_is_retried() {
+    unclean_election_during_a_recopy_keeps_old_keys(Mishap::FailedRestore);
 }
 
 #[test]

@@ -306,7 +306,7 @@ impl Shard {
             .replica_news
             .push(ReplicaNews::Unfollow(partition.id));
         self.partitions.roster.remove_one(partition.id);
-        self.partitions.recopies.swaps.remove(&partition.id);
+        self.partitions.recopies.abandon_swap(partition.id);
         let missing = MissingPartition {
             id: partition.id,
             topic: partition.topic,

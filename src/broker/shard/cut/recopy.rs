@@ -26,6 +26,13 @@ impl Recopies {
     pub(super) fn is_restoring(&self, id: PartitionId) -> bool {
         matches!(self.swaps.get(&id), Some(Swap::Restore(_)))
     }
+
+    /// Ends a swap that has failed. The outdated log remains the fallback for the replica's next election.
+    pub(super) fn abandon_swap(&mut self, id: PartitionId) {
+        if let Some(Swap::Restore(outdated)) = self.swaps.remove(&id) {
+            self.outdated.insert(id, outdated);
+        }
+    }
 }
 
 impl Shard {
