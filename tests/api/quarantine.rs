@@ -216,6 +216,22 @@ fn recovery_quarantines_committed_records_behind_damage() {
 }
 
 #[test]
+fn deleted_partitions_with_links_and_subdirectories_are_removed_at_startup() {
+    let (directory, elsewhere) = (Directory::new(), Directory::new());
+    Broker::start(&directory, &[]).stop();
+    let [nested, linked] = [0, 1].map(|index| format!("t-{index}.{:032x}-delete", 1));
+    let nested = entry(&directory.data(), &nested, b"");
+    let linked = directory.data().join(linked);
+    entry(&nested, "backup", b"");
+    let [target, foreign] = ["target", "foreign"].map(|name| entry(elsewhere.path(), name, b""));
+    std::os::unix::fs::symlink(&target, &linked).unwrap();
+    std::os::unix::fs::symlink(&foreign, nested.join("link")).unwrap();
+    Broker::start(&directory, &[]).stop();
+    assert!(!nested.exists() && !linked.is_symlink() && !target.join(SEGMENT).exists());
+    assert!(foreign.join(SEGMENT).exists());
+}
+
+#[test]
 fn purge_deletes_only_entries_and_only_when_told_to() {
     let directory = Directory::new();
     let log_dir = directory.path();
@@ -247,7 +263,7 @@ fn purge_keeps_an_outdated_log_that_the_broker_is_restoring() {
     let outdated = entry(directory.path(), "t-0.5-outdated-stray", b"");
     let lock = Files.lock(&outdated.join("millstream.outdated")).unwrap();
     let refused = quarantine("purge --execute", &outdated);
-    assert!(refused.failed(1).contains("restoring"));
+    assert!(refused.failed(1).contains("being restored"));
     assert!(outdated.join(SEGMENT).exists());
     drop(lock);
     // A child process that another test is starting may hold the lock for a moment.

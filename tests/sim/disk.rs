@@ -86,6 +86,8 @@ struct State {
     locks: BTreeMap<u64, i32>,
     /// Calls until the machine dies, if it is about to.
     fuse: Option<u64>,
+    /// The next new directory is removed at once.
+    removes_next_directory: bool,
     /// Count of errors that the broker was made to see.
     errors: u64,
 }
@@ -132,6 +134,7 @@ impl SimDisk {
                 handles_made: 0,
                 locks: BTreeMap::new(),
                 fuse: None,
+                removes_next_directory: false,
                 errors: 0,
             }),
             cuts: AtomicU64::new(0),
@@ -158,6 +161,11 @@ impl SimDisk {
         let mut state = self.state();
         let inode = state.find(directory).expect("the directory exists");
         state.doomed = Some((inode, false));
+    }
+
+    /// The next directory is gone as soon as it is created, as if another task had removed it.
+    pub fn remove_next_directory(&self) {
+        self.state().removes_next_directory = true;
     }
 
     /// Sets the clocks: faults come at moments, files note the calendar.
@@ -525,7 +533,9 @@ impl Disk for SimDisk {
         if state.find(path).is_ok() {
             return Err(errno(libc::EEXIST));
         }
-        state.make(path, Inode::Directory(DirectoryNode::default()))?;
+        if !std::mem::take(&mut state.removes_next_directory) {
+            state.make(path, Inode::Directory(DirectoryNode::default()))?;
+        }
         Ok(())
     }
 

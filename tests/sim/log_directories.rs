@@ -316,7 +316,7 @@ fn a_cancellation_is_refused_if_the_future_log_stays() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     let request = begin_move(&mut alone, PARTITION, 0);
-    fail_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
     let error = move_response(&mut alone, request);
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(has_future_log(&disk, "/second"));
@@ -361,7 +361,7 @@ fn a_failed_cancellation_is_retried_while_another_log_directory_is_offline() {
     let request = begin_move(&mut alone, PARTITION, 2);
     assert_eq!(move_response(&mut alone, request), ErrorCode::NONE);
     let request = begin_move(&mut alone, PARTITION, 0);
-    fail_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
+    fail_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
     let error = move_response(&mut alone, request);
     assert_eq!(error, ErrorCode::KAFKA_STORAGE_ERROR);
     fail_second(&mut alone);
@@ -401,7 +401,7 @@ fn a_cancellation_that_hangs_delays_no_other_move() {
     let (disk, mut alone) = two_directories();
     copy_large_log(&mut alone, 1);
     let cancellation = begin_move(&mut alone, PARTITION, 0);
-    let position = await_task(&mut alone, |task| matches!(task, Task::DiscardCopy { .. }));
+    let position = await_task(&mut alone, |task| matches!(task, Task::SetAside { .. }));
     let rename = alone.out.operations.remove(position);
     let redirection = begin_move(&mut alone, PARTITION, 1);
 
@@ -536,6 +536,26 @@ fn a_replica_stays_offline_if_its_log_directory_fails_while_it_is_created() {
     alone.settle();
     assert!(alone.offline.contains(&new));
     assert!(!alone.shard.is_served(new));
+}
+
+#[test]
+fn a_replica_that_is_removed_at_the_end_of_its_move_leaves_nothing_even_if_it_cannot_be_reopened() {
+    let (disk, mut alone) = two_directories();
+    begin_move(&mut alone, PARTITION, 1);
+    let position = await_task(&mut alone, |task| matches!(task, Task::TakePlace(_)));
+    let (token, operation) = alone.out.operations.remove(position);
+    alone.take_records(&[partition(&[2], &[2], 2, 1)]);
+    let mut outcome = disk.perform(operation);
+    let Outcome::Done(TaskOutcome::Placed(placed)) = &mut outcome else {
+        panic!("{outcome:?} does not end a move");
+    };
+    placed.opened = Err(std::io::Error::from_raw_os_error(libc::EMFILE).into());
+    let completion = Completion { token, outcome };
+    alone
+        .shard
+        .handle_completion(alone.now, completion, &mut alone.out);
+    alone.settle();
+    assert!(!exists(&disk, "/data/t-0") && !exists(&disk, "/second/t-0"));
 }
 
 #[test]

@@ -404,6 +404,35 @@ fn a_failed_append_makes_the_quarantine_give_way() {
 }
 
 #[test]
+fn a_truncation_goes_on_if_its_entry_is_evicted_while_it_is_filled() {
+    let disk = empty_disk(1);
+    let (mut alone, second) = committed_follower(&disk);
+    disk.remove_next_directory();
+    truncate(&mut alone, Cut::From(Offset(1)));
+    assert_eq!(directories(&disk), ["t-0"]);
+    assert_eq!(records(&disk, "t-0").len(), second.len());
+}
+
+#[test]
+fn a_removed_replica_is_deleted_if_it_cannot_be_renamed() {
+    let disk = empty_disk(1);
+    let mut alone = with_records(&disk, 2);
+    alone.take_records(&[partition(&[2], &[2], 2, 1)]);
+    let new_name = |alone: &Alone| {
+        alone.out.operations.iter().find_map(|(_, it)| match it {
+            Operation::Task(Task::SetAside { renamed, .. }) => Some(renamed.clone()),
+            _ => None,
+        })
+    };
+    run_until(&mut alone, |alone| new_name(alone).is_some());
+    let obstacle = new_name(&alone).unwrap();
+    disk.create_directory(&obstacle).unwrap();
+    files::write_whole(&*disk, &obstacle.join("file"), b"").unwrap();
+    alone.settle();
+    assert!(directories(&disk).is_empty());
+}
+
+#[test]
 fn a_truncation_does_not_wait_for_room_for_its_copy() {
     let disk = empty_disk(1);
     let mut alone = with_records(&disk, 2);

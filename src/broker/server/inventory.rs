@@ -54,8 +54,12 @@ pub(super) fn remember_partitions(
                 continue;
             }
             if is_deleted_partition(&entry.name) {
-                files::remove_directory_with_files(disk, &path)
-                    .map_err(|error| at(&path, &error))?;
+                if let Err(error) = files::remove_directory_with_files(disk, &path) {
+                    tracing::warn!(
+                        "failed to remove the deleted partition {}: {error}",
+                        path.display()
+                    );
+                }
                 continue;
             }
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {

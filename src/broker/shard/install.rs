@@ -124,7 +124,7 @@ impl Partitions {
 
     pub(super) fn removed(&mut self, outcome: TaskOutcome) {
         if let TaskOutcome::Finished(Err(error)) = outcome
-            && error.kind() != std::io::ErrorKind::NotFound
+            && error.kind() != ErrorKind::NotFound
         {
             tracing::warn!("a deleted partition's files stay until the next start: {error}");
         }
@@ -603,8 +603,6 @@ impl Shard {
                     out,
                 );
             }
-            // One that could never be made.
-            TaskOutcome::Finished(Err(error)) if error.kind() == ErrorKind::NotFound => {}
             // The next start finds it without a topic and sets it aside.
             TaskOutcome::Finished(Err(error)) => {
                 tracing::error!("{}: a deleted partition stays: {error}", renamed.display());

@@ -80,7 +80,7 @@ struct PendingResponse {
     results: Vec<(MovePart, ErrorCode)>,
 }
 
-/// The future log of a cancelled move, with its path before and after the rename.
+/// The future log of a cancelled or failed move, with its path before and after the rename.
 pub(super) struct DiscardedCopy {
     id: PartitionId,
     copy: PathBuf,
@@ -98,7 +98,7 @@ pub(super) struct Moves {
     begun_us: u64,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
-    /// Cancelled moves that still have a `-future` directory, or a copy step that may create one.
+    /// Cancelled or failed moves that still have a `-future` directory, or a copy step that may create one.
     discarding: SortedSet<PartitionId>,
     /// Future logs that could not be removed. The partition's next request tries again, unless their disk is offline.
     leftovers: SortedMap<PartitionId, PathBuf>,
@@ -187,8 +187,8 @@ impl Moves {
     ) {
         let name = copy.file_name().unwrap_or_default().to_string_lossy();
         let renamed = copy.with_file_name(format!("{}-delete", name.trim_end_matches("-future")));
-        let task = Task::DiscardCopy {
-            copy: copy.clone(),
+        let task = Task::SetAside {
+            directory: copy.clone(),
             renamed: renamed.clone(),
         };
         self.discarding.insert(id);
@@ -196,7 +196,7 @@ impl Moves {
         partitions.submit_task(Waiting::CopyDiscarded(discarded), task, out);
     }
 
-    /// A leftover future log would resume its move at the next start, so the cancellation or redirection has failed.
+    /// A leftover future log would resume its move at the next start, so the partition's pending requests fail.
     pub(super) fn handle_discarded(
         &mut self,
         partitions: &mut Partitions,
@@ -740,12 +740,14 @@ impl Shard {
             true => Err(io::Error::other("its log is shorter than before the move").into()),
             false => Ok(opened),
         });
-        match opened {
-            Ok(opened) => self.replace_store(now, slot, directory, opened, out),
-            Err(_) if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) => {
-                self.slot_is_quiet(slot, out);
+        match (opened, self.partitions.slot(slot).life) {
+            (Ok(opened), _) => self.replace_store(now, slot, directory, opened, out),
+            (Err(_), Life::Dying { install }) => {
+                // The closed store still names the source.
+                let topic = self.vacate(slot, out).topic;
+                self.put_aside(install, directory, &topic, id, out);
             }
-            Err(fault) => {
+            (Err(fault), _) => {
                 let remembered = self.partitions.slot(slot).store.remembered();
                 self.missing.require_end(id, required_end);
                 self.lose_store(now, slot, (directory, remembered), &fault, out);

@@ -173,18 +173,44 @@ pub fn open_segment(
 /// Renames a directory, durably.
 pub fn set_aside(disk: &dyn Disk, directory: &Path, renamed: &Path) -> Result<()> {
     disk.rename(directory, renamed)?;
-    match directory.parent() {
-        Some(parent) => disk.sync_directory(parent),
-        None => Ok(()),
+    sync_parent(disk, directory)
+}
+
+/// Durably frees a directory's name. Renaming is quicker than deleting, but a full disk may refuse the new name.
+pub(super) fn rename_or_remove(disk: &dyn Disk, directory: &Path, renamed: &Path) -> Result<()> {
+    let freed = disk
+        .rename(directory, renamed)
+        .or_else(|_| remove_directory_with_files(disk, directory));
+    match freed {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        // The directory may be missing because an earlier attempt renamed it but failed to sync.
+        _ => sync_parent(disk, directory),
     }
 }
 
-/// Removes a directory and the plain files in it.
+/// Makes the creation, renaming or removal of `path` durable.
+pub(super) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<()> {
+    path.parent()
+        .map_or(Ok(()), |parent| disk.sync_directory(parent))
+}
+
+/// Removes a directory with its contents. It may be a symbolic link, but links inside it are not followed.
+///
+/// Files go in reverse order of their names, so an interrupted removal leaves the start of a log without a topic id.
 pub fn remove_directory_with_files(disk: &dyn Disk, directory: &Path) -> Result<()> {
-    for entry in disk.list(directory)? {
-        disk.unlink(&directory.join(entry.name))?;
+    for entry in disk.list(directory)?.into_iter().rev() {
+        let path = directory.join(entry.name);
+        match disk.unlink(&path) {
+            Err(error) if error.kind() == ErrorKind::IsADirectory => {
+                remove_directory_with_files(disk, &path)?;
+            }
+            result => result?,
+        }
     }
-    disk.remove_directory(directory)
+    match disk.remove_directory(directory) {
+        Err(error) if error.kind() == ErrorKind::NotADirectory => disk.unlink(directory),
+        result => result,
+    }
 }
 
 /// A segment's files, its batches first: a start does without a file derived from batches that are gone.

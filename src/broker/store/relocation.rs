@@ -233,9 +233,12 @@ impl Relocation {
             .and_then(|()| disk.rename(&self.from, aside));
         placed.inspect_err(|_| {
             // The old one goes on, and the next start must not find two.
-            match disk.rename(directory, &self.to) {
+            match files::set_aside(disk, directory, &self.to) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    tracing::error!("{} stays: {error}", directory.display());
+                    tracing::error!(
+                        "failed to roll back the move to {}: {error}; delete that directory before the next start",
+                        directory.display()
+                    );
                 }
                 _ => {}
             }
@@ -354,21 +357,6 @@ impl TakePlace {
             left,
             opened: self.load.run(disk),
         }
-    }
-}
-
-/// Durably takes a future log out of use, so that no restart resumes its move. Renaming is quicker than deleting, but
-/// a full disk may refuse the new name.
-pub(super) fn discard_copy(disk: &dyn Disk, copy: &Path, renamed: &Path) -> Result<()> {
-    let discarded = disk
-        .rename(copy, renamed)
-        .or_else(|_| files::remove_directory_with_files(disk, copy));
-    match discarded {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        // A missing one may be the result of an earlier attempt whose sync failed.
-        _ => copy
-            .parent()
-            .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir)),
     }
 }
 

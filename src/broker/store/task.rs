@@ -8,7 +8,7 @@ use super::files;
 use super::load::{LoadFault, LogToLoad, OpenedLog};
 use super::metadata_copy::MetadataWrite;
 use super::quarantine::{self, Reason, Sweep};
-use super::relocation::{self, CopyStep, Placed, Relocation, TakePlace};
+use super::relocation::{CopyStep, Placed, Relocation, TakePlace};
 use super::topic_id;
 use super::voter_files::VoterWrite;
 use crate::batch::{self, Checked, Fault, Header, Rules, Target};
@@ -126,7 +126,7 @@ pub enum Task {
         content: Vec<u8>,
     },
     /// Takes a deleted partition's directory out of the way, so that a topic of the same name can
-    /// be made. -> `Finished`.
+    /// be made. It is removed at once if it cannot be renamed. -> `Finished`.
     SetAside {
         /// The partition's directory.
         directory: PathBuf,
@@ -184,13 +184,6 @@ pub enum Task {
     CopyLog(Box<CopyStep>),
     /// Copies the rest of a closed log, has the copy take its place and opens it. -> `Placed`.
     TakePlace(Box<TakePlace>),
-    /// Durably renames or removes the future log of a move that has ended without it. -> `Finished`.
-    DiscardCopy {
-        /// The future log.
-        copy: PathBuf,
-        /// Its new name: `<topic>-<partition>.<32 hex>-delete`.
-        renamed: PathBuf,
-    },
     /// Asks what room directories have. -> `Space`.
     MeasureSpace {
         /// Which.
@@ -340,7 +333,6 @@ impl io::Task for Task {
             | Task::ReadBatches(_)
             | Task::SyncTopicId { .. }
             | Task::Quarantine { .. }
-            | Task::DiscardCopy { .. }
             | Task::SetAside { .. } => true,
             Task::Seal(_)
             | Task::Allocate { .. }
@@ -433,7 +425,7 @@ impl io::Task for Task {
             Task::WriteVoterFiles(write) => Finished(write.run(disk)),
             Task::Note { path, content } => Finished(files::note(disk, &path, &content)),
             Task::SetAside { directory, renamed } => {
-                Finished(files::set_aside(disk, &directory, &renamed))
+                Finished(files::rename_or_remove(disk, &directory, &renamed))
             }
             Task::SyncTopicId { directory } => Finished(topic_id::sync(disk, &directory)),
             Task::Quarantine { logs, now } => Finished(quarantine::admit_all(disk, &logs, now)),
@@ -465,9 +457,6 @@ impl io::Task for Task {
             }
             Task::RemoveCleaned { directory } => {
                 Finished(compaction::remove_cleaned(disk, &directory))
-            }
-            Task::DiscardCopy { copy, renamed } => {
-                Finished(relocation::discard_copy(disk, &copy, &renamed))
             }
             Task::CopyLog(step) => Copied(Box::new(step.run(disk))),
             Task::TakePlace(step) => TaskOutcome::Placed(Box::new(step.run(disk))),

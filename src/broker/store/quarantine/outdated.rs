@@ -3,6 +3,8 @@
 use super::{Reason, name, warn};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::Log;
+use crate::store::files::sync_parent;
+use crate::store::full_disk::is_disk_full;
 use crate::store::{LoadFault, LogToLoad, OpenedLog, files};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use std::io::{Error, ErrorKind, Result};
@@ -91,7 +93,7 @@ impl OutdatedLog {
         disk.rename(directory, &self.entry)
     }
 
-    /// Returns false, and changes nothing, if the entry's deletion has begun.
+    /// Returns false, and leaves the partition alone, if the entry's deletion has begun.
     pub(crate) fn restore(
         &self,
         disk: &dyn Disk,
@@ -127,18 +129,22 @@ fn lock(disk: &dyn Disk, entry: &Path) -> Result<File> {
 /// Durably prevents an entry from being restored. Call it before deleting any of the entry's files.
 ///
 /// # Errors
-/// The broker is restoring the entry (`WouldBlock`), or the disk has failed.
+/// A restore or another deletion holds the lock (`WouldBlock`), or the disk has failed.
 pub fn prepare_deletion(disk: &dyn Disk, entry: &Path) -> Result<()> {
     let _lock = match lock(disk, entry) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            let message = "another task is restoring or deleting it";
+            let message = "it is being restored or deleted";
             return Err(Error::new(ErrorKind::WouldBlock, message));
         }
-        result => result?,
+        result => Some(result?),
     };
     files::unlink_if_there(disk, &entry.join(STATE_FILE))?;
-    disk.sync_directory(entry)
+    match disk.sync_directory(entry) {
+        // The deletion is what frees space.
+        Err(error) if is_disk_full(&error) => Ok(()),
+        result => result,
+    }
 }
 
 /// What happens to a closed log's directory before it is opened again.
@@ -188,6 +194,11 @@ impl SwapAndLoad {
                     );
                     load.remembered = lowered;
                     load.remembered.recovery_point = outdated.end;
+                } else {
+                    tracing::warn!(
+                        "{} has left the quarantine, so the replica leads with its current log",
+                        outdated.entry.display()
+                    );
                 }
             }
         }
@@ -195,10 +206,4 @@ impl SwapAndLoad {
         opened.log.has_quarantined = true;
         Ok(opened)
     }
-}
-
-fn sync_parent(disk: &dyn Disk, directory: &Path) -> Result<()> {
-    directory
-        .parent()
-        .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))
 }

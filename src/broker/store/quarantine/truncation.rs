@@ -1,7 +1,7 @@
 //! Saves the records that a truncation is about to remove.
 //!
 //! Whole segments are renamed into the entry, so at most the tail of one segment is copied. They leave the log newest
-//! first, like in the truncation itself. A full disk does not stop the truncation, but any other failure does.
+//! first, like in the truncation itself. A full disk or an eviction does not stop the truncation, but any other failure does.
 
 use super::{Reason, create_entry, length, reserve, warn};
 use crate::batch::{HEADER_BYTES, Header};
@@ -10,7 +10,7 @@ use crate::log::{self, FileKind, Loaded};
 use crate::store::files;
 use crate::store::full_disk::is_disk_full;
 use crate::types::{Offset, Timestamp};
-use std::io::{ErrorKind, Result};
+use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::path::Path;
 
@@ -103,6 +103,11 @@ fn save(
     let entry = create_entry(directory, reason, now, |entry| disk.create_directory(entry))?;
     let filled = fill(disk, directory, parts, &entry);
     let saved = filled.and(disk.sync_directory(&entry));
+    let is_missing = |error: &Error| error.kind() == ErrorKind::NotFound;
+    if saved.as_ref().is_err_and(is_missing) && disk.list(&entry).as_ref().is_err_and(is_missing) {
+        // A sweep or a purge has deleted the entry, as it would have once the entry was complete.
+        return Ok(());
+    }
     if saved.as_ref().is_err_and(|error| !is_disk_full(error)) {
         // The next attempt copies again what the log still has.
         for part in parts {
