@@ -232,6 +232,19 @@ fn deleted_partitions_with_links_and_subdirectories_are_removed_at_startup() {
 }
 
 #[test]
+fn export_finds_a_topic_whose_name_was_shortened_and_refuses_an_unknown_one() {
+    let directory = Directory::new();
+    let (topic, suffix) = ("t".repeat(249), "-0.5-truncated-stray");
+    let name = format!("{}{suffix}", &topic[..255 - suffix.len()]);
+    entry(directory.path(), &name, &batch(&["kept"]));
+    entry(directory.path(), &format!("t{suffix}"), &batch(&["other"]));
+    let exported = quarantine(&format!("export --topic {topic}"), directory.path()).ok();
+    assert!(exported.contains("kept") && !exported.contains("other"));
+    let refused = quarantine("export --topic tt", directory.path()).failed(1);
+    assert!(refused.contains("no quarantine entry of topic tt"));
+}
+
+#[test]
 fn purge_deletes_only_entries_and_only_when_told_to() {
     let directory = Directory::new();
     let log_dir = directory.path();

@@ -5,6 +5,7 @@ use crate::failure::Failure;
 use crate::output::{Out, Table, or_none};
 use crate::time;
 use clap::{Args, Subcommand};
+use millstream::limits::FILE_NAME_BYTES_MAX;
 use millstream::store::files;
 use millstream::store::quarantine::{EntryName, Reason, prepare_deletion, segment_bytes};
 use millstream::sys::Files;
@@ -77,6 +78,12 @@ impl Quarantine {
         let mut out = Out::to(writer, selection.json);
         let result = match self.command {
             Command::List(_) => list(&entries, &mut out),
+            Command::Export(Selection {
+                topic: Some(topic), ..
+            }) if entries.is_empty() => {
+                let what = format!("there is no quarantine entry of topic {topic}");
+                Err(Failure::new(what).advise("`millstream log quarantine list` shows the entries"))
+            }
             Command::Export(_) => export::print(&entries, &mut out),
             Command::Purge { execute, .. } => purge(entries, execute, &mut out),
         };
@@ -105,11 +112,12 @@ impl Selection {
                 return Err(Failure::new(what).advise("name a directory of log.dirs"));
             }
         }
-        entries.retain(|entry| {
-            self.topic
-                .as_ref()
-                .is_none_or(|topic| *topic == entry.topic)
-        });
+        if let Some(topic) = &self.topic {
+            entries.retain(|entry| entry.is_of(topic));
+            for entry in &mut entries {
+                entry.topic.clone_from(topic);
+            }
+        }
         entries.sort_by_cached_key(|entry| (entry.since(), entry.path.clone(), !entry.is_named));
         entries.dedup_by(|a, b| a.path == b.path);
         Ok(entries)
@@ -135,6 +143,12 @@ impl Entry {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(failure(path, &error)),
         }
+    }
+
+    /// A file name of the greatest length may hold only the start of the topic's name.
+    fn is_of(&self, topic: &str) -> bool {
+        let name = self.path.file_name().unwrap_or_default();
+        topic == self.topic || name.len() == FILE_NAME_BYTES_MAX && topic.starts_with(&self.topic)
     }
 
     fn since(&self) -> Option<Timestamp> {
