@@ -29,7 +29,8 @@ import org.apache.kafka.common.utils.internals.Exit;
  * side0, side1 and so on, by which brokers of one cluster get topics of their own; a line that
  * begins with # says something to people. The tool gets the broker's address without being told. `file NAME TEXT`
  * writes a file into the broker's directory; `pause MILLISECONDS` lets a cluster come to rest; `admin` and `produce` are those of Gui, whose members stay from `admin join` to `admin leave`.
- * A line that ends with ` ==> TEXT` is repeated until it prints TEXT.
+ * A line that ends with ` ==> TEXT` is repeated until it prints TEXT. In `FIRST && SECOND`, one side runs both commands
+ * before the next side begins, and only SECOND is repeated.
  * Kafka applies a metadata change after it has responded, so each command that may make one is followed by a MetadataBarrier
  * on the brokers whose addresses the system property `kafka.brokers` lists.
  * The id and the secret of the delegation token that was printed last replace @TOKEN@ and @HMAC@.
@@ -155,16 +156,24 @@ public final class Tools {
                 String told = line.replace("@BROKER@", broker[1]).replace("@DIR@", broker[2]).replace("@SIDE@", "side" + (side - 2));
                 MatchResult token = tokens.get(side);
                 if (token != null) told = told.replace("@TOKEN@", token.group(1)).replace("@HMAC@", token.group(2));
+                String[] commands = told.split(" && ", 2);
+                String first = "";
+                if (commands.length > 1) {
+                    run(split(commands[0]), broker[1], broker[2]);
+                    out.end();
+                    err.end();
+                    first = Captured.taken() + "status " + status + "\n";
+                }
                 String printed;
                 do {
-                    run(split(told), broker[1], broker[2]);
+                    run(split(commands[commands.length - 1]), broker[1], broker[2]);
                     out.end();
                     err.end();
                     printed = Captured.taken();
                 } while (!printed.contains(awaited) && System.nanoTime() - began < TimeUnit.SECONDS.toNanos(SECONDS_MAX));
                 times.append(String.format("%6d ", TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began)));
                 tokens.put(side, TOKEN.matcher(printed).results().findFirst().orElse(token));
-                Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), printed + "status " + status + "\n");
+                Files.writeString(directory.resolve(String.format("%03d.%s", number, broker[0])), first + printed + "status " + status + "\n");
             }
             if (CHANGES_METADATA.matcher(line).find()) {
                 for (MetadataBarrier barrier : barriers) barrier.await();
