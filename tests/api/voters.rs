@@ -660,6 +660,28 @@ fn surviving_voter_keeps_its_records_after_the_other_disks_are_lost() {
 }
 
 #[test]
+fn surviving_voter_leads_instead_of_a_stale_replica() {
+    let mut voters = Voters::three();
+    let topic = voters.topic_on(1, "t", &[3, 2, 1]);
+    voters.append(1, &topic, 3, "replicated");
+    voters.wait_for_voters(&[1, 2, 3]);
+    voters.take(3).stop();
+    voters.append(1, &topic, 2, "later");
+    voters.take(1).kill();
+    voters.erase(2);
+    let stale = voters.directories[2].data();
+    recover(
+        &voters.directories[0].data(),
+        &voters.settings_of(1),
+        &[&from_directory(&stale), "--without", "2", "--execute"],
+    )
+    .ok();
+    fs::remove_dir_all(stale.join(metadata::DIRECTORY)).unwrap();
+    [1, 3, 2].into_iter().for_each(|id| voters.start(&[id]));
+    voters.expect_records(1, &topic, 3, &["replicated", "later"]);
+}
+
+#[test]
 fn duplicate_node_id_founds_no_quorum() {
     for is_formatted in [false, true] {
         let mut voters = Voters::new(3);

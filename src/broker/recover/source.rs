@@ -68,9 +68,13 @@ impl Source {
         matches!(self.origin, Origin::Broker(_))
     }
 
-    /// Whether both report the same log directory.
+    /// Whether both report logs of the same log directory.
     pub(super) fn overlaps(&self, other: &Source) -> bool {
+        let has_only_metadata =
+            |source: &Source| !source.is_running() && source.replicas.is_empty();
         self.node == other.node
+            && !has_only_metadata(self)
+            && !has_only_metadata(other)
             && match other.origin {
                 Origin::Broker(_) => true,
                 Origin::Directory(_, id) => id.is_some_and(|id| self.covers(id)),

@@ -7,7 +7,7 @@ use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId};
-use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 
 /// Bounds the partitions that a directory's name can make the recovery create.
 const PARTITIONS_MAX: i32 = 200_000;
@@ -32,6 +32,24 @@ pub(super) fn add_missing(
                      deleted: move the deleted topic's directories away (see their partition.metadata)"
                 )));
             }
+            // The controller's node applied metadata that may have reached no copy, such as the topic's re-creation.
+            Some(known)
+                if holders
+                    .values()
+                    .any(|nodes| nodes.contains(&config.node_id)) =>
+            {
+                check_has_no_logs(name, known, id, sources)?;
+                apply(
+                    image,
+                    MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: known }),
+                )?;
+                unknown.push(format!(
+                    "topic {name} has id {known} in the metadata, but only directories with id {id} were found: it \
+                     counts as deleted and created again"
+                ));
+                add_topic(config, image, name, id)?;
+                rebuilt.push(name);
+            }
             Some(known) => {
                 unknown.push(format!(
                     "topic {name} has id {known} in the metadata: its directories with id {id} are not recovered"
@@ -53,6 +71,30 @@ pub(super) fn add_missing(
         unknown.push("whether those topics had more partitions or replicas than were found".into());
     }
     Ok(unknown)
+}
+
+/// Refuses to choose between a topic in the metadata and a namesake on the controller's node if both have logs.
+fn check_has_no_logs(
+    name: &str,
+    known: TopicId,
+    other: TopicId,
+    sources: &[&Source],
+) -> Result<(), RecoverError> {
+    let has_log = |source: &&&Source| {
+        source
+            .replicas
+            .iter()
+            .any(|replica| replica.id.topic == known)
+    };
+    match sources.iter().find(has_log) {
+        None => Ok(()),
+        Some(source) => Err(RecoverError::Refused(format!(
+            "topic {name} has id {known} in the metadata and at {}, but id {other} on this node, so it may have been \
+             created again after the newest copy: stop the brokers that have the deleted topic, and move its \
+             directories away (see their partition.metadata)",
+            source.origin
+        ))),
+    }
 }
 
 fn find_missing<'a>(

@@ -4,7 +4,7 @@
 //! no metadata say what the partitions are, the start is refused. The broker then starts like any other
 //! ([`super::member`]).
 
-use super::directory_checks::{find_unknown_log, list_partitions};
+use super::directory_checks::{check_metadata_is_current, find_unknown_log, list_partitions};
 use super::member::{Node, Prepared};
 use super::metadata_log::{MetadataLog, has_segments};
 use crate::api::Endpoint;
@@ -203,6 +203,7 @@ fn check_against_metadata(
         } else if !directory.is_formatted {
             Refused::Unformatted
         } else {
+            check_metadata_is_current(config, disk, directory, &partitions, metadata)?;
             continue;
         };
         if let Some(path) = find_unknown_log(disk, &partitions, metadata.image())? {

@@ -2,10 +2,11 @@
 
 use super::boot::{Directory, StartError, at, parse_partition_directory};
 use super::member::Node;
-use super::metadata_log::{has_records, has_segments, read_state};
+use super::metadata_log::{MetadataLog, has_records, has_segments, read_state};
 use crate::config::BrokerConfig;
 use crate::io::Disk;
-use crate::metadata::{self, Image, Refused, State};
+use crate::log::Epochs;
+use crate::metadata::{self, CleanShutdown, Image, Refused, State};
 use crate::store::files;
 use crate::types::PartitionIndex;
 use std::path::{Path, PathBuf};
@@ -94,6 +95,61 @@ pub(super) fn check_unformatted_directories(
         }
     }
     Ok(())
+}
+
+/// Refuses a controller's metadata that is older than one of its node's log directories. It would issue leader epochs
+/// and producer ids again, and records of new producers would be dropped as duplicates.
+pub(super) fn check_metadata_is_current(
+    config: &BrokerConfig,
+    disk: &dyn Disk,
+    directory: &Directory,
+    partitions: &[PartitionDirectory],
+    metadata: &MetadataLog,
+) -> Result<(), StartError> {
+    let image = metadata.image();
+    let marker = read_text(disk, &directory.path.join(CleanShutdown::NAME));
+    let broker_epoch = CleanShutdown::parse(&marker).broker_epoch;
+    if image
+        .broker(config.node_id)
+        .is_some_and(|broker| broker.epoch == broker_epoch)
+    {
+        return Ok(());
+    }
+    let mut newer = partitions
+        .iter()
+        .find(|partition| has_unknown_epoch(disk, partition, image))
+        .map(|partition| partition.path.as_path());
+    // A broker epoch is an offset in the metadata log.
+    if newer.is_none() && broker_epoch >= metadata.end().0 {
+        newer = find_unknown_log(disk, partitions, image)?;
+    }
+    newer.map_or(Ok(()), |path| {
+        Err(StartError(format!(
+            "the metadata went backwards: {} is newer than the metadata log in {}, which may be from a backup. Start \
+             with the current metadata log, or rebuild it with `millstream cluster recover`",
+            path.display(),
+            config.metadata_log_dir.display()
+        )))
+    })
+}
+
+/// Whether a log has seen a later leader epoch than the image has for its partition.
+fn has_unknown_epoch(disk: &dyn Disk, log: &PartitionDirectory, image: &Image) -> bool {
+    let Some(topic) = image.topic(log.topic.as_str()) else {
+        return false;
+    };
+    let epochs = Epochs::parse(&read_text(disk, &log.path.join(files::LEADER_EPOCHS)));
+    let latest = epochs.and_then(|epochs| epochs.latest());
+    topic
+        .partitions
+        .get(&log.index)
+        .is_some_and(|partition| latest > Some(partition.leader_epoch))
+        && files::topic_of(disk, &log.path).is_ok_and(|id| id == Some(topic.id))
+}
+
+/// Empty if the file is missing or unreadable, which the start reports where it needs the file.
+fn read_text(disk: &dyn Disk, path: &Path) -> String {
+    String::from_utf8_lossy(&files::read_whole(disk, path).unwrap_or_default()).into_owned()
 }
 
 /// The partitions in a log directory. Refuses a subdirectory that neither a broker nor the file system has made.

@@ -157,6 +157,11 @@ impl MetadataLog {
         &self.state.image
     }
 
+    /// Where the log ended before this start.
+    pub(super) fn end(&self) -> Offset {
+        self.end
+    }
+
     /// The epoch that this start opens.
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.epoch

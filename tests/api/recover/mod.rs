@@ -3,6 +3,7 @@
 mod interrupted;
 mod load;
 pub mod nodes;
+mod outdated;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::{Client, PRODUCE, produce_request};

@@ -45,8 +45,8 @@ impl Gathered {
         for address in servers {
             gathered.ask(connect, controller, address)?;
         }
-        while let Some(address) = gathered.next_address(controller) {
-            gathered.ask(connect, controller, &address)?;
+        while let Some((node, address)) = gathered.next_address(controller) {
+            gathered.discover(connect, controller, node, &address)?;
         }
         if gathered.sources.is_empty() {
             let failures = gathered.failures.join(", ");
@@ -67,16 +67,47 @@ impl Gathered {
             .map(|state| &state.image)
     }
 
-    /// An untried address of a registered broker that is not among the sources.
-    fn next_address(&self, controller: NodeId) -> Option<String> {
+    fn has_answered(&self, node: NodeId) -> bool {
+        let mut sources = self.sources.iter();
+        sources.any(|source| source.node == node && matches!(source.origin, Origin::Broker(_)))
+    }
+
+    /// A registered broker that has not answered, with an untried address.
+    fn next_address(&self, controller: NodeId) -> Option<(NodeId, String)> {
         self.newest_image()?
             .brokers()
-            .filter(|broker| {
-                broker.id != controller
-                    && self.sources.iter().all(|source| source.node != broker.id)
+            .filter(|broker| broker.id != controller && !self.has_answered(broker.id))
+            .flat_map(|broker| {
+                broker
+                    .endpoints
+                    .iter()
+                    .map(|endpoint| (broker.id, address_of(endpoint)))
             })
-            .flat_map(|broker| broker.endpoints.iter().map(address_of))
-            .find(|address| !self.tried.contains(address))
+            .find(|(_, address)| !self.tried.contains(address))
+    }
+
+    /// Asks a broker even if its directories are named. If it runs, they may be outdated, and supply only their
+    /// metadata, which has the credentials that the broker withholds.
+    fn discover(
+        &mut self,
+        connect: &Connect,
+        controller: NodeId,
+        node: NodeId,
+        address: &str,
+    ) -> Result<(), Failure> {
+        let failures = self.failures.len();
+        self.ask(connect, controller, address)?;
+        let is_running = self.has_answered(node);
+        for source in &mut self.sources {
+            if source.node == node && matches!(source.origin, Origin::Directory(..)) {
+                // A broker whose directories are named is expected to be down.
+                self.failures.truncate(failures);
+                if is_running {
+                    source.replicas.clear();
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Adds the broker at that address. One that is down is noted; a controller is an error.
