@@ -227,8 +227,8 @@ fn deleted_partitions_with_links_and_subdirectories_are_removed_at_startup() {
     std::os::unix::fs::symlink(&target, &linked).unwrap();
     std::os::unix::fs::symlink(&foreign, nested.join("link")).unwrap();
     Broker::start(&directory, &[]).stop();
-    assert!(!nested.exists() && !linked.is_symlink() && !target.join(SEGMENT).exists());
-    assert!(foreign.join(SEGMENT).exists());
+    assert!(!nested.exists() && !linked.is_symlink());
+    assert!(target.join(SEGMENT).exists() && foreign.join(SEGMENT).exists());
 }
 
 #[test]

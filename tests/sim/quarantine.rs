@@ -433,6 +433,25 @@ fn a_removed_replica_is_deleted_if_it_cannot_be_renamed() {
 }
 
 #[test]
+fn an_interrupted_removal_leaves_the_start_of_a_log_with_its_topic_id() {
+    let directory = Path::new("/data/t-0");
+    for calls in 1.. {
+        let disk = empty_disk(1);
+        with_records(&disk, 7);
+        let written = records(&disk, "t-0");
+        disk.die_after(calls);
+        let removed = files::remove_directory_with_files(&*disk, directory);
+        disk.crash(Crash::Kill);
+        if removed.is_ok() {
+            break;
+        }
+        let left = records(&disk, "t-0");
+        assert!(written.starts_with(&left));
+        assert!(left.is_empty() || files::topic_of(&*disk, directory).unwrap().is_some());
+    }
+}
+
+#[test]
 fn a_truncation_does_not_wait_for_room_for_its_copy() {
     let disk = empty_disk(1);
     let mut alone = with_records(&disk, 2);

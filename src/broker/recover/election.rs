@@ -34,15 +34,6 @@ pub(super) enum LogState {
     Ends(LeaderEpoch, Offset),
 }
 
-impl LogState {
-    fn end(self) -> Option<Offset> {
-        match self {
-            LogState::Ends(_, end) => Some(end),
-            LogState::Lost | LogState::Unknown => None,
-        }
-    }
-}
-
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Election {
     /// The replicas that may lead, the chosen one first. Never empty.
@@ -50,15 +41,16 @@ pub(super) struct Election {
     pub(super) outcome: Outcome,
 }
 
-/// Elects among the candidates; `None` if there are none. `controller` is the node that lost its disk, if one did.
+/// Elects among the candidates; `None` if there are none. `controller` is the node that lost its disk.
 pub(super) fn elect(
     partition: &Partition,
     candidates: &[Candidate],
-    controller: Option<NodeId>,
+    controller: NodeId,
 ) -> Option<Election> {
-    let is_survivor = |candidate: &Candidate| Some(candidate.node) != controller;
-    let is_listed = |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
-    let was_in_sync = |candidate: &Candidate| is_survivor(candidate) && is_listed(&candidate.node);
+    let was_in_sync = |candidate: &Candidate| {
+        let node = &candidate.node;
+        *node != controller && (partition.isr.contains(node) || partition.elr.contains(node))
+    };
     let last_epoch = |candidate: &Candidate| match candidate.log {
         LogState::Ends(epoch, _) => Some(epoch),
         LogState::Lost | LogState::Unknown => None,
@@ -67,7 +59,7 @@ pub(super) fn elect(
     // Records of a later epoch prove that the ISR in the metadata is outdated.
     let is_outdated = candidates
         .iter()
-        .any(|candidate| is_survivor(candidate) && last_epoch(candidate) > current);
+        .any(|candidate| candidate.node != controller && last_epoch(candidate) > current);
     let in_sync = candidates.iter().filter(|candidate| was_in_sync(candidate));
     let outcome = match in_sync.map(|candidate| candidate.log).max() {
         Some(LogState::Ends(..)) if !is_outdated => Outcome::Complete,
@@ -83,7 +75,8 @@ pub(super) fn elect(
     let may_lead = |candidate: &&Candidate| match outcome {
         // A follower of the current leader may have joined the ISR in a change that no copy has.
         Outcome::Complete => {
-            was_in_sync(candidate) || (is_survivor(candidate) && last_epoch(candidate) == current)
+            was_in_sync(candidate)
+                || (candidate.node != controller && last_epoch(candidate) == current)
         }
         Outcome::Waiting => was_in_sync(candidate),
         Outcome::Uncertain | Outcome::Empty => true,
@@ -98,30 +91,33 @@ pub(super) fn elect(
             // A running leader keeps appending, so a follower that was asked later only seems to be ahead.
             let still_leads =
                 is_leader && candidate.is_active && !is_outdated && last_epoch(candidate).is_some();
+            let is_survivor = candidate.node != controller;
             (
                 still_leads,
                 candidate.log,
-                is_survivor(candidate),
+                is_survivor,
                 was_in_sync(candidate),
                 candidate.is_active,
                 is_leader,
             )
         })?;
     // A stopped broker's copy lacks its own removal from the ISR, after which the controller's node may have
-    // acknowledged records alone. So does a running broker's if it was cut off, but only a longer log suggests that.
-    let has_running_replica = candidates
+    // acknowledged records alone.
+    let is_isr_confirmed = candidates
         .iter()
         .any(|candidate| was_in_sync(candidate) && candidate.is_active);
+    let own = candidates
+        .iter()
+        .find(|candidate| candidate.node == controller);
     if outcome == Outcome::Complete
-        && let Some(own) = candidates.iter().find(|candidate| !is_survivor(candidate))
-        && is_listed(&own.node)
-        && own.log > best.log
-        && (!has_running_replica || own.log.end() > best.log.end())
+        && !is_isr_confirmed
+        && (partition.isr.contains(&controller) || partition.elr.contains(&controller))
+        && let Some(own) = own.filter(|own| own.log > best.log)
     {
         // A later epoch may also stem from a backup that ran apart from the cluster.
         let is_known_epoch = last_epoch(own) <= current;
         return Some(Election {
-            eligible: vec![own.node],
+            eligible: vec![controller],
             outcome: if is_known_epoch {
                 Outcome::Complete
             } else {
@@ -174,7 +170,7 @@ mod tests {
             is_active: running.contains(&id) && log != Unknown,
         };
         let candidates: Vec<Candidate> = (1..).zip(logs).map(candidate).collect();
-        let election = elect(&partition, &candidates, Some(NodeId(1))).unwrap();
+        let election = elect(&partition, &candidates, NodeId(1)).unwrap();
         (
             election.eligible.iter().map(|node| node.0).collect(),
             election.outcome,
@@ -197,14 +193,6 @@ mod tests {
         assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
         assert_eq!(elected(ends(6, 9)), (vec![1], Uncertain));
         assert_eq!(elected(ends(5, 6)), (vec![2], Complete));
-    }
-
-    #[test]
-    fn the_controllers_replica_leads_if_a_running_broker_may_have_been_cut_off() {
-        let elected = |own| elected(&[1, 2], [own, ends(5, 7), Lost]);
-        assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
-        assert_eq!(elected(ends(6, 9)), (vec![1], Uncertain));
-        assert_eq!(elected(ends(6, 7)), (vec![2], Complete));
     }
 
     #[test]

@@ -95,13 +95,12 @@ pub fn plan(
     if state.image.in_transaction() {
         apply(&mut state.image, metadata::abort_transaction())?;
     }
-    let has_own_disk = is_surviving_voter(config, &own, &state.image);
     unknown.extend(topics::add_missing(config, &mut state.image, &sources)?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;
     survivors.fence_stopped(&mut state.image)?;
     register_directories(config, &target, &mut state)?;
-    let partitions = survivors.elect_leaders(&mut state.image, has_own_disk)?;
+    let partitions = survivors.elect_leaders(&mut state.image)?;
     Ok(Plan {
         cluster_id,
         base,
@@ -111,13 +110,6 @@ pub fn plan(
         unknown,
         target,
     })
-}
-
-/// Whether the node is a voter whose disks are those of its last run. A backup has an earlier broker epoch.
-fn is_surviving_voter(config: &BrokerConfig, own: &[Source], base: &Image) -> bool {
-    let epoch_in = |image: &Image| image.broker(config.node_id).map(|broker| broker.epoch);
-    config.voter.is_some()
-        && newest_copy(own).is_some_and(|(_, state)| epoch_in(&state.image) == epoch_in(base))
 }
 
 fn check_sources(config: &BrokerConfig, brokers: &[Source]) -> Result<(), RecoverError> {
@@ -401,12 +393,7 @@ impl<'a> Survivors<'a> {
         Ok(())
     }
 
-    fn elect_leaders(
-        &self,
-        image: &mut Image,
-        has_own_disk: bool,
-    ) -> Result<Vec<RecoveredPartition>, RecoverError> {
-        let controller = (!has_own_disk).then_some(self.controller);
+    fn elect_leaders(&self, image: &mut Image) -> Result<Vec<RecoveredPartition>, RecoverError> {
         let before = image.clone();
         let mut recovered = Vec::new();
         for (topic, index, partition) in before.partitions() {
@@ -415,7 +402,7 @@ impl<'a> Survivors<'a> {
                 index,
             };
             let candidates = self.candidates(&before, id, partition);
-            let Some(election) = elect(partition, &candidates, controller) else {
+            let Some(election) = elect(partition, &candidates, self.controller) else {
                 continue;
             };
             let mut record = self.leaderless_record(id, partition, &candidates);

@@ -194,23 +194,23 @@ pub(super) fn sync_parent(disk: &dyn Disk, path: &Path) -> Result<()> {
         .map_or(Ok(()), |parent| disk.sync_directory(parent))
 }
 
-/// Removes a directory with its contents. It may be a symbolic link, but links inside it are not followed.
+/// Removes a directory with its contents. As in Kafka, a symbolic link is removed and not followed.
 ///
-/// Files go in reverse order of their names, so an interrupted removal leaves the start of a log without a topic id.
+/// The newest segment goes first and the topic id last, so an interrupted removal leaves the start of a log that no
+/// other topic adopts.
 pub fn remove_directory_with_files(disk: &dyn Disk, directory: &Path) -> Result<()> {
-    for entry in disk.list(directory)?.into_iter().rev() {
-        let path = directory.join(entry.name);
-        match disk.unlink(&path) {
-            Err(error) if error.kind() == ErrorKind::IsADirectory => {
-                remove_directory_with_files(disk, &path)?;
-            }
-            result => result?,
-        }
+    match disk.unlink(directory) {
+        // A disk in memory may keep directories apart from files.
+        Err(error) if matches!(error.kind(), ErrorKind::IsADirectory | ErrorKind::NotFound) => {}
+        result => return result,
     }
-    match disk.remove_directory(directory) {
-        Err(error) if error.kind() == ErrorKind::NotADirectory => disk.unlink(directory),
-        result => result,
+    let mut entries = disk.list(directory)?;
+    entries.reverse();
+    entries.sort_by_key(|entry| entry.name == PARTITION_METADATA);
+    for entry in entries {
+        remove_directory_with_files(disk, &directory.join(entry.name))?;
     }
+    disk.remove_directory(directory)
 }
 
 /// A segment's files, its batches first: a start does without a file derived from batches that are gone.

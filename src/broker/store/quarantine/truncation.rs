@@ -1,7 +1,8 @@
 //! Saves the records that a truncation is about to remove.
 //!
 //! Whole segments are renamed into the entry, so at most the tail of one segment is copied. They leave the log newest
-//! first, like in the truncation itself. A full disk or an eviction does not stop the truncation, but any other failure does.
+//! first, like in the truncation itself. A full disk or an eviction does not stop the truncation, but any other
+//! failure does.
 
 use super::{Reason, create_entry, length, reserve, warn};
 use crate::batch::{HEADER_BYTES, Header};
