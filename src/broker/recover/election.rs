@@ -10,7 +10,7 @@ pub enum Outcome {
     Complete,
     /// The in-sync replicas are on brokers that did not report them. The partition is offline until one returns.
     Waiting,
-    /// No replica is known to have been in sync. The most advanced log leads; it may lack acknowledged records.
+    /// No replica is known to have every acknowledged record. The likeliest one leads.
     Uncertain,
     /// No log was found. The partition starts empty.
     Empty,
@@ -61,7 +61,7 @@ pub(super) fn elect(
         .iter()
         .any(|candidate| candidate.node != controller && last_epoch(candidate) > current);
     let in_sync = candidates.iter().filter(|candidate| was_in_sync(candidate));
-    let outcome = match in_sync.map(|candidate| candidate.log).max() {
+    let mut outcome = match in_sync.map(|candidate| candidate.log).max() {
         Some(LogState::Ends(..)) if !is_outdated => Outcome::Complete,
         Some(LogState::Unknown) if !is_outdated => Outcome::Waiting,
         _ if candidates
@@ -101,29 +101,27 @@ pub(super) fn elect(
                 is_leader,
             )
         })?;
-    // A stopped broker's copy lacks its own removal from the ISR, after which the controller's node may have
-    // acknowledged records alone.
-    let is_isr_confirmed = candidates
+    // The copy of a broker that was stopped or cut off lacks its own removal from the ISR, after which the
+    // controller's node may have acknowledged records alone.
+    let has_running_replica = candidates
         .iter()
         .any(|candidate| was_in_sync(candidate) && candidate.is_active);
     let own = candidates
         .iter()
         .find(|candidate| candidate.node == controller);
     if outcome == Outcome::Complete
-        && !is_isr_confirmed
         && (partition.isr.contains(&controller) || partition.elr.contains(&controller))
         && let Some(own) = own.filter(|own| own.log > best.log)
     {
         // A later epoch may also stem from a backup that ran apart from the cluster.
         let is_known_epoch = last_epoch(own) <= current;
-        return Some(Election {
-            eligible: vec![controller],
-            outcome: if is_known_epoch {
-                Outcome::Complete
-            } else {
-                Outcome::Uncertain
-            },
-        });
+        if !is_known_epoch {
+            outcome = Outcome::Uncertain;
+        }
+        if is_known_epoch || !has_running_replica {
+            let eligible = vec![controller];
+            return Some(Election { eligible, outcome });
+        }
     }
     let equals = candidates
         .iter()
@@ -181,7 +179,7 @@ mod tests {
     fn the_controllers_replica_is_not_eligible_beside_another() {
         assert_eq!(
             elected(&[1, 2], [ends(6, 3), ends(5, 9), Lost]),
-            (vec![2], Complete)
+            (vec![2], Uncertain)
         );
         assert_eq!(elected(&[1, 2, 3], [ends(5, 9); 3]), (vec![2, 3], Complete));
         assert_eq!(elected(&[1], [ends(5, 9); 3]), (vec![2], Uncertain));
@@ -193,6 +191,13 @@ mod tests {
         assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
         assert_eq!(elected(ends(6, 9)), (vec![1], Uncertain));
         assert_eq!(elected(ends(5, 6)), (vec![2], Complete));
+    }
+
+    #[test]
+    fn the_controllers_longer_log_leads_beside_a_running_broker_unless_it_may_be_a_fork() {
+        let elected = |own| elected(&[1, 2], [own, ends(5, 7), Lost]);
+        assert_eq!(elected(ends(5, 9)), (vec![1], Complete));
+        assert_eq!(elected(ends(6, 9)), (vec![2], Uncertain));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Checks the sources against each other and derives the recovered metadata from them.
 
-use super::election::{Candidate, LogState, elect};
+use super::election::{Candidate, Election, LogState, Outcome, elect};
 use super::target::Target;
 use super::{
     Options, Plan, RecoverError, RecoveredPartition, Replica, Source, metadata_copy, topics,
@@ -95,12 +95,13 @@ pub fn plan(
     if state.image.in_transaction() {
         apply(&mut state.image, metadata::abort_transaction())?;
     }
+    let is_surviving_voter = config.voter.is_some() && newest_copy(&own).is_some();
     unknown.extend(topics::add_missing(config, &mut state.image, &sources)?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;
     survivors.fence_stopped(&mut state.image)?;
     register_directories(config, &target, &mut state)?;
-    let partitions = survivors.elect_leaders(&mut state.image)?;
+    let partitions = survivors.elect_leaders(&mut state.image, is_surviving_voter)?;
     Ok(Plan {
         cluster_id,
         base,
@@ -197,7 +198,12 @@ fn choose_base(
     if let Some((_, state)) = of_controller.as_ref().filter(|_| !force) {
         let path = target.metadata_path();
         let is_current = match &of_brokers {
-            Some((_, copy)) => metadata_copy::contains(disk, &path, state, copy),
+            Some((_, copy)) if !metadata_copy::contains(disk, &path, state, copy) => false,
+            // It is the newest copy, but older than the node's logs.
+            Some(_) if !own.iter().all(|source| knows_logs(&state.image, source)) => {
+                return Ok(of_controller);
+            }
+            Some(_) => true,
             None => brokers
                 .iter()
                 .chain(own)
@@ -393,7 +399,11 @@ impl<'a> Survivors<'a> {
         Ok(())
     }
 
-    fn elect_leaders(&self, image: &mut Image) -> Result<Vec<RecoveredPartition>, RecoverError> {
+    fn elect_leaders(
+        &self,
+        image: &mut Image,
+        is_surviving_voter: bool,
+    ) -> Result<Vec<RecoveredPartition>, RecoverError> {
         let before = image.clone();
         let mut recovered = Vec::new();
         for (topic, index, partition) in before.partitions() {
@@ -402,9 +412,17 @@ impl<'a> Survivors<'a> {
                 index,
             };
             let candidates = self.candidates(&before, id, partition);
-            let Some(election) = elect(partition, &candidates, self.controller) else {
+            let Some(mut election) = elect(partition, &candidates, self.controller) else {
                 continue;
             };
+            if is_surviving_voter
+                && self.outlives_voters(&before, partition, &candidates, &election)
+            {
+                election = Election {
+                    eligible: vec![self.controller],
+                    outcome: Outcome::Uncertain,
+                };
+            }
             let mut record = self.leaderless_record(id, partition, &candidates);
             let leader = election.eligible[0];
             let is_ready = |node: &NodeId| {
@@ -432,6 +450,25 @@ impl<'a> Survivors<'a> {
             });
         }
         Ok(recovered)
+    }
+
+    /// Whether this node has an in-sync replica of a partition that would wait only for lost voters. Once they had
+    /// returned empty, any replica could be elected.
+    fn outlives_voters(
+        &self,
+        image: &Image,
+        partition: &Partition,
+        candidates: &[Candidate],
+        election: &Election,
+    ) -> bool {
+        let is_voter = |node: &NodeId| image.controllers().any(|voter| voter.id == *node);
+        let own = self.controller;
+        election.outcome == Outcome::Waiting
+            && election.eligible.iter().all(is_voter)
+            && (partition.isr.contains(&own) || partition.elr.contains(&own))
+            && candidates
+                .iter()
+                .any(|replica| replica.node == own && replica.log > LogState::Unknown)
     }
 
     fn logs_of(&self, id: PartitionId) -> &[(NodeId, &'a Replica)] {

@@ -38,7 +38,7 @@ pub(super) fn add_missing(
                     .values()
                     .any(|nodes| nodes.contains(&config.node_id)) =>
             {
-                check_has_no_logs(name, known, id, sources)?;
+                check_has_no_logs(config.node_id, image, (known, id), sources)?;
                 apply(
                     image,
                     MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: known }),
@@ -73,26 +73,35 @@ pub(super) fn add_missing(
     Ok(unknown)
 }
 
-/// Refuses to choose between a topic in the metadata and a namesake on the controller's node if both have logs.
+/// Refuses to replace a topic in the metadata with its namesake on the controller's node while it may have logs.
 fn check_has_no_logs(
-    name: &str,
-    known: TopicId,
-    other: TopicId,
+    controller: NodeId,
+    image: &Image,
+    (known, other): (TopicId, TopicId),
     sources: &[&Source],
 ) -> Result<(), RecoverError> {
-    let has_log = |source: &&&Source| {
-        source
-            .replicas
-            .iter()
-            .any(|replica| replica.id.topic == known)
+    let may_have_log = |node: NodeId| {
+        let own = || sources.iter().filter(|source| source.node == node);
+        // A running broker reports only the logs that it has open.
+        let is_unread = node != controller && own().all(|source| source.is_running());
+        let mut logs = own().flat_map(|source| &source.replicas);
+        is_unread || logs.any(|replica| replica.id.topic == known)
     };
-    match sources.iter().find(has_log) {
+    let Some(topic) = image.topic_by_id(known) else {
+        return Ok(());
+    };
+    let mut nodes = topic
+        .partitions
+        .values()
+        .flat_map(|partition| &partition.replicas);
+    match nodes.find(|node| may_have_log(**node)) {
         None => Ok(()),
-        Some(source) => Err(RecoverError::Refused(format!(
-            "topic {name} has id {known} in the metadata and at {}, but id {other} on this node, so it may have been \
-             created again after the newest copy: stop the brokers that have the deleted topic, and move its \
-             directories away (see their partition.metadata)",
-            source.origin
+        Some(node) => Err(RecoverError::Refused(format!(
+            "topic {} has id {known} in the metadata, with replicas on broker {node}, but id {other} on this node, and \
+             either may be a deleted one. To keep {known}, move this node's directories of the topic away. To keep \
+             {other}, stop the brokers that have {known}, move its directories away, and name their log directories \
+             with --directory",
+            topic.name
         ))),
     }
 }

@@ -49,6 +49,35 @@ fn a_single_node_refuses_metadata_that_is_older_than_its_logs() {
 }
 
 #[test]
+fn restored_metadata_that_is_newer_than_every_copy_is_the_base_of_the_recovery() {
+    let mut nodes = Nodes::start();
+    let topic = nodes.topic("t", &[1, 2]);
+    append(&nodes, &topic, "replicated");
+    [3, 2, 1].into_iter().for_each(|id| nodes.take(id).stop());
+    let (metadata, backup) = (nodes.data(1).join(DIRECTORY), Directory::new());
+    copy(&metadata, &backup.data());
+    nodes.start_node(1);
+    let alone = [
+        "configs",
+        "alter",
+        "topic",
+        "t",
+        "--set=min.insync.replicas=1",
+    ];
+    run_at(nodes.broker(1), &alone, b"").ok();
+    let produce = || nodes.client(1).produce(&topic, 0, batch(&["later"]));
+    until(produce, |response| response.error_code.is_none());
+    nodes.take(1).stop();
+    remove_dir_all(&metadata).unwrap();
+    copy(&backup.data(), &metadata);
+
+    let [two, three] = [2, 3].map(|id| from_directory(&nodes.data(id)));
+    nodes.recover(&[&two, &three, "--execute"]).ok();
+    (1..=3).for_each(|id| nodes.start_node(id));
+    assert_values(nodes.leader(&topic), &topic, &["replicated", "later"]);
+}
+
+#[test]
 fn a_topic_that_was_created_again_after_the_newest_copy_is_not_replaced_by_the_deleted_one() {
     let mut nodes = Nodes::start();
     let deleted = nodes.topic("t", &[1, 2]);
@@ -62,7 +91,9 @@ fn a_topic_that_was_created_again_after_the_newest_copy_is_not_replaced_by_the_d
 
     let [two, three] = [2, 3].map(|id| from_directory(&nodes.data(id)));
     let arguments = [&two, &three, "--execute"];
-    assert_says(&nodes.recover(&arguments).failed(1), "created again");
+    assert_says(&nodes.recover(&arguments).failed(1), "either may be");
+    let without_two = [&three, "--without=2", "--execute"];
+    assert_says(&nodes.recover(&without_two).failed(1), "on broker 2");
     remove_dir_all(nodes.data(2).join("t-0")).unwrap();
     assert_says(&nodes.recover(&arguments).ok(), "created again");
     (1..=3).for_each(|id| nodes.start_node(id));

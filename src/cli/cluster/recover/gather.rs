@@ -46,8 +46,15 @@ impl Gathered {
             gathered.ask(connect, controller, address)?;
         }
         while let Some((node, address)) = gathered.next_address(controller) {
-            gathered.discover(connect, controller, node, &address)?;
+            // A broker whose directories are named is expected to be down.
+            let is_named = gathered.sources.iter().any(|source| source.node == node);
+            let failures = gathered.failures.len();
+            gathered.ask(connect, controller, &address)?;
+            if is_named {
+                gathered.failures.truncate(failures);
+            }
         }
+        gathered.prefer_running_brokers();
         if gathered.sources.is_empty() {
             let failures = gathered.failures.join(", ");
             return Err(Failure::new(format!("no broker has sent its metadata: {failures}"))
@@ -86,28 +93,15 @@ impl Gathered {
             .find(|(_, address)| !self.tried.contains(address))
     }
 
-    /// Asks a broker even if its directories are named. If it runs, they may be outdated, and supply only their
-    /// metadata, which has the credentials that the broker withholds.
-    fn discover(
-        &mut self,
-        connect: &Connect,
-        controller: NodeId,
-        node: NodeId,
-        address: &str,
-    ) -> Result<(), Failure> {
-        let failures = self.failures.len();
-        self.ask(connect, controller, address)?;
-        let is_running = self.has_answered(node);
-        for source in &mut self.sources {
-            if source.node == node && matches!(source.origin, Origin::Directory(..)) {
-                // A broker whose directories are named is expected to be down.
-                self.failures.truncate(failures);
-                if is_running {
-                    source.replicas.clear();
-                }
+    /// The directories of a running broker may be outdated, so they supply only their metadata, which has the
+    /// credentials that the broker withholds.
+    fn prefer_running_brokers(&mut self) {
+        for index in 0..self.sources.len() {
+            let Source { node, origin, .. } = &self.sources[index];
+            if matches!(origin, Origin::Directory(..)) && self.has_answered(*node) {
+                self.sources[index].replicas.clear();
             }
         }
-        Ok(())
     }
 
     /// Adds the broker at that address. One that is down is noted; a controller is an error.

@@ -160,7 +160,7 @@ fn describe(outcome: Outcome) -> (&'static str, &'static str) {
         Outcome::Waiting => ("waiting", "offline until an in-sync replica returns"),
         Outcome::Uncertain => (
             "uncertain",
-            "no replica is known to be in sync, so the most advanced log leads",
+            "no replica is known to have every record, so the likeliest one leads",
         ),
         Outcome::Empty => ("empty", "no log was found, so any records are lost"),
     }
