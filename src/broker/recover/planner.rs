@@ -95,7 +95,8 @@ pub fn plan(
     if state.image.in_transaction() {
         apply(&mut state.image, metadata::abort_transaction())?;
     }
-    let is_surviving_voter = config.voter.is_some() && newest_copy(&own).is_some();
+    let is_surviving_voter =
+        config.voter.is_some() && own.iter().any(|source| source.metadata.is_some());
     unknown.extend(topics::add_missing(config, &mut state.image, &sources)?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;

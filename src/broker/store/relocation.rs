@@ -154,9 +154,7 @@ impl Relocation {
     fn make(&mut self, disk: &dyn Disk) -> Result<()> {
         files::make_directory(disk, &self.to)?;
         self.is_made = true;
-        if let Some(log_dir) = self.to.parent() {
-            disk.sync_directory(log_dir)?;
-        }
+        files::sync_parent(disk, &self.to)?;
         for entry in disk.list(&self.to)? {
             if entry.name != files::PARTITION_METADATA {
                 disk.unlink(&self.to.join(entry.name))?;
@@ -344,8 +342,7 @@ impl TakePlace {
         let left = match moved {
             Ok(()) => {
                 // There is no way back: on a disk that fails this sync, renaming the source again may not last.
-                let log_dir = self.aside.parent();
-                moved = log_dir.map_or(Ok(()), |log_dir| disk.sync_directory(log_dir));
+                moved = files::sync_parent(disk, &self.aside);
                 self.load.directory.clone_from(&self.directory);
                 self.aside
             }

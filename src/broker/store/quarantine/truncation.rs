@@ -130,9 +130,7 @@ fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> R
     if let Some(id) = files::read_if_there(disk, &directory.join(files::PARTITION_METADATA))? {
         files::replace(disk, &entry.join(files::PARTITION_METADATA), &id)?;
     }
-    entry
-        .parent()
-        .map_or(Ok(()), |log_dir| disk.sync_directory(log_dir))?;
+    files::sync_parent(disk, entry)?;
     for part in parts {
         let (from, to) = (directory.join(&part.file_name), entry.join(&part.file_name));
         if part.is_dropped {
