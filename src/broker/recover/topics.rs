@@ -82,8 +82,16 @@ fn check_has_no_logs(
 ) -> Result<(), RecoverError> {
     let may_have_log = |node: NodeId| {
         let own = || sources.iter().filter(|source| source.node == node);
+        let log_dirs = image
+            .broker(node)
+            .map_or(&[][..], |broker| &broker.log_dirs);
         // A running broker reports only the logs that it has open.
-        let is_unread = node != controller && own().all(|source| source.is_running());
+        let is_read = own().next().is_some()
+            && own().all(|source| !source.is_running())
+            && log_dirs
+                .iter()
+                .all(|id| own().any(|source| source.covers(*id)));
+        let is_unread = node != controller && !is_read;
         let mut logs = own().flat_map(|source| &source.replicas);
         is_unread || logs.any(|replica| replica.id.topic == known)
     };

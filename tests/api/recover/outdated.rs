@@ -94,6 +94,12 @@ fn a_topic_that_was_created_again_after_the_newest_copy_is_not_replaced_by_the_d
     assert_says(&nodes.recover(&arguments).failed(1), "either may be");
     let without_two = [&three, "--without=2", "--execute"];
     assert_says(&nodes.recover(&without_two).failed(1), "on broker 2");
+    let other_disk = Directory::new();
+    let identity = std::fs::read_to_string(nodes.data(2).join("meta.properties")).unwrap();
+    let identity = identity.replace("directory.id", "#directory.id");
+    std::fs::write(other_disk.path().join("meta.properties"), identity).unwrap();
+    let part_of_two = [&from_directory(other_disk.path()), &three, "--without=2"];
+    assert_says(&nodes.recover(&part_of_two).failed(1), "on broker 2");
     remove_dir_all(nodes.data(2).join("t-0")).unwrap();
     assert_says(&nodes.recover(&arguments).ok(), "created again");
     (1..=3).for_each(|id| nodes.start_node(id));
