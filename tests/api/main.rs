@@ -74,6 +74,7 @@ mod init_producer_id;
 mod join_group;
 mod lagging_broker;
 mod leave_group;
+mod library_boot;
 mod lifecycle;
 mod list_config_resources;
 mod list_groups;

@@ -521,3 +521,14 @@ fn connect_reaches_a_listener() {
     let (_, peer) = listener.accept().unwrap();
     assert_eq!(millstream::sys::local_address(&socket).unwrap(), peer);
 }
+
+/// These were `Send` and `Sync` in e0c0ccb. A `Cell`, a `RefCell` or a boxed closure in a private field takes that away.
+const _: () = {
+    const fn assert_send_sync<T: Send + Sync>() {}
+    assert_send_sync::<millstream::api::Context<'static>>();
+    assert_send_sync::<millstream::api::Session>();
+    assert_send_sync::<millstream::server::Event>();
+    assert_send_sync::<millstream::server::Progress>();
+    assert_send_sync::<millstream::shard::Mail>();
+    assert_send_sync::<millstream::shard::Shard>();
+};

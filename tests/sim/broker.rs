@@ -96,7 +96,7 @@ pub fn boot(plan: &Plan) -> Boot<Worker> {
         server::boot(
             &config,
             &**disk,
-            1,
+            usize::MAX,
             listeners,
             seed,
             now,

@@ -4,17 +4,17 @@
 //! filter listings and try alternatives, and log nothing. Without an authorizer everything is allowed.
 
 use super::Context;
-use crate::metadata::{AclIndex, Resource, Topic};
+use super::grants::Grants;
+use crate::metadata::{Resource, Topic};
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
     TopicFilter,
 };
-use crate::sorted::SortedSet;
 use crate::types::TopicId;
 use crate::wire::{ApiKey, Body, ErrorCode, RecoveryStateRequest};
-use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// A connection logs this many denials in a window, so that one request cannot fill the log.
 const DENIALS_LOGGED_MAX: u32 = 100;
@@ -26,30 +26,9 @@ pub(super) struct Caller {
     principal: Principal,
     /// The API of the latest request, for the audit log.
     pub(super) api: ApiKey,
-    grants: RefCell<Grants>,
-    /// The end of the current window in microseconds, and the denials in it.
-    denials: Cell<(u64, u32)>,
-}
-
-/// Operations on topics that are known to be allowed.
-#[derive(Debug, Default)]
-struct Grants {
-    /// The ACLs that allowed them. The reference keeps the address from being reused.
-    acls: Weak<AclIndex>,
-    epoch: u64,
-    latest: Option<(TopicId, Operation)>,
-    topics: SortedSet<(TopicId, Operation)>,
-}
-
-impl Grants {
-    #[cold]
-    fn reset(&mut self, acls: Weak<AclIndex>) {
-        *self = Grants {
-            acls,
-            epoch: self.epoch + 1,
-            ..Grants::default()
-        };
-    }
+    grants: Grants,
+    /// The end of the current window in microseconds, and the denials in it. Atomic only to keep `Session` `Sync`.
+    denials: (AtomicU64, AtomicU32),
 }
 
 impl Caller {
@@ -57,8 +36,8 @@ impl Caller {
         Caller {
             principal,
             api: ApiKey::API_VERSIONS,
-            grants: RefCell::default(),
-            denials: Cell::default(),
+            grants: Grants::default(),
+            denials: Default::default(),
         }
     }
 
@@ -68,7 +47,7 @@ impl Caller {
 
     pub(super) fn set_principal(&mut self, principal: Principal) {
         self.principal = principal;
-        self.grants.get_mut().reset(Weak::new());
+        self.grants.clear();
     }
 }
 
@@ -193,7 +172,7 @@ impl<'a> Context<'a> {
     /// Like [`Context::may`], and cached until the ACLs or the principal change.
     #[inline]
     pub(super) fn may_use_topic(&self, operation: Operation, topic: &Topic) -> bool {
-        if self.config.authorizer.is_none() || self.grants().latest == Some((topic.id, operation)) {
+        if self.config.authorizer.is_none() || self.grants().is_latest(topic.id, operation) {
             return true;
         }
         self.find_grant(operation, topic)
@@ -201,31 +180,27 @@ impl<'a> Context<'a> {
 
     #[inline(never)]
     fn find_grant(&self, operation: Operation, topic: &Topic) -> bool {
-        let (mut grants, grant) = (self.grants(), (topic.id, operation));
-        if !grants.topics.contains(&grant) {
+        let is_allowed = || {
             let Some(authorizer) = self.authorizer() else {
                 return true;
             };
             let rule = authorizer.decide(operation, ResourceType::Topic, &topic.name);
-            if !rule.allows() {
-                return false;
+            if rule.allows() {
+                self.audit_decision(operation, ResourceType::Topic, &topic.name, rule);
             }
-            self.audit_decision(operation, ResourceType::Topic, &topic.name, rule);
-            // Grants for deleted topics would otherwise accumulate.
-            if grants.topics.len() > 4 * self.image.topic_count() {
-                grants.topics.clear();
-            }
-            grants.topics.insert(grant);
-        }
-        grants.latest = Some(grant);
-        true
+            rule.allows()
+        };
+        // Grants for deleted topics would otherwise accumulate.
+        let count_max = 4 * self.image.topic_count();
+        self.grants()
+            .find_or_add(topic.id, operation, count_max, is_allowed)
     }
 
     /// Changes whenever earlier decisions for this connection may be outdated.
     #[inline]
     pub(super) fn grants_epoch(&self) -> u64 {
         if self.config.authorizer.is_some() {
-            self.grants().epoch
+            self.grants().epoch()
         } else {
             0
         }
@@ -298,11 +273,13 @@ impl<'a> Context<'a> {
             tracing::debug!(target: AUDIT, "audit: {client} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}");
             return;
         }
-        let (end_us, count) = match caller.denials.get() {
+        let (window_end_us, denials) = &caller.denials;
+        let (end_us, count) = match (window_end_us.load(Relaxed), denials.load(Relaxed)) {
             (end_us, count) if self.now.monotonic_us < end_us => (end_us, count.saturating_add(1)),
             _ => (self.now.monotonic_us + DENIAL_WINDOW_US, 1),
         };
-        caller.denials.set((end_us, count));
+        window_end_us.store(end_us, Relaxed);
+        denials.store(count, Relaxed);
         if count <= DENIALS_LOGGED_MAX {
             let api = if caller.api == RecoveryStateRequest::KEY {
                 "RecoveryState"
@@ -332,12 +309,7 @@ impl<'a> Context<'a> {
 
     /// The connection's grants under the current ACLs.
     #[inline]
-    fn grants(&self) -> RefMut<'_, Grants> {
-        let mut grants = self.session.caller.grants.borrow_mut();
-        let acls = self.image.acl_index();
-        if !std::ptr::eq(grants.acls.as_ptr(), Arc::as_ptr(acls)) {
-            grants.reset(Arc::downgrade(acls));
-        }
-        grants
+    fn grants(&self) -> &Grants {
+        self.session.caller.grants.under(self.image.acl_index())
     }
 }

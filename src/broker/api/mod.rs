@@ -48,6 +48,7 @@ mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
 mod forwarded;
+mod grants;
 mod group_calls;
 mod heartbeat;
 mod incremental_alter_configs;

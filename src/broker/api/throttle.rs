@@ -19,7 +19,6 @@ use crate::metadata::{
 use crate::shard::{Ask, Debit, Resource, Way};
 use crate::sorted::SortedMap;
 use crate::wire::ApiKey;
-use std::cell::{RefCell, RefMut};
 use std::sync::Arc;
 
 /// The quotas that every request may be subject to.
@@ -27,7 +26,7 @@ const CACHED_KEYS: [&str; 3] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_
 
 /// A connection's quotas. Resolving one takes up to eight look-ups.
 #[derive(Default, Debug)]
-pub(super) struct QuotaCache(RefCell<Option<Box<Resolved>>>);
+pub(super) struct QuotaCache(Option<Box<Resolved>>);
 
 #[derive(Debug)]
 struct Resolved {
@@ -38,32 +37,37 @@ struct Resolved {
     quotas: [Option<(QuotaOwner, f64)>; 3],
 }
 
-fn resolved<'a>(context: &'a Context<'_>) -> RefMut<'a, Resolved> {
+/// The connection's quotas, unless the table, the user or the client id has changed since they were resolved.
+fn cached<'a>(context: &'a Context<'_>) -> Option<&'a Resolved> {
+    let session = &*context.session;
+    session.quotas.0.as_deref().filter(|resolved| {
+        Arc::ptr_eq(&resolved.table, context.image.shared_quotas())
+            && resolved.user == session.principal().name()
+            && resolved.client == session.client_id_or_empty()
+    })
+}
+
+fn refresh_cache(context: &mut Context<'_>) {
+    if cached(context).is_some() {
+        return;
+    }
     let (user, client) = (
         context.session.principal().name(),
         context.session.client_id_or_empty(),
     );
-    let table = context.image.shared_quotas();
-    RefMut::map(context.session.quotas.0.borrow_mut(), |cache| {
-        cache.take_if(|old| {
-            !Arc::ptr_eq(&old.table, table) || old.user != user || old.client != client
-        });
-        &mut **cache.get_or_insert_with(|| {
-            Box::new(Resolved {
-                table: table.clone(),
-                user: user.to_owned(),
-                client: client.to_owned(),
-                quotas: CACHED_KEYS
-                    .map(|key| metadata::client_quota(context.image, key, user, client)),
-            })
-        })
-    })
+    let resolved = Resolved {
+        table: context.image.shared_quotas().clone(),
+        user: user.to_owned(),
+        client: client.to_owned(),
+        quotas: CACHED_KEYS.map(|key| metadata::client_quota(context.image, key, user, client)),
+    };
+    context.session.quotas.0 = Some(Box::new(resolved));
 }
 
-/// Whether no quota applies to the client's produces and fetches.
+/// Whether it is known that no quota applies to the client's produces and fetches. [`admits`] finds that out.
 #[inline(never)]
 pub(super) fn is_exempt(context: &Context<'_>) -> bool {
-    resolved(context).quotas.iter().all(Option::is_none)
+    cached(context).is_some_and(|resolved| resolved.quotas.iter().all(Option::is_none))
 }
 
 /// Asks what a produce request of that many bytes costs; `false` if no quota binds the client. Without
@@ -122,6 +126,10 @@ pub(super) fn replicated(context: &mut Context<'_>, bytes: u64) -> bool {
 /// Whether a request may begin at once: no quota binds its client's time, or it is counted elsewhere.
 /// Otherwise asks what it costs.
 pub(super) fn admits(context: &mut Context<'_>, head: &Head, bytes: u64) -> bool {
+    if context.image.quotas().is_empty() {
+        return true;
+    }
+    refresh_cache(context);
     if matches!(head.key, ApiKey::PRODUCE | ApiKey::FETCH) {
         return true;
     }
@@ -152,8 +160,10 @@ pub(super) fn quota(context: &Context<'_>, key: &str) -> Option<(QuotaOwner, f64
     if context.image.quotas().is_empty() {
         return None;
     }
-    if let Some(index) = CACHED_KEYS.iter().position(|cached| *cached == key) {
-        return resolved(context).quotas[index].clone();
+    if let Some(index) = CACHED_KEYS.iter().position(|cached| *cached == key)
+        && let Some(resolved) = cached(context)
+    {
+        return resolved.quotas[index].clone();
     }
     let client = context.session.client_id_or_empty();
     metadata::client_quota(

@@ -42,7 +42,7 @@ pub struct Seed {
     /// The journal's snapshot, or without one the whole metadata log.
     pub state: State,
     pub found: FoundLog,
-    pub random: Box<dyn FnMut() -> u64 + Send>,
+    pub random: Box<dyn FnMut() -> u64 + Send + Sync>,
 }
 
 /// A change of the committed metadata.
@@ -72,7 +72,7 @@ pub struct Voter {
     incarnation: Uuid,
     found: FoundLog,
     writer: Writer,
-    random: Box<dyn FnMut() -> u64 + Send>,
+    random: Box<dyn FnMut() -> u64 + Send + Sync>,
     /// The checkpoint that Raft is about to install.
     incoming: Option<Applied>,
     outgoing: Vec<Message>,

@@ -43,20 +43,25 @@ pub struct Listening {
 }
 
 /// Opens the log directories and the metadata log, and makes the workers. They open the partitions' logs once they
-/// run, so the number of threads and the progress are unused. `seed` is all the randomness of the node.
+/// run, and count them in `progress`. At most `threads_max` logs load at once, but at least one on each shard. `seed` is
+/// all the randomness of the node.
 ///
 /// # Errors
 /// Whatever keeps the node from serving what is there.
 pub fn boot(
     config: &Arc<BrokerConfig>,
     disk: &dyn Disk,
-    _threads_max: usize,
+    threads_max: usize,
     listeners: Vec<Listening>,
     seed: u64,
     now: Now,
-    _progress: &Progress,
+    progress: &Progress,
 ) -> Result<Vec<Worker>, StartError> {
-    prepare(config, disk, listeners, seed, now).map(Prepared::build)
+    let mut workers = prepare(config, disk, listeners, seed, now)?.build();
+    for worker in &mut workers {
+        worker.limit_loads(threads_max, progress);
+    }
+    Ok(workers)
 }
 
 /// Like [`boot`], but leaves building the workers to their threads.

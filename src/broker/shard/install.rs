@@ -393,9 +393,7 @@ impl Shard {
                 self.keep_offline(now, creation.partition, image, out);
                 continue;
             }
-            let task = Task::Load(Box::new(load));
-            self.partitions
-                .submit_task(Waiting::Created(Box::new(creation)), task, out);
+            self.load_log(Box::new(creation), Box::new(load), out);
             missing += 1;
         }
         missing
@@ -416,6 +414,7 @@ impl Shard {
             mut partition,
         } = creation;
         self.opening.count_opened(self.partitions.id, now);
+        self.load_next_log(out);
         let image = self.installs[&install].change.image.clone();
         match self.partitions.unless_failed(&[partition.log_dir], *loaded) {
             Ok(opened) => self.take_in(now, partition, opened, &image, out),

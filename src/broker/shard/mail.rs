@@ -78,7 +78,7 @@ pub enum Mail {
         listener: usize,
     },
     /// A connection with its session, from one worker to another. Its type is private to them.
-    Migrate(Box<dyn Any + Send>),
+    Migrate(Box<dyn Any + Send + Sync>),
     /// A connection has ended, sent to shard 0.
     LeftListener {
         /// The index of the listener that accepted it.

@@ -85,6 +85,7 @@ pub use mail::{
 pub use markers::MarkerPart;
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
+pub(crate) use opening::LogCounts;
 pub(crate) use published::HISTORY_REJECTED;
 pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
 pub use quarantine::QuarantineEvent;

@@ -1,13 +1,25 @@
 //! Opening the logs of the first image: which of them stay offline, and how far the others have come.
 
-use super::{Checkpoints, Shard};
+use super::install::Creation;
+use super::{Checkpoints, Outbox, Shard, Waiting, data_shards};
 use crate::limits;
 use crate::metadata::Image;
 use crate::sorted::SortedSet;
+use crate::store::{LogToLoad, Task};
 use crate::types::{Now, PartitionId, ShardId};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A start that takes longer logs its progress at this interval, in microseconds.
 const PROGRESS_US: u64 = 2_000_000;
+
+/// The logs of the first image on all shards.
+#[derive(Debug, Default)]
+pub(crate) struct LogCounts {
+    pub(crate) open: AtomicUsize,
+    pub(crate) all: AtomicUsize,
+}
 
 #[derive(Default)]
 pub(super) struct Opening {
@@ -18,12 +30,20 @@ pub(super) struct Opening {
     expected: usize,
     opened: usize,
     logged_us: u64,
+    counts: Arc<LogCounts>,
+    /// How many more logs of the first image may load at once, if that is limited.
+    loads_left: Option<usize>,
+    /// The loads beyond that limit. Each load that ends starts one of them.
+    queued: VecDeque<(Box<Creation>, Box<LogToLoad>)>,
 }
 
 impl Opening {
     pub(super) fn count_opened(&mut self, shard: ShardId, now: Now) {
         self.opened += 1;
         let (opened, expected) = (self.opened, self.expected);
+        if opened <= expected {
+            self.counts.open.fetch_add(1, Relaxed);
+        }
         if opened < expected && now.monotonic_us >= self.logged_us + PROGRESS_US {
             self.logged_us = now.monotonic_us;
             tracing::info!(
@@ -38,6 +58,37 @@ impl Shard {
     pub(crate) fn set_start_conditions(&mut self, files_max: usize, failed_dirs: SortedSet<usize>) {
         self.opening.files_max = Some(files_max);
         self.partitions.failed_dirs = failed_dirs;
+    }
+
+    /// Limits this shard to its share of `loads_max` concurrent loads during the start, and counts them in `counts`.
+    pub(crate) fn limit_loads(&mut self, loads_max: usize, counts: Arc<LogCounts>) {
+        let share = loads_max / data_shards(self.partitions.shards).len();
+        self.opening.loads_left = Some(share.max(1));
+        self.opening.counts = counts;
+    }
+
+    /// Starts to load a partition's log, or queues it behind the other loads of the first image.
+    pub(super) fn load_log(
+        &mut self,
+        creation: Box<Creation>,
+        load: Box<LogToLoad>,
+        out: &mut Outbox,
+    ) {
+        let is_starting = self.partitions.image_offset.0 < 0;
+        match &mut self.opening.loads_left {
+            Some(0) if is_starting => return self.opening.queued.push_back((creation, load)),
+            Some(left) if is_starting => *left -= 1,
+            _ => {}
+        }
+        self.partitions
+            .submit_task(Waiting::Created(creation), Task::Load(load), out);
+    }
+
+    pub(super) fn load_next_log(&mut self, out: &mut Outbox) {
+        if let Some((creation, load)) = self.opening.queued.pop_front() {
+            self.partitions
+                .submit_task(Waiting::Created(creation), Task::Load(load), out);
+        }
     }
 
     /// Returns a constructor of another shard that knows what the start has told this one.
@@ -104,6 +155,10 @@ impl Shard {
         };
         (self.opening.expected, self.opening.over_limit) = (owned(within).len(), owned(over));
         self.opening.logged_us = now.monotonic_us;
+        self.opening
+            .counts
+            .all
+            .fetch_add(self.opening.expected, Relaxed);
         if over.is_empty() {
             return;
         }

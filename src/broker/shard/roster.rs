@@ -4,7 +4,10 @@
 use super::data_shards;
 use crate::sorted::SortedMap;
 use crate::types::{PartitionId, PartitionIndex, TopicId};
-use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// The index of no list.
+const NO_LIST: usize = usize::MAX;
 
 /// The slots of a shard's partitions, in the order of the partitions.
 pub(super) struct Roster {
@@ -13,8 +16,10 @@ pub(super) struct Roster {
     lists: Vec<Vec<(PartitionIndex, u32)>>,
     free_lists: Vec<usize>,
     topics: SortedMap<TopicId, usize>,
-    /// The entry of `topics` that was used last: a request names a topic's partitions in a row.
-    recent: Cell<Option<(TopicId, usize)>>,
+    /// The topic of each list that is in use.
+    owners: Vec<TopicId>,
+    /// The list that was used last: a request names a topic's partitions in a row. Atomic only to keep `Shard` `Sync`.
+    recent: AtomicUsize,
     /// Those that own partitions.
     shards: u16,
 }
@@ -26,20 +31,20 @@ impl Roster {
             lists: Vec::new(),
             free_lists: Vec::new(),
             topics: SortedMap::new(),
-            recent: Cell::new(None),
+            owners: Vec::new(),
+            recent: AtomicUsize::new(NO_LIST),
             shards: data_shards(shards).len() as u16,
         }
     }
 
     #[inline]
     fn list_of(&self, topic: TopicId) -> Option<usize> {
-        if let Some((recent, list)) = self.recent.get()
-            && recent == topic
-        {
-            return Some(list);
+        let recent = self.recent.load(Relaxed);
+        if self.owners.get(recent) == Some(&topic) {
+            return Some(recent);
         }
         let list = *self.topics.get(&topic)?;
-        self.recent.set(Some((topic, list)));
+        self.recent.store(list, Relaxed);
         Some(list)
     }
 
@@ -61,9 +66,11 @@ impl Roster {
         let list = *self.topics.entry(id.topic).or_insert_with(|| {
             self.free_lists.pop().unwrap_or_else(|| {
                 self.lists.push(Vec::new());
+                self.owners.push(id.topic);
                 self.lists.len() - 1
             })
         });
+        self.owners[list] = id.topic;
         let of_topic = &mut self.lists[list];
         match search(of_topic, id.index) {
             Ok(at) => of_topic[at].1 = slot,
@@ -85,7 +92,7 @@ impl Roster {
         let Some(list) = self.topics.remove(&topic) else {
             return Vec::new();
         };
-        self.recent.set(None);
+        self.recent.store(NO_LIST, Relaxed);
         self.free_lists.push(list);
         let gone = std::mem::take(&mut self.lists[list]);
         gone.into_iter().map(|(_, slot)| slot).collect()

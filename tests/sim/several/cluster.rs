@@ -134,7 +134,15 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Worker> {
             let config = Arc::new(config(&plan, machine, is_controller));
             let workers = if is_controller {
                 let progress = Progress::default();
-                server::boot(&config, &**disk, 1, listeners, seed, now, &progress)
+                server::boot(
+                    &config,
+                    &**disk,
+                    usize::MAX,
+                    listeners,
+                    seed,
+                    now,
+                    &progress,
+                )
             } else {
                 let cluster_id = launcher.cluster_id.get().expect("the controller has run");
                 let seat = Seat {

@@ -146,7 +146,15 @@ fn boot(plan: Rc<Plan>, machine: usize, launcher: Rc<Launcher>) -> Boot<Worker> 
             let workers = match launcher.next.get() {
                 Launch::Single => {
                     let progress = Progress::default();
-                    server::boot(&config, &**disk, 1, listeners, seed, now, &progress)
+                    server::boot(
+                        &config,
+                        &**disk,
+                        usize::MAX,
+                        listeners,
+                        seed,
+                        now,
+                        &progress,
+                    )
                 }
                 Launch::Member => {
                     let cluster_id = launcher

@@ -4,6 +4,7 @@ use super::{Worker, numbers};
 use crate::api;
 use crate::cluster::{Cluster, PeerContext, Phase};
 use crate::net::Disconnect;
+use crate::server::Progress;
 use crate::shard::{Mail, Outbox, Shard, StopStep};
 use crate::types::{Now, ShardId};
 
@@ -14,6 +15,11 @@ const DRAIN_US_MAX: u64 = 10_000_000;
 const LEAVE_US_MAX: u64 = 30_000_000;
 
 impl Worker {
+    /// See [`Shard::limit_loads`].
+    pub(crate) fn limit_loads(&mut self, loads_max: usize, progress: &Progress) {
+        self.shard.limit_loads(loads_max, progress.counts());
+    }
+
     /// Joins the cluster; connections are accepted once the node is ready.
     pub fn start(&mut self, now: Now, out: &mut Outbox) {
         self.shard.take_roles(now, out);

@@ -67,7 +67,7 @@ impl Worker {
         &mut self,
         now: Now,
         from: ShardId,
-        migrant: Box<dyn Any + Send>,
+        migrant: Box<dyn Any + Send + Sync>,
         out: &mut Outbox,
     ) {
         let migrant: Box<Migrant> = migrant.downcast().expect("only workers send connections");

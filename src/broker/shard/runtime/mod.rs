@@ -28,7 +28,7 @@ use std::any::Any;
 use std::collections::VecDeque;
 
 /// A coordinator without I/O. Requests reach it through [`Coordinators::run`].
-pub(super) trait StateMachine: Any + Send {
+pub(super) trait StateMachine: Any + Send + Sync {
     /// Applies changed settings.
     fn configure(&mut self, broker: &BrokerConfig, topic: &TopicConfig);
 
