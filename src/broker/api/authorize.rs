@@ -147,12 +147,40 @@ impl<'a> Context<'a> {
             return Ok(());
         };
         let rule = authorizer.decide(operation, resource_type, name);
+        if !rule.allows()
+            && self.is_query_of_broker(operation)
+            && self.may_on_cluster(Operation::ClusterAction)
+        {
+            return self.authorize_cluster(Operation::ClusterAction);
+        }
         self.audit_decision(operation, resource_type, name, rule);
         if rule.allows() {
             Ok(())
         } else {
             Err(resource_type.authorization_error())
         }
+    }
+
+    /// Whether this is one of the requests for which Kafka demands more than ClusterAction, and which a Millstream broker
+    /// sends to learn the cluster id, the offsets of a leader, or the lag of a group.
+    ///
+    /// The client id is no credential: a replica's fetch shows the same with ClusterAction alone. It only keeps Kafka's
+    /// answers for all other clients.
+    fn is_query_of_broker(&self, operation: Operation) -> bool {
+        matches!(
+            (
+                self.session.caller.api,
+                operation,
+                self.session.client_id_or_empty()
+            ),
+            (ApiKey::DESCRIBE_CLUSTER, Operation::Alter, "millstream")
+                | (
+                    ApiKey::LIST_OFFSETS,
+                    Operation::Describe,
+                    "millstream" | "millstream-lag"
+                )
+                | (ApiKey::FETCH, Operation::Read, "millstream-lag")
+        )
     }
 
     pub(super) fn may(

@@ -8,8 +8,10 @@ use crate::config::{Address, BrokerConfig, Controllers, ListenerRole, ListenerSp
 use crate::limits;
 use crate::metadata::MetaProperties;
 use crate::sys;
+use crate::types::{Few, TopicId};
 use crate::wire::{
-    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, decode_response, encode_request,
+    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, FetchPartition, FetchRequest,
+    FetchResponse, FetchTopic, decode_response, encode_request,
 };
 use std::io;
 use std::time::Duration;
@@ -17,6 +19,12 @@ use std::time::Duration;
 /// The first version that controllers answer, and the only kind of endpoint that they have.
 const VERSION: i16 = 1;
 const CONTROLLERS: i8 = 2;
+
+/// A version of Fetch that all controllers serve.
+const FETCH_VERSION: i16 = 17;
+
+/// Stands in messages for the id of a cluster that is known only to be another one.
+const UNNAMED_CLUSTER: &str = "whose id this node may not ask for";
 
 /// How long one controller may take.
 const ATTEMPT_US: u64 = 4_000_000;
@@ -47,7 +55,13 @@ pub(super) fn find_cluster(config: &BrokerConfig) -> Result<Option<Seat>, StartE
         let mut failures = Vec::new();
         let mut foreign = 0;
         for server in servers {
-            match ask(server, listener) {
+            let answer = match (ask(server, listener), &own_id) {
+                (Err(error), Some(own)) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    confirm(server, listener, own)
+                }
+                (answer, _) => answer,
+            };
+            match answer {
                 Ok(cluster_id) if own_id.as_ref().is_some_and(|own| *own != cluster_id) => {
                     foreign += 1;
                     failures.push(format!(
@@ -120,6 +134,45 @@ pub(super) fn ask(server: &Address, listener: &ListenerSpec) -> io::Result<Strin
     let (_, response) = decoded.map_err(|error| io::Error::other(error.to_string()))?;
     match response.error_code {
         ErrorCode::NONE if !response.cluster_id.is_empty() => Ok(response.cluster_id.to_string()),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "it does not tell this node the cluster id: allow the node's principal ClusterAction on the cluster; with \
+             Apache Kafka's controllers also allow Alter, or format the log directories with kafka-storage.sh",
+        )),
+        error => Err(io::Error::other(error.message())),
+    }
+}
+
+/// Asks a controller whether it belongs to this cluster, by a fetch that names the cluster and reads nothing. That needs
+/// only ClusterAction, where Apache Kafka demands Alter for DescribeCluster. Returns the cluster's id if it does.
+fn confirm(server: &Address, listener: &ListenerSpec, cluster_id: &str) -> io::Result<String> {
+    let deadline_us = sys::monotonic_us() + ATTEMPT_US;
+    let mut connection = Outbound::open(server, listener, "millstream", deadline_us)?;
+    let request = FetchRequest {
+        cluster_id: Some(cluster_id.into()),
+        topics: Few::from_iter([FetchTopic {
+            topic_id: TopicId::METADATA_TOPIC,
+            // Every leader's epoch is later, so the partition is refused.
+            partitions: Few::from_iter([FetchPartition {
+                current_leader_epoch: 0,
+                last_fetched_epoch: 0,
+                ..Default::default()
+            }]),
+            ..Default::default()
+        }]),
+        ..Default::default()
+    };
+    let frame =
+        encode_request(FETCH_VERSION, 0, Some("millstream"), &request).map_err(io::Error::other)?;
+    let answer = connection.call(&frame.bytes, limits::DESCRIPTION_BYTES_MAX)?;
+    let (_, response) = decode_response::<FetchResponse<'_>>([&answer[..]], FETCH_VERSION)
+        .map_err(io::Error::other)?;
+    match response.error_code {
+        ErrorCode::NONE => Ok(cluster_id.to_owned()),
+        ErrorCode::INCONSISTENT_CLUSTER_ID => Ok(UNNAMED_CLUSTER.to_owned()),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(io::Error::other(
+            "it denies this node's principal ClusterAction on the cluster",
+        )),
         error => Err(io::Error::other(error.message())),
     }
 }

@@ -1,5 +1,5 @@
 //! Queries partition leaders for the lag metrics. It sends a consumer's requests to the inter-broker listener, so a
-//! leader may also be Apache Kafka.
+//! leader may also be Apache Kafka, which demands Read on the topic.
 //!
 //! Each leader is queried on a thread of its own: a silent one delays neither a shard nor the other leaders' results.
 
@@ -27,6 +27,7 @@ use std::sync::Arc;
 const QUERY_US_MAX: u64 = 2_000_000;
 /// The bytes that one query receives from one leader.
 const QUERY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// A Millstream leader serves this client with ClusterAction alone (`api::authorize`).
 const CLIENT_ID: &str = "millstream-lag";
 const LIST_OFFSETS_VERSION: i16 = 6;
 /// The first version with topic ids.
