@@ -225,6 +225,14 @@ fn number(field: &str) -> Option<i64> {
     digits.parse().ok().filter(|number| *number >= 0)
 }
 
+/// Whether a spreadsheet may run a part of this name as a formula, with whichever separator it splits the line.
+pub(super) fn has_formula(name: &str) -> bool {
+    name.split([';', '\t', '\r', '\n']).any(|cell| {
+        cell.trim_start_matches(|symbol: char| symbol.is_whitespace() || symbol == '"')
+            .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+    })
+}
+
 /// One line, without its end.
 pub(super) fn line(group: Option<&str>, (topic, index): &Part, offset: Offset) -> String {
     let (index, offset) = (index.to_string(), offset.to_string());

@@ -229,6 +229,14 @@ impl Reset {
             groups.flat_map(|(id, moves)| moves.iter().map(move |it| (id, it)))
         };
         if !out.json && self.export {
+            // Kafka's tool reads the file too, so a name cannot be escaped.
+            let groups = moves.keys().filter(|_| is_of_several);
+            let mut names = groups.chain(all().map(|(_, ((topic, _), _))| topic));
+            if let Some(name) = names.find(|name| csv::has_formula(name)) {
+                warn(format!(
+                    "a spreadsheet may run the name {name:?} as a formula: import the columns as text"
+                ));
+            }
             for (id, (part, it)) in all() {
                 let group = is_of_several.then_some(id.as_str());
                 let line = csv::line(group, part, it.to);

@@ -14,6 +14,10 @@ const HEADERS_MAX: usize = 10_000;
 /// Bytes of all records. The file is built in memory, and escapes can make it six times as large.
 const BYTES_MAX: usize = 32 << 20;
 
+const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+/// What ends a cell or a row in a spreadsheet whose separator is not the comma.
+const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
+
 #[derive(Deserialize)]
 struct Request {
     topic: String,
@@ -120,7 +124,7 @@ fn encode(field: Option<&Field>) -> (String, &'static str) {
 }
 
 fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
-    // With the byte order mark, Excel reads UTF-8. Quotes keep a field whole where the separator is a semicolon.
+    // With the byte order mark, Excel reads UTF-8.
     let mut bytes = "\u{feff}".as_bytes().to_vec();
     let mut writer = csv::WriterBuilder::new()
         .quote_style(csv::QuoteStyle::Always)
@@ -141,7 +145,8 @@ fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
             key_encoding.into(),
             as_text(value),
             value_encoding.into(),
-            headers(record).to_string(),
+            // JSON has tabs and line breaks escaped already.
+            headers(record).to_string().replace(';', "\\u003b"),
         ])?;
     }
     writer.flush()?;
@@ -151,16 +156,25 @@ fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
 
 /// Puts an apostrophe before what a spreadsheet would run as a formula or round as a number, and before another one.
 fn as_text(cell: String) -> String {
-    let is_formula = cell
-        .trim_start()
-        .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    let is_formula = cell.trim_start().starts_with(FORMULA_SIGNS);
     let is_number = cell.trim().parse::<f64>().is_ok()
         && (cell.len() > 15 || cell.len() > 1 && cell.starts_with('0'));
+    let mut text = String::with_capacity(cell.len() + 1);
     if is_formula || is_number || cell.starts_with(['\t', '\r', '\n', '\'']) {
-        format!("'{cell}")
-    } else {
-        cell
+        text.push('\'');
     }
+    // A spreadsheet that expects another separator ignores the quotes, so a cell may begin within the field.
+    let mut may_begin_cell = false;
+    for symbol in cell.chars() {
+        if may_begin_cell && FORMULA_SIGNS.contains(&symbol) {
+            text.push('\'');
+        }
+        text.push(symbol);
+        let is_skipped =
+            symbol.is_whitespace() || symbol.is_control() || matches!(symbol, '"' | '\'');
+        may_begin_cell = OTHER_SEPARATORS.contains(&symbol) || may_begin_cell && is_skipped;
+    }
+    text
 }
 
 #[cfg(test)]
