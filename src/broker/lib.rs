@@ -62,3 +62,17 @@ pub mod recover;
 pub mod server;
 pub mod shard;
 pub mod store;
+
+/// What the other packages of the workspace need beyond the released API. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::server::http::password::check_metrics_password;
+
+    /// A TLS client for the current stores of a loaded listener, which presents no certificate.
+    pub fn anonymous_connector(
+        listener: &crate::config::ListenerSpec,
+    ) -> Result<millstream_auth::tls::TlsConnector, String> {
+        let tls = listener.tls().ok_or("the listener has no TLS stores")?;
+        tls.anonymous_connector()
+    }
+}

@@ -7,15 +7,15 @@ use crate::api::Failure;
 use crate::kafka::Client;
 use crate::limits::BROKER_TIMEOUT;
 use crate::lock;
-use crate::settings::{Gate, Settings};
+use crate::settings::{Gate, ListenerTls, Settings};
 use crate::viewer::Viewer;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millstream::config::Address;
 use millstream::console::Node;
+use millstream::security::AUDIT;
 use millstream_auth::sasl::{ClientConfig, random_bytes};
-use millstream_auth::tls::TlsConnector;
 use millstream_auth::{BasicAuth, ClientSecurity};
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::{Config, Error};
@@ -44,6 +44,7 @@ pub struct Credentials {
     #[serde(default)]
     user: String,
     password: String,
+    /// Without one, each enabled mechanism is tried.
     mechanism: Option<String>,
 }
 
@@ -99,7 +100,11 @@ impl Access {
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
         let viewer = self.authenticate(node, form).map_err(|failure| {
-            tracing::info!("console: failed login from {peer}: {:?}", failure.message);
+            let (user, cause) = (&form.user, &failure.message);
+            tracing::info!(target: AUDIT, "audit: failed authentication from {peer}: console: user {user:?}: {cause:?}");
+            if failure.status.is_server_error() {
+                tracing::warn!("the console cannot connect to its broker: {cause:?}");
+            }
             // The details name internal addresses and files.
             let message = match failure.status {
                 StatusCode::UNAUTHORIZED => "The credentials are wrong.",
@@ -178,18 +183,27 @@ impl Access {
             }
         };
         let named = form.mechanism.as_deref();
-        let sasl = mechanisms
+        let offered = mechanisms
             .iter()
-            .find(|mechanism| named.is_none_or(|name| name == mechanism.name()))
-            .and_then(|mechanism| {
+            .filter(|mechanism| named.is_none_or(|name| name == mechanism.name()))
+            .filter_map(|mechanism| {
                 ClientConfig::with_password(*mechanism, &form.user, &form.password)
-            })
-            .ok_or_else(|| Failure::invalid("This mechanism is not enabled."))?;
-        let client = self.client(node, Some(sasl))?;
-        client.check_login().map_err(|error| match error {
-            Error::Handshake(message) if !message.starts_with("TLS ") => rejected(&message),
-            other => other.into(),
-        })?;
+            });
+        let mut outcome = Err(Failure::invalid("This mechanism is not enabled."));
+        for sasl in offered {
+            let client = self.client(node, Some(sasl))?;
+            match client.check_login() {
+                Ok(()) => {
+                    outcome = Ok(client);
+                    break;
+                }
+                Err(Error::Handshake(message)) if !message.starts_with("TLS ") => {
+                    outcome = Err(rejected(&message));
+                }
+                Err(other) => return Err(other.into()),
+            }
+        }
+        let client = outcome?;
         let user = Some(form.user.clone());
         let history = self
             .live_sessions()
@@ -211,7 +225,7 @@ impl Access {
             .as_ref()
             .and_then(|target| Some((target, node.listener_address(target.index)?)))
             .ok_or_else(|| unavailable("This node has no listener for clients.".into()))?;
-        let tls = target.tls.as_ref().map(TlsConnector::new).transpose();
+        let tls = target.tls.as_ref().map(ListenerTls::connector).transpose();
         let tls = tls.map_err(unavailable)?;
         // The advertised address may be a port mapping that only works from outside, but certificates name it.
         let address = if tls.is_some() {
@@ -228,7 +242,12 @@ impl Access {
             timeout: BROKER_TIMEOUT,
             security: ClientSecurity { tls, sasl },
         };
-        Ok(Client::new(config, self.settings.node, address))
+        Ok(Client::new(
+            config,
+            target.tls.clone(),
+            self.settings.node,
+            address,
+        ))
     }
 }
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Bytes of a request's body: a record to produce, or a position in each partition of a large topic.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
+/// Such bodies that are in memory at once. Further calls wait.
+pub const BODIES_MAX: usize = 64;
 /// Bytes of a request's body before the login.
 pub const LOGIN_BYTES_MAX: usize = 4 << 10;
 

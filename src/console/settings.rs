@@ -3,7 +3,8 @@
 use millstream::config::{Address, BrokerConfig};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::sasl::Mechanism;
-use millstream_auth::tls::TlsSettings;
+use millstream_auth::tls::TlsConnector;
+use std::sync::Arc;
 
 const LISTENER: &str = "millstream.console.listener.name";
 const PASSWORD: &str = "millstream.console.password";
@@ -36,8 +37,21 @@ pub struct Target {
     /// Its index in `listeners`.
     pub index: usize,
     pub advertised: Address,
-    /// Without a key store, so that the console never presents the broker's certificate.
-    pub tls: Option<TlsSettings>,
+    pub tls: Option<ListenerTls>,
+}
+
+/// The TLS stores of a listener, which follow its reloads.
+#[derive(Clone)]
+pub struct ListenerTls {
+    config: Arc<BrokerConfig>,
+    index: usize,
+}
+
+impl ListenerTls {
+    /// It never presents the broker's certificate.
+    pub fn connector(&self) -> Result<TlsConnector, String> {
+        millstream::internal::anonymous_connector(self.config.listener(self.index))
+    }
 }
 
 impl Settings {
@@ -131,11 +145,8 @@ fn connect_to(
         if client_auth.is_some_and(|mode| mode.trim().eq_ignore_ascii_case("required")) {
             return Err(unusable("requires client certificates"));
         }
-        tls = Some(TlsSettings::from_properties(&|name| {
-            let is_shared = name.starts_with("ssl.truststore.")
-                || name == "ssl.endpoint.identification.algorithm";
-            value(name).filter(|_| is_shared).map(str::to_owned)
-        })?);
+        let config = Arc::new(config.clone());
+        tls = Some(ListenerTls { config, index });
     }
     let gate = if listener.protocol.uses_sasl() {
         let enabled = value("sasl.enabled.mechanisms").unwrap_or_default();
@@ -193,18 +204,6 @@ mod tests {
         assert!(matches!(mutual.gate, Gate::Closed(_)));
         let named = chosen(sasl, (LISTENER, "plaintext"));
         assert!(matches!(named.gate, Gate::Loopback));
-    }
-
-    #[test]
-    fn console_never_presents_the_brokers_certificate() {
-        let settings = settings(&[
-            ("listeners", "SSL://127.0.0.1:1"),
-            ("security.inter.broker.protocol", "SSL"),
-            ("ssl.client.auth", "requested"),
-            ("ssl.keystore.location", "broker.p12"),
-        ]);
-        let target = settings.unwrap().unwrap().target.unwrap();
-        assert!(!target.tls.unwrap().has_keystore());
     }
 
     #[test]

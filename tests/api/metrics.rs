@@ -296,9 +296,9 @@ fn without_a_listener_nothing_listens() {
 }
 
 #[test]
-fn beyond_a_few_connections_at_once_none_is_kept_and_none_is_kept_for_ever() {
+fn oldest_silent_connections_make_room_and_none_is_kept_for_ever() {
     let directory = Directory::new();
-    let broker = broker(&directory);
+    let broker = Broker::start_with_files(&directory, 1024, &["num.shards=2"]);
     let port = broker.metrics_port();
     let connect = || TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     let mut silent: Vec<TcpStream> = (0..96).map(|_| connect()).collect();
@@ -314,7 +314,7 @@ fn beyond_a_few_connections_at_once_none_is_kept_and_none_is_kept_for_ever() {
         };
         error.kind() == ErrorKind::WouldBlock
     };
-    // The first 64 wait for a request, the others were closed as they came.
+    // The limit is a sixteenth of the open files.
     let deadline = Instant::now() + PATIENCE;
     while silent
         .iter_mut()
@@ -324,7 +324,7 @@ fn beyond_a_few_connections_at_once_none_is_kept_and_none_is_kept_for_ever() {
     {
         assert!(Instant::now() < deadline, "more than 64 are open");
     }
-    assert!(silent.iter_mut().take(64).all(is_open));
+    assert!(silent.iter_mut().skip(32).all(is_open));
     // Clients of the broker do not notice.
     broker.topic("served", 1);
     // Their time is over after ten seconds, whatever they do.

@@ -44,6 +44,47 @@ impl Stores {
     }
 }
 
+/// What a client beside a listener trusts: the listener's trust store, and the chain that the listener presents.
+#[derive(Debug)]
+pub(super) struct ListenerTrust {
+    trusted: Option<Vec<X509>>,
+    chain: Vec<X509>,
+}
+
+impl ListenerTrust {
+    pub(super) fn of(stores: &Stores) -> ListenerTrust {
+        let chain = stores
+            .identity
+            .iter()
+            .flat_map(|identity| std::iter::once(&identity.certificate).chain(&identity.issuers));
+        ListenerTrust {
+            trusted: stores.trusted.clone(),
+            chain: chain.cloned().collect(),
+        }
+    }
+
+    /// A connector that presents no certificate.
+    pub(super) fn connector(&self, settings: &TlsSettings) -> Result<TlsConnector, String> {
+        let stores = Stores {
+            identity: None,
+            trusted: self.trusted.clone(),
+        };
+        let build = || {
+            let mut builder = client_builder(settings, &stores)?;
+            let store = builder.cert_store_mut();
+            store.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
+            for certificate in &self.chain {
+                store.add_cert(certificate.clone())?;
+            }
+            Ok(builder.build())
+        };
+        Ok(TlsConnector {
+            context: build().map_err(setup_failure)?,
+            verifies_host: settings.verifies_host,
+        })
+    }
+}
+
 /// Starts the server side of connections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct TlsAcceptor {
@@ -228,6 +269,13 @@ fn server_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext,
 }
 
 fn client_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext, ErrorStack> {
+    client_builder(settings, stores).map(SslContextBuilder::build)
+}
+
+fn client_builder(
+    settings: &TlsSettings,
+    stores: &Stores,
+) -> Result<SslContextBuilder, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls_client())?;
     configure(&mut builder, settings, stores)?;
     if settings.connects_with_tls12 {
@@ -235,7 +283,7 @@ fn client_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext,
     }
     builder.set_verify(SslVerifyMode::PEER);
     trust(&mut builder, stores)?;
-    Ok(builder.build())
+    Ok(builder)
 }
 
 fn configure(

@@ -2,14 +2,14 @@
 //!
 //! Only `refresh` and `validate` read files, and they hold no lock meanwhile. A failed refresh changes nothing.
 
-use super::context::{Stores, TlsAcceptor, TlsConnector};
+use super::context::{ListenerTrust, Stores, TlsAcceptor, TlsConnector};
 use super::error::TlsError;
 use super::session::{KeyUpdates, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
 use super::{distinguished_name, store};
 use openssl::asn1::Asn1Time;
 use openssl::x509::{GeneralName, X509};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Which ends of a listener's connections this node is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,6 +46,9 @@ struct Loaded {
     certificate: Option<X509>,
     acceptor: Option<TlsAcceptor>,
     connector: Option<TlsConnector>,
+    trust: ListenerTrust,
+    /// Built at its first use, because it may read the system's authorities.
+    anonymous: OnceLock<Result<TlsConnector, String>>,
 }
 
 impl ReloadableTls {
@@ -162,6 +165,18 @@ impl ReloadableTls {
         self.start(|loaded| Some(loaded.connector.as_ref()?.connect(host)))
     }
 
+    /// A connector that presents no certificate, and trusts the listener's own chain besides its trust store.
+    ///
+    /// # Errors
+    /// The stores are not loaded.
+    pub fn anonymous_connector(&self) -> Result<TlsConnector, String> {
+        let loaded = self
+            .loaded()
+            .ok_or("the listener's stores are not loaded")?;
+        let build = || loaded.trust.connector(&loaded.settings);
+        loaded.anonymous.get_or_init(build).clone()
+    }
+
     fn start(
         &self,
         start: impl FnOnce(&Loaded) -> Option<Result<TlsSession, TlsError>>,
@@ -197,6 +212,8 @@ impl Loaded {
         let loaded = Loaded {
             acceptor: acceptor.transpose()?,
             connector: connector.transpose()?,
+            trust: ListenerTrust::of(&stores),
+            anonymous: OnceLock::new(),
             certificate: stores.identity.map(|identity| identity.certificate),
             settings,
         };

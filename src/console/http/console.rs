@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use millstream::internal::check_metrics_password;
 use millstream::server::http::{Peer, acquire, challenge, respond, run_blocking};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -42,7 +43,7 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
             return Err(Failure::forbidden(ONLY_LOCAL));
         }
         // The console shows more than the pages that this password protects.
-        Gate::Loopback if !server.listener.accepts_password(&head.headers) => {
+        Gate::Loopback if !check_metrics_password(&server.listener, peer, &head.headers).await => {
             return Ok(challenge());
         }
         Gate::Loopback | Gate::Password(_) | Gate::Sasl(_) => {}
@@ -112,6 +113,7 @@ async fn run(
             "The console is read-only. Set millstream.console.mode=read-write to allow changes.",
         ));
     }
+    let _body_permit = acquire(&server.bodies).await;
     let body = read(body, BODY_BYTES_MAX).await?;
     viewer.touch();
     if lock(&viewer.history).activate()

@@ -31,6 +31,7 @@ pub struct Server {
     sampler: OnceLock<thread::Thread>,
     /// The console's threads. Scrapes and probes use the listener's own pool, at normal priority.
     low_priority: Runtime,
+    bodies: Arc<Semaphore>,
     calls: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     logins: Arc<Semaphore>,
@@ -49,6 +50,7 @@ impl Server {
                 .thread_name("console")
                 .on_thread_start(sys::cpu::lower_priority)
                 .build()?,
+            bodies: permits(limits::BODIES_MAX),
             calls: permits(limits::CALLS_MAX),
             scans: permits(limits::SCANS_MAX),
             logins: permits(limits::LOGINS_MAX),

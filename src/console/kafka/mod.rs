@@ -7,6 +7,7 @@ pub mod topics;
 
 use crate::limits::CHANGE_TIMEOUT;
 use crate::lock;
+use crate::settings::ListenerTls;
 use millstream::wire::{ErrorCode, MetadataRequest, MetadataResponse, MetadataTopic};
 use millstream_client::admin::Admin;
 use millstream_client::blocking::Connection;
@@ -28,6 +29,7 @@ const DIAGNOSTICS_RETRY_NS: u64 = 600 * SECOND_NS;
 /// A viewer's credentials and idle connections.
 pub struct Client {
     config: Config,
+    tls: Option<ListenerTls>,
     own_node: i32,
     own_address: String,
     idle: Mutex<Vec<Pooled>>,
@@ -43,9 +45,15 @@ struct Pooled {
 }
 
 impl Client {
-    pub fn new(config: Config, own_node: i32, own_address: String) -> Client {
+    pub fn new(
+        config: Config,
+        tls: Option<ListenerTls>,
+        own_node: i32,
+        own_address: String,
+    ) -> Client {
         Client {
             config,
+            tls,
             own_node,
             own_address,
             idle: Mutex::default(),
@@ -58,8 +66,17 @@ impl Client {
         self.own_node
     }
 
+    /// The settings of a new connection, with the listener's current TLS stores.
+    fn config(&self) -> Config {
+        let mut config = self.config.clone();
+        if let Some(Ok(connector)) = self.tls.as_ref().map(ListenerTls::connector) {
+            config.security.tls = Some(connector);
+        }
+        config
+    }
+
     pub fn check_login(&self) -> Result<()> {
-        Connection::open(&self.config, &self.own_address).map(drop)
+        Connection::open(&self.config(), &self.own_address).map(drop)
     }
 
     /// Whether this node has stopped accepting the credentials.
@@ -69,19 +86,19 @@ impl Client {
 
     /// A client that follows the advertised addresses, as applications do.
     pub fn admin(&self) -> Admin {
-        Admin::new(self.config.clone(), vec![self.own_address.clone()])
+        Admin::new(self.config(), vec![self.own_address.clone()])
     }
 
     /// A client of this node alone.
     pub fn own_admin(&self) -> Admin {
-        Admin::pinned(self.config.clone(), self.own_address.clone())
+        Admin::pinned(self.config(), self.own_address.clone())
     }
 
     /// A new connection for a change, which must not be sent twice. The default address is this node's.
     pub fn for_change(&self, address: Option<&str>) -> Admin {
         let config = Config {
             timeout: CHANGE_TIMEOUT,
-            ..self.config.clone()
+            ..self.config()
         };
         Admin::pinned(config, address.unwrap_or(&self.own_address).to_owned())
     }
@@ -111,7 +128,7 @@ impl Client {
             let may_be_stale = reused.is_some();
             let mut pooled = reused.take().unwrap_or_else(|| Pooled {
                 address: address.to_owned(),
-                admin: Admin::pinned(self.config.clone(), address.to_owned()),
+                admin: Admin::pinned(self.config(), address.to_owned()),
                 opened_ns: now_ns(),
             });
             match query(&mut pooled.admin) {

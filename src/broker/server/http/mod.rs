@@ -3,6 +3,8 @@
 //! One thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one request and
 //! has a deadline, so the number of connections bounds what peers can cost.
 
+mod connections;
+pub(crate) mod password;
 mod routes;
 mod tls;
 
@@ -13,9 +15,11 @@ use crate::config::{Address, BrokerConfig};
 use crate::console::{Node, Protection, Watched};
 use crate::sys;
 use axum::Router;
+use connections::{Connections, Registration, Stage};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use password::PasswordChecks;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::{Arc, OnceLock, mpsc};
@@ -28,11 +32,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
-/// Open HTTP connections. A browser opens up to six.
-const CONNECTIONS_MAX: usize = 64;
+/// Connections that wait to be accepted. Beyond it the kernel drops their packets, a probe's too.
+const BACKLOG: i32 = 4096;
 /// Bytes of a request's head. Browsers send the cookies of every service on the same host.
 const HEAD_BYTES_MAX: usize = 32 << 10;
-/// The time for the TLS handshake, and again for the request's head.
+/// The time for the first byte, for the TLS handshake, and again for the request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a whole connection, which carries one request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +44,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const SCRAPES_MAX: usize = 8;
 /// How often a port in use is retried.
 const BIND_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause after an accept has failed for lack of descriptors.
+/// The pause after an accept has failed, unless a connection can give up its descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs a broker with its metrics and probes until SIGTERM or SIGINT has stopped it cleanly.
@@ -101,6 +105,7 @@ pub struct Server {
     node: OnceLock<Node>,
     scrapes: Arc<Semaphore>,
     probes: Arc<Semaphore>,
+    password_checks: PasswordChecks,
 }
 
 impl Server {
@@ -111,6 +116,7 @@ impl Server {
             node: OnceLock::new(),
             scrapes: Arc::new(Semaphore::new(SCRAPES_MAX)),
             probes: Arc::new(Semaphore::new(2)),
+            password_checks: PasswordChecks::default(),
         })
     }
 
@@ -171,6 +177,7 @@ impl Listener {
     fn listen(&self) -> io::Result<SocketAddr> {
         let socket = bind(&self.address)?;
         let bound = socket.local_addr()?;
+        rustix::net::listen(&socket, BACKLOG)?;
         socket.set_nonblocking(true)?;
         let runtime = Builder::new_current_thread()
             .enable_all()
@@ -210,22 +217,27 @@ fn bind(address: &Address) -> io::Result<TcpListener> {
 }
 
 async fn accept(socket: tokio::net::TcpListener, server: Arc<Server>, router: Router) {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let connections = Arc::new(Connections::default());
     loop {
-        let Ok((stream, peer)) = socket.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let Ok(permit) = connections.clone().try_acquire_owned() else {
-            continue;
+        let (stream, peer) = match socket.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                let lacks_descriptors =
+                    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE));
+                if !(lacks_descriptors && connections.make_room().await) {
+                    sleep(ACCEPT_PAUSE).await;
+                }
+                continue;
+            }
         };
         let peer = Peer(peer.ip().to_canonical());
-        let connection = serve_connection(stream, peer, server.clone(), router.clone());
-        tokio::spawn(async move {
+        let (server, router) = (server.clone(), router.clone());
+        let serve = move |registration| async move {
+            let connection = serve_connection(stream, peer, registration, server, router);
             // A peer that fails or stalls is only disconnected.
             let _ = timeout(CONNECTION_TIMEOUT, connection).await;
-            drop(permit);
-        });
+        };
+        connections.spawn(peer.0, serve).await;
     }
 }
 
@@ -236,10 +248,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 async fn serve_connection(
     socket: TcpStream,
     peer: Peer,
+    registration: Registration,
     server: Arc<Server>,
     router: Router,
 ) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    timeout(HEAD_TIMEOUT, socket.readable()).await??;
+    registration.advance(Stage::Head);
     let stream: Box<dyn Stream> = if server.protection.uses_tls() {
         let session = server.protection.accept_tls();
         let handshake = tls::accept(session.ok_or(io::ErrorKind::NotConnected)?, socket);
@@ -248,6 +263,7 @@ async fn serve_connection(
         Box::new(socket)
     };
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        registration.advance(Stage::Request);
         request.extensions_mut().insert(peer);
         router.clone().call(request)
     });

@@ -1,12 +1,14 @@
 //! The routes, the probes, and the pages for Prometheus and the command line.
 
-use super::{HEAD_TIMEOUT, Server};
+use super::password::check_metrics_password;
+use super::{HEAD_TIMEOUT, Peer, Server};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -38,7 +40,9 @@ async fn ready(State(server): State<Arc<Server>>) -> Response {
 pub async fn page(State(server): State<Arc<Server>>, request: Request) -> Response {
     let (head, _) = request.into_parts();
     let path = head.uri.path().to_owned();
-    if !server.accepts_password(&head.headers) {
+    let peer = head.extensions.get::<Peer>();
+    let peer = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.0);
+    if !check_metrics_password(&server, peer, &head.headers).await {
         return challenge();
     }
     if !server.wait_for_node().await {

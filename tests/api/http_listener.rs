@@ -1,0 +1,305 @@
+//! The HTTP listener under hostile peers, and the console on a listener with TLS.
+
+use crate::broker::{Broker, Directory, free_port};
+use crate::command_line::run_at;
+use crate::members::until;
+use crate::sasl::{PLAIN_MODULE, wait_until};
+use millstream_auth::BasicAuth;
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
+use openssl::asn1::Asn1Time;
+use openssl::ec::{EcGroup, EcKey};
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::pkey::PKey;
+use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
+use openssl::x509::extension::SubjectAlternativeName;
+use openssl::x509::{X509, X509Name};
+use serde_json::{Value, json};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+/// A connection from 127.0.0.`host`.
+fn connect_from(host: u8, port: u16) -> TcpStream {
+    let socket = socket(
+        AddressFamily::Inet,
+        SockType::Stream,
+        SockFlag::SOCK_CLOEXEC,
+        None,
+    )
+    .unwrap();
+    bind(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, host, 0)).unwrap();
+    connect(socket.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, port)).unwrap();
+    let stream = TcpStream::from(socket);
+    stream
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    stream
+}
+
+/// The status and the body of the response.
+fn response(mut stream: impl Read) -> (u16, String) {
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    let (head, body) = text.split_once("\r\n\r\n").expect("a response");
+    (head[9..12].parse().unwrap(), body.to_owned())
+}
+
+fn send<S: Write>(mut stream: S, request: &str) -> S {
+    stream.write_all(request.as_bytes()).unwrap();
+    stream
+}
+
+fn call(broker: &Broker, name: &str, token: &str, body: &Value) -> (u16, String) {
+    let body = body.to_string();
+    let request = format!(
+        "POST /console/api/{name} HTTP/1.1\r\nHost: localhost\r\nX-Millstream-Session: {token}\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    response(send(connect_from(1, broker.metrics_port()), &request))
+}
+
+/// Writes a new key with a self-signed certificate, and returns the setting that names the file.
+fn write_key_store(directory: &Directory) -> String {
+    let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
+    let key = PKey::from_ec_key(EcKey::generate(&group).unwrap()).unwrap();
+    let mut name = X509Name::builder().unwrap();
+    name.append_entry_by_text("CN", "broker").unwrap();
+    let name = name.build();
+    let mut builder = X509::builder().unwrap();
+    builder.set_version(2).unwrap();
+    builder.set_subject_name(&name).unwrap();
+    builder.set_issuer_name(&name).unwrap();
+    builder.set_pubkey(&key).unwrap();
+    builder
+        .set_not_before(&Asn1Time::from_unix(0).unwrap())
+        .unwrap();
+    builder
+        .set_not_after(&Asn1Time::days_from_now(1).unwrap())
+        .unwrap();
+    let context = builder.x509v3_context(None, None);
+    let address = SubjectAlternativeName::new()
+        .ip("127.0.0.1")
+        .build(&context);
+    builder.append_extension(address.unwrap()).unwrap();
+    builder.sign(&key, MessageDigest::sha256()).unwrap();
+    let pem = [
+        key.private_key_to_pem_pkcs8().unwrap(),
+        builder.build().to_pem().unwrap(),
+    ];
+    let [next, path] = ["next.pem", "broker.pem"].map(|name| directory.path().join(name));
+    std::fs::write(&next, pem.concat()).unwrap();
+    std::fs::rename(&next, &path).unwrap();
+    format!("ssl.keystore.location={}", path.display())
+}
+
+#[test]
+fn probes_are_answered_beside_any_number_of_idle_and_slow_connections() {
+    let slow_body = "POST /console/api/login HTTP/1.1\r\nHost: localhost\r\nX-Millstream-Session: -\r\n\
+                     Content-Length: 100\r\n\r\n{";
+    let mut tls = SslConnector::builder(SslMethod::tls_client()).unwrap();
+    tls.set_verify(SslVerifyMode::NONE);
+    let tls = tls.build();
+    for (uses_tls, beginnings) in [
+        (false, &["", "GET /live HT", slow_body][..]),
+        (true, &["", "\x16\x03\x01"]),
+    ] {
+        let (directory, port) = (Directory::new(), free_port());
+        let settings = [
+            "num.shards=1",
+            &format!("millstream.metrics.listener=127.0.0.1:{port}"),
+            &format!("millstream.metrics.ssl.enable={uses_tls}"),
+            &write_key_store(&directory),
+        ];
+        // The listener then keeps 64 connections.
+        let _broker = Broker::start_with_files(&directory, 1024, &settings);
+        let probe = |path| {
+            let (stream, request) = (
+                connect_from(1, port),
+                format!("GET {path} HTTP/1.1\r\n\r\n"),
+            );
+            match uses_tls {
+                true => response(send(tls.connect("localhost", stream).unwrap(), &request)).0,
+                false => response(send(stream, &request)).0,
+            }
+        };
+        until(|| probe("/ready"), |status| *status == 200);
+        for host in [2, 1] {
+            for beginning in beginnings {
+                let _flood: Vec<_> = (0..100)
+                    .map(|_| send(connect_from(host, port), beginning))
+                    .collect();
+                assert_eq!(probe("/live"), 200, "{beginning:?} from {host}");
+                until(|| probe("/ready"), |status| *status == 200);
+            }
+        }
+    }
+}
+
+#[test]
+fn guesses_at_the_metrics_password_are_slow_and_lock_nobody_out() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &["num.shards=1", "millstream.metrics.password=right"],
+    );
+    let request = |host, line: &str, password: &str| {
+        let login = BasicAuth::new("metrics", password).header();
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: localhost\r\nX-Millstream-Session: -\r\nAuthorization: {login}\r\n\r\n"
+        );
+        send(connect_from(host, broker.metrics_port()), &request)
+    };
+    let failures = || {
+        broker
+            .said()
+            .matches("audit: failed authentication from 127.0.0.2: metrics")
+            .count()
+    };
+
+    // Neither concurrent guesses nor abandoned ones are faster, and the console is no way around the delay.
+    let began = Instant::now();
+    for line in ["GET /metrics", "GET /", "POST /console/api/session"] {
+        drop(request(2, line, "wrong"));
+    }
+    let guesses = [(); 2].map(|()| request(2, "GET /stats", "wrong"));
+    assert_eq!(guesses.map(|guess| response(guess).0), [401; 2]);
+    wait_until("every guess is audited", || failures() == 5);
+    assert_eq!(response(request(2, "GET /metrics", "right")).0, 200);
+    assert!(began.elapsed() >= 5 * Duration::from_millis(250));
+
+    // These take longer than a connection may last.
+    let _guesses: Vec<_> = (0..200)
+        .map(|_| request(2, "GET /metrics", "wrong"))
+        .collect();
+    assert_eq!(response(request(1, "GET /metrics", "right")).0, 200);
+    assert_eq!(response(request(2, "GET /live", "wrong")).0, 200);
+    assert!(failures() < 205);
+}
+
+#[test]
+fn console_trusts_its_listeners_current_certificate_and_audits_failed_logins() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        "listeners=SASL_SSL://127.0.0.1:0",
+        "sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN",
+        &format!(
+            "listener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN_MODULE} user_admin='right';"
+        ),
+        "millstream.console.mode=read-write",
+        &write_key_store(&directory),
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let log_in = |user, password| {
+        call(
+            &broker,
+            "login",
+            "-",
+            &json!({ "user": user, "password": password }),
+        )
+    };
+    let (status, body) = log_in("admin", "right");
+    assert_eq!(status, 200, "{body}");
+    let session: Value = serde_json::from_str(&body).unwrap();
+
+    assert_eq!(log_in("mal\nlory", "guessed").0, 401);
+    let line = r#"audit: failed authentication from 127.0.0.1: console: user "mal\nlory""#;
+    wait_until(line, || broker.said().contains(line));
+    assert!(!broker.said().contains("guessed"));
+
+    write_key_store(&directory);
+    wait_until("the reload", || {
+        broker.said().contains("reloaded the TLS stores")
+    });
+    // A change opens a new connection.
+    let topic = json!({ "topic": "rotated", "settings": [] });
+    let (status, body) = call(
+        &broker,
+        "create-topic",
+        session["token"].as_str().unwrap(),
+        &topic,
+    );
+    assert_eq!(status, 200, "{body}");
+}
+
+#[test]
+fn console_never_presents_the_brokers_certificate() {
+    let directory = Directory::new();
+    let key_store = write_key_store(&directory);
+    let settings = [
+        "num.shards=1",
+        "listeners=SSL://127.0.0.1:0",
+        "ssl.client.auth=requested",
+        &key_store,
+        &key_store.replace("keystore", "truststore"),
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:CN=broker",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    assert_eq!(call(&broker, "acls", "-", &json!({})).0, 403);
+    let line = r#""User:ANONYMOUS" from 127.0.0.1 was denied"#;
+    wait_until(line, || broker.said().contains(line));
+}
+
+#[test]
+fn csv_export_has_no_formula_whatever_the_separator() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    let texts = [
+        "=1", "a;=1;b", "a; +1", "a;\"-1", "a\t@1", "a\n=1", "a\r＝1", "a;'=1", "a;b=1",
+    ];
+    let records = texts.map(|text| {
+        json!({ "key": text, "value": text, "headers": [{ "key": text, "value": text }] })
+            .to_string()
+            + "\n"
+    });
+    run_at(
+        &broker,
+        &["produce", "t", "--input", "json"],
+        records.concat().as_bytes(),
+    )
+    .ok();
+    let request =
+        json!({ "topic": "t", "ranges": [[0, "0", texts.len().to_string()]], "format": "csv" });
+    let (status, file) = call(&broker, "export", "-", &request);
+    assert_eq!(status, 200, "{file}");
+    for cell in file.split([',', ';', '\t', '\r', '\n']) {
+        let content = cell.trim_start_matches([' ', '"']);
+        assert!(
+            !content.starts_with(['=', '+', '-', '@', '＝']),
+            "{cell:?} in {file}"
+        );
+    }
+    for field in [
+        r#""a;'=1;b""#,
+        r#""a;''=1""#,
+        r#""a;b=1""#,
+        r#"""a\u003b=1\u003bb"""#,
+    ] {
+        assert!(file.contains(field), "{field} in {file}");
+    }
+
+    // Programs read this file back, so its names stay as they are.
+    let export = |group| {
+        let arguments = [
+            "groups",
+            "reset",
+            "plain",
+            group,
+            "--topic",
+            "t",
+            "--to-earliest",
+            "--export",
+        ];
+        until(|| run_at(&broker, &arguments, b""), |ran| ran.code == 0)
+    };
+    let (risky, harmless) = (export("a;=1"), export("a=1"));
+    assert!(
+        risky.out.contains("a;=1,t,0,0\n") && risky.err.contains("formula"),
+        "{risky:?}"
+    );
+    assert!(!harmless.err.contains("formula"), "{harmless:?}");
+}
