@@ -17,6 +17,7 @@ expect() {
 same() { [ "$1" = "$2" ] || { say "'$1' instead of '$2'"; return 1; }; }
 inside() { chroot "$DEBIAN" "$@"; }
 has() { [ -e "$DEBIAN$1" ]; }
+mode() { inside stat -c %U:%G:%a "$1"; }
 lacks() { [ ! -e "$DEBIAN$1" ]; }
 
 # The broker as systemd starts it: by the unit's own line, as its user, in its directory.
@@ -46,6 +47,7 @@ story() {
 
     expect "the package is installed" inside dpkg --install /tmp/now.deb
     expect "its files are as they were packed" same "$(inside dpkg --verify millstream)" ""
+    expect "only the service reads the settings" same "$(mode $settings)" root:millstream:640
     for page in millstream millstream-serve millstream-topics-create; do
         expect "$page has a manual page" has "/usr/share/man/man1/$page.1.gz"
     done
@@ -58,12 +60,22 @@ story() {
     expect "SIGTERM stops the broker" stop
 
     echo num.partitions=3 >>"$DEBIAN$settings"
+    expect "the settings are as earlier versions installed them" inside sh -c "chown root:root $settings && chmod 644 $settings"
     expect "a newer version takes its place" inside dpkg --force-confdef --install /tmp/next.deb
     expect "it is the newer one" same "$(inside dpkg-query -f '${Version}' -W millstream)" 99.0.0-1
     expect "edited settings stay" grep -qx num.partitions=3 "$DEBIAN$settings"
+    expect "the upgrade hides them from other users" same "$(mode $settings)" root:millstream:640
     expect "the broker starts again" start
     expect "the old record is still there" same "$(inside millstream consume first --exit)" kept
     expect "SIGTERM stops it again" stop
+
+    inside chmod 664 $settings
+    expect "it is installed once more" inside dpkg --force-confdef --install /tmp/next.deb
+    expect "a mode that was chosen stays" same "$(mode $settings)" root:millstream:664
+    inside sh -c "chown root:root $settings && chmod 644 $settings && mkdir -p /etc/systemd/system/millstream.service.d"
+    printf '[Service]\nUser=kafka\n' >"$DEBIAN/etc/systemd/system/millstream.service.d/user.conf"
+    expect "it is installed for a service with another user" inside dpkg --force-confdef --install /tmp/next.deb
+    expect "that user can still read the settings" same "$(mode $settings)" root:root:644
 
     expect "the package is removed" inside dpkg --remove millstream
     expect "the program is gone" lacks /usr/bin/millstream
@@ -99,6 +111,6 @@ sed -i 's/^Version: .*/Version: 99.0.0-1/' "$WORK/next/DEBIAN/control"
 echo '# What is new.' >>"$WORK/next/etc/millstream/server.properties"
 expect "a newer one is made" dpkg-deb -Zgzip --build "$WORK/next" "$WORK/next.deb"
 
-export -f say fail expect same inside has lacks of_unit start stop story debian
+export -f say fail expect same inside has mode lacks of_unit start stop story debian
 unshare --mount --pid --fork --kill-child bash -uc debian &
 wait $!
