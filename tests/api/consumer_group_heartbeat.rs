@@ -83,7 +83,7 @@ fn every_version_joins_stays_and_leaves() {
         assert_eq!(joined.error_code, ErrorCode::NONE);
         // Few members hear of changes soon; what is set is the longest that is told.
         assert_eq!(joined.heartbeat_interval_ms, 500);
-        assert_eq!(joined.member_epoch, 1);
+        assert_eq!(joined.member_epoch, 2);
         consumer.id = joined.member_id.expect("an id").to_string();
         assert!(!consumer.id.is_empty());
         assert_eq!(version == 1, consumer.id == "made by the client");
@@ -99,12 +99,12 @@ fn every_version_joins_stays_and_leaves() {
         let bare = ConsumerGroupHeartbeatRequest {
             group_id: group.clone().into(),
             member_id: consumer.id.clone().into(),
-            member_epoch: 1,
+            member_epoch: 2,
             ..Default::default()
         };
         let quiet: ConsumerGroupHeartbeatResponse = consumer.client.call(version, &bare);
         assert_eq!(quiet.error_code, ErrorCode::NONE);
-        assert_eq!((quiet.member_epoch, quiet.assignment), (1, None));
+        assert_eq!((quiet.member_epoch, quiet.assignment), (2, None));
 
         let leaving = ConsumerGroupHeartbeatRequest {
             member_epoch: -1,

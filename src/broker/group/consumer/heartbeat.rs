@@ -109,11 +109,9 @@ impl Consumer {
         let is_outvoted =
             votes_anew && self.assignor(view.config) != plan.group().assignor(view.config);
         let lookup = self.plan_lookup(&plan, view.image_offset, view.hashes, view.now, view.config);
-        let raise = plan.group().epoch == 0
-            || change.names
-            || change.regex == Change::Resolved
-            || is_outvoted;
+        let raise = change.names || change.regex == Change::Resolved || is_outvoted;
         let seen_topics = plan.look_at_topics(raise, view)?;
+        plan.ensure_epoch();
         let changed = change.names || change.regex != Change::Nothing;
         let after = plan.lead(id, changed, owned, view)?;
         let rebalance_timeout_ms = plan.group().member(id)?.profile.rebalance_timeout_ms;

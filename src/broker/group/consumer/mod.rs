@@ -95,7 +95,7 @@ pub(in crate::group) struct Consumer {
     epoch: i32,
     /// Of the topics that it is subscribed to, when the epoch was last raised.
     metadata_hash: i64,
-    /// For which epoch the target was computed, and when. Kafka begins with 0, too.
+    /// For which epoch the target was computed, and when.
     target_epoch: TargetEpoch,
     members: SortedMap<Arc<str>, Member>,
     /// What members are to have. Of one that has come since, or never wanted anything, nothing is said.

@@ -16,6 +16,9 @@ use twox_hash::XxHash3_64;
 /// By which version of it a hash of a topic was made.
 const HASH_VERSION: u8 = 0;
 
+/// The epoch of a new group, as in Kafka. The first subscription raises it.
+const INITIAL_EPOCH: i32 = 1;
+
 /// The hashes of topics as far as they were asked for, and when topics have changed.
 #[derive(Default, Debug)]
 pub(in crate::group) struct TopicHashes {
@@ -140,12 +143,27 @@ impl Plan<'_> {
     /// Raises the group's epoch.
     pub(super) fn raise_epoch(&mut self, hash: i64) -> Result<(), Refusal> {
         // Only a log that was tampered with counts that far.
-        let epoch = self.group().epoch.checked_add(1).ok_or_else(|| {
-            let why = "The group's epoch cannot be raised any more.";
-            Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, why)
-        })?;
+        let epoch = self
+            .group()
+            .epoch
+            .max(INITIAL_EPOCH)
+            .checked_add(1)
+            .ok_or_else(|| {
+                let why = "The group's epoch cannot be raised any more.";
+                Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, why)
+            })?;
         self.write(ConsumerEntry::Epoch(Some(GroupEpoch { epoch, hash })));
         Ok(())
+    }
+
+    /// Writes the initial epoch of a new group whose first member did not raise it, because it subscribes to no topic yet.
+    pub(super) fn ensure_epoch(&mut self) {
+        if self.group().epoch == 0 {
+            self.write(ConsumerEntry::Epoch(Some(GroupEpoch {
+                epoch: INITIAL_EPOCH,
+                hash: self.group().metadata_hash,
+            })));
+        }
     }
 
     /// Computes the target for the group's epoch, and writes what is another one than before.

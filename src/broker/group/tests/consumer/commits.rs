@@ -20,17 +20,17 @@ fn a_member_commits_by_its_epoch_and_no_other() {
     bench.beats(joins("a", &["t"]));
     bench.beats(joins("b", &["t"]));
     let commit = |member: &str, epoch| committing(member, epoch, &[("t", 0, 5)]);
-    assert_eq!(committed(&mut bench, commit("a", 1)), ErrorCode::NONE);
+    assert_eq!(committed(&mut bench, commit("a", 2)), ErrorCode::NONE);
     let stale = ErrorCode::STALE_MEMBER_EPOCH;
-    for epoch in [0, 2, -1] {
+    for epoch in [0, 1, 3, -1] {
         assert_eq!(committed(&mut bench, commit("a", epoch)), stale);
     }
     let unknown = ErrorCode::UNKNOWN_MEMBER_ID;
-    assert_eq!(committed(&mut bench, commit("x", 1)), unknown);
+    assert_eq!(committed(&mut bench, commit("x", 2)), unknown);
     assert_eq!(committed(&mut bench, commit("", -1)), unknown);
     let old = Commit {
         knows_member_epochs: false,
-        ..commit("a", 1)
+        ..commit("a", 2)
     };
     let unsupported = ErrorCode::UNSUPPORTED_VERSION;
     assert_eq!(committed(&mut bench, old), unsupported);
@@ -45,7 +45,7 @@ fn a_commit_by_an_earlier_epoch_is_taken_for_what_the_member_has_had_since() {
     let all = bench.of("t", &[0, 1, 2, 3]);
     bench.beats(joins("a", &["t"]));
     bench.beats(joins("b", &["t"]));
-    let kept = bench.beats(beat("a", 1)).assignment.expect("its half");
+    let kept = bench.beats(beat("a", 2)).assignment.expect("its half");
     let lost = all.without(&kept);
     let index = |partitions: &Partitions| partitions.iter().next().expect("a partition").1.0;
     let (kept_index, lost_index) = (index(&kept), index(&lost));
@@ -56,29 +56,29 @@ fn a_commit_by_an_earlier_epoch_is_taken_for_what_the_member_has_had_since() {
     // What it has yet to give up is its own, too.
     let both = [kept_index, lost_index];
     assert_eq!(
-        committed(&mut bench, commit("a", 1, &both)),
+        committed(&mut bench, commit("a", 2, &both)),
         ErrorCode::NONE
     );
-    bench.beats(owns("a", 1, &kept));
-    bench.beats(beat("b", 2));
+    bench.beats(owns("a", 2, &kept));
+    bench.beats(beat("b", 3));
     let stale = ErrorCode::STALE_MEMBER_EPOCH;
     for (member, epoch, partitions, expected) in [
-        ("a", 1, &[kept_index][..], ErrorCode::NONE),
-        ("a", 2, &[kept_index], ErrorCode::NONE),
-        ("a", 0, &[kept_index], stale),
-        ("a", 3, &[kept_index], stale),
+        ("a", 2, &[kept_index][..], ErrorCode::NONE),
+        ("a", 3, &[kept_index], ErrorCode::NONE),
+        ("a", 1, &[kept_index], stale),
+        ("a", 4, &[kept_index], stale),
         // It is another member's now; and one that is not its own spoils the whole commit.
-        ("a", 1, &[lost_index], stale),
-        ("a", 1, &both, stale),
-        ("b", 1, &[lost_index], stale),
-        ("b", 2, &[lost_index], ErrorCode::NONE),
+        ("a", 2, &[lost_index], stale),
+        ("a", 2, &both, stale),
+        ("b", 2, &[lost_index], stale),
+        ("b", 3, &[lost_index], ErrorCode::NONE),
     ] {
         let error = committed(&mut bench, commit(member, epoch, partitions));
         assert_eq!(error, expected, "{member} {epoch} {partitions:?}");
     }
     // So it is after a restart.
     bench.reload();
-    let again = commit("a", 1, &[kept_index]);
+    let again = commit("a", 2, &[kept_index]);
     assert_eq!(committed(&mut bench, again), ErrorCode::NONE);
 }
 
@@ -101,9 +101,9 @@ fn a_member_asks_by_its_epoch_and_who_says_nothing_is_told() {
         ..fetching(None)
     };
     assert_eq!(fetched(&mut bench, asking(None, -1)), ErrorCode::NONE);
-    assert_eq!(fetched(&mut bench, asking(Some("a"), 1)), ErrorCode::NONE);
+    assert_eq!(fetched(&mut bench, asking(Some("a"), 2)), ErrorCode::NONE);
     for (member, epoch, error) in [
-        (Some("a"), 2, ErrorCode::STALE_MEMBER_EPOCH),
+        (Some("a"), 3, ErrorCode::STALE_MEMBER_EPOCH),
         (Some("a"), -1, ErrorCode::STALE_MEMBER_EPOCH),
         (Some("x"), 1, ErrorCode::UNKNOWN_MEMBER_ID),
         (None, 1, ErrorCode::UNKNOWN_MEMBER_ID),
@@ -116,7 +116,7 @@ fn a_member_asks_by_its_epoch_and_who_says_nothing_is_told() {
 fn offsets_of_topics_that_members_read_stay() {
     let mut bench = Bench::new();
     bench.beats(joins("a", &["t"]));
-    let commit = committing("a", 1, &[("t", 0, 5), ("u", 0, 6)]);
+    let commit = committing("a", 2, &[("t", 0, 5), ("u", 0, 6)]);
     bench.call(Call::Commit(commit));
     let partition = vec![PartitionIndex(0)];
     let delete = Call::DeleteOffsets(DeleteOffsets {
@@ -145,11 +145,11 @@ fn offsets_that_nobody_reads_expire_after_their_commit_and_an_empty_group_goes_w
         ..assigning_at_once()
     });
     bench.beats(joins("a", &["t"]));
-    let commit = committing("a", 1, &[("t", 0, 5), ("u", 0, 6)]);
+    let commit = committing("a", 2, &[("t", 0, 5), ("u", 0, 6)]);
     bench.call(Call::Commit(commit));
     for _ in 0..5 {
         bench.pass_ms(30_000);
-        bench.beats(beat("a", 1));
+        bench.beats(beat("a", 2));
     }
     assert_eq!(bench.offsets(), [("t".to_string(), 0, 5)]);
     bench.beats(beat("a", -1));

@@ -8,11 +8,25 @@ fn the_first_member_gets_everything_and_it_is_written_as_kafka_writes_it() {
     bench.add_topic("t", 3);
     let reply = bench.beats(joins("a", &["t"]));
     assert_eq!(reply.member.as_deref(), Some("a"));
-    assert_eq!((reply.epoch, reply.interval_ms), (1, INTERVAL_MS));
+    assert_eq!((reply.epoch, reply.interval_ms), (2, INTERVAL_MS));
     assert_eq!(reply.assignment, Some(bench.of("t", &[0, 1, 2])));
     // The member, the group's epoch, the member's target, the target's epoch, what the member has.
     assert_eq!(bench.types_since(0), [5, 3, 7, 6, 8]);
     assert_eq!(bench.state("g"), "Stable");
+}
+
+#[test]
+fn a_new_group_stays_in_epoch_1_until_a_member_subscribes_to_a_topic() {
+    let mut bench = Bench::new();
+    bench.add_topic("t", 1);
+    assert_eq!(bench.beats(joins("a", &[])).epoch, 1);
+    bench.reload();
+    assert_eq!(bench.beats(beat("a", 1)).epoch, 1);
+    let reply = bench.beats(joins("b", &["t"]));
+    assert_eq!(
+        (reply.epoch, reply.assignment),
+        (2, Some(bench.of("t", &[0])))
+    );
 }
 
 #[test]
@@ -21,8 +35,8 @@ fn a_heartbeat_that_changes_nothing_writes_nothing_and_tells_nothing() {
     bench.add_topic("t", 3);
     bench.beats(joins("a", &["t"]));
     let at = bench.log.len();
-    let reply = bench.beats(beat("a", 1));
-    assert_eq!((reply.epoch, reply.assignment), (1, None));
+    let reply = bench.beats(beat("a", 2));
+    assert_eq!((reply.epoch, reply.assignment), (2, None));
     bench.nothing_since(at);
 }
 
@@ -35,7 +49,7 @@ fn a_full_request_is_told_the_assignment_again() {
     let full = ConsumerHeartbeat {
         owned: Some(all.clone()),
         ..ConsumerHeartbeat {
-            epoch: 1,
+            epoch: 2,
             ..joins("a", &["t"])
         }
     };
@@ -61,7 +75,7 @@ fn clients_of_version_0_are_given_an_id_and_later_ones_bring_theirs() {
         Uuid::parse(&id).map(|id| id.to_string()).as_deref(),
         Some(&*id)
     );
-    bench.beats(beat(&id, 1));
+    bench.beats(beat(&id, 2));
     assert_eq!(
         bench.beat(joins("", &["t"])).error,
         ErrorCode::INVALID_REQUEST
@@ -188,21 +202,21 @@ fn an_epoch_that_is_not_the_members_fences_it_but_not_the_one_before() {
     bench.add_topic("t", 4);
     bench.beats(joins("a", &["t"]));
     bench.beats(joins("b", &["t"]));
-    let half = bench.beats(owns("a", 1, &bench.of("t", &[0, 1, 2, 3])));
+    let half = bench.beats(owns("a", 2, &bench.of("t", &[0, 1, 2, 3])));
     let half = half.assignment.expect("what is left to it");
-    let reply = bench.beats(owns("a", 1, &half));
-    assert_eq!(reply.epoch, 2);
+    let reply = bench.beats(owns("a", 2, &half));
+    assert_eq!(reply.epoch, 3);
     let error = |bench: &mut Bench, beat| bench.beat(beat).error;
     let fenced = ErrorCode::FENCED_MEMBER_EPOCH;
-    assert_eq!(error(&mut bench, beat("a", 3)), fenced);
-    assert_eq!(error(&mut bench, beat("a", 1)), fenced);
+    assert_eq!(error(&mut bench, beat("a", 4)), fenced);
+    assert_eq!(error(&mut bench, beat("a", 2)), fenced);
     let all = bench.of("t", &[0, 1, 2, 3]);
-    assert_eq!(error(&mut bench, owns("a", 1, &all)), fenced);
-    // It has not heard of epoch 2 yet.
-    assert_eq!(bench.beats(owns("a", 1, &half)).epoch, 2);
+    assert_eq!(error(&mut bench, owns("a", 2, &all)), fenced);
+    // It has not heard of epoch 3 yet.
+    assert_eq!(bench.beats(owns("a", 2, &half)).epoch, 3);
     // It begins anew, with what it has.
     let again = bench.beats(joins("a", &["t"]));
-    assert_eq!((again.epoch, again.assignment), (2, Some(half)));
+    assert_eq!((again.epoch, again.assignment), (3, Some(half)));
 }
 
 #[test]

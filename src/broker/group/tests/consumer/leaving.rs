@@ -41,14 +41,14 @@ fn a_static_member_that_goes_for_a_while_keeps_what_it_has() {
     assert_eq!((reply.epoch, reply.member.as_deref()), (-2, Some("a")));
     let epoch = bench.consumer("g").epoch();
     let back = bench.beats(static_join("b", &["t"]));
-    assert_eq!((back.epoch, back.assignment), (1, Some(all)));
+    assert_eq!((back.epoch, back.assignment), (2, Some(all)));
     // Nobody else had to hear of it.
     assert_eq!(bench.consumer("g").epoch(), epoch);
     assert_eq!(
-        bench.beat(static_beat("a", 1)).error,
+        bench.beat(static_beat("a", 2)).error,
         ErrorCode::FENCED_INSTANCE_ID
     );
-    bench.beats(static_beat("b", 1));
+    bench.beats(static_beat("b", 2));
     bench.pass_ms(CONSUMER_SESSION_MS - 1);
     assert_eq!(bench.consumer("g").members().len(), 1);
 }
@@ -74,12 +74,12 @@ fn a_static_member_that_has_not_left_is_not_replaced() {
         ErrorCode::UNRELEASED_INSTANCE_ID
     );
     assert_eq!(
-        bench.beat(static_beat("b", 1)).error,
+        bench.beat(static_beat("b", 2)).error,
         ErrorCode::FENCED_INSTANCE_ID
     );
     let unknown = ConsumerHeartbeat {
         instance: Some("j".to_string()),
-        ..beat("a", 1)
+        ..beat("a", 2)
     };
     assert_eq!(bench.beat(unknown).error, ErrorCode::UNKNOWN_MEMBER_ID);
     assert_eq!(
@@ -112,10 +112,10 @@ fn a_static_member_that_was_to_give_up_partitions_has_when_it_is_away() {
     bench.add_topic("t", 4);
     bench.beats(static_join("a", &["t"]));
     bench.beats(joins("b", &["t"]));
-    let kept = bench.beats(static_beat("a", 1)).assignment;
+    let kept = bench.beats(static_beat("a", 2)).assignment;
     let kept = kept.expect("what it is to keep");
     bench.beats(static_beat("a", -2));
-    let got = bench.beats(beat("b", 2)).assignment.expect("the rest");
+    let got = bench.beats(beat("b", 3)).assignment.expect("the rest");
     assert_eq!(got, bench.of("t", &[0, 1, 2, 3]).without(&kept));
     let back = bench.beats(static_join("c", &["t"]));
     assert_eq!(back.assignment, Some(kept));

@@ -33,7 +33,7 @@ fn who_is_to_give_up_partitions_has_its_time_for_it_after_a_restart() {
     bench.configure_group("g", "consumer.session.timeout.ms", "1000000");
     bench.beats(joins("a", &["t"]));
     bench.beats(joins("b", &["t"]));
-    bench.beats(beat("a", 1));
+    bench.beats(beat("a", 2));
     bench.pass_ms(30_000);
     bench.reload();
     bench.pass_ms(REBALANCE_MS as u64 - 1);
@@ -93,11 +93,11 @@ fn topics_as_kafka_kept_them_before_4_1_are_taken_back() {
     bench.load(&record);
     bench.add_topic("t", 1);
     let at = bench.log.len();
-    bench.beats(beat("a", 1));
+    bench.beats(beat("a", 2));
     assert_eq!(bench.types_since(at), [3, -4, 7, 6, 8]);
     bench.grow_topic("t", 2);
     let at = bench.log.len();
-    bench.beats(beat("a", 2));
+    bench.beats(beat("a", 3));
     assert_eq!(bench.types_since(at), [3, 7, 6, 8]);
 }
 

@@ -289,19 +289,19 @@ fn a_classic_member_joins_a_consumer_group() {
     };
     let ticket = bench.send(named.into());
     let joined = bench.joined(ticket);
-    assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 2));
-    assert!(synced(&mut bench, &joined.member, 2).is_empty());
+    assert_eq!((joined.error, joined.generation), (ErrorCode::NONE, 3));
+    assert!(synced(&mut bench, &joined.member, 3).is_empty());
     // While nothing is free, there is nothing to join for.
-    assert_eq!(bench.heartbeat(&joined.member, 2), ErrorCode::NONE);
+    assert_eq!(bench.heartbeat(&joined.member, 3), ErrorCode::NONE);
     for _ in 0..2 {
         clients[0].beat(&mut bench);
     }
     assert_eq!(
-        bench.heartbeat(&joined.member, 2),
+        bench.heartbeat(&joined.member, 3),
         ErrorCode::REBALANCE_IN_PROGRESS
     );
     rejoin(&mut bench, &joined.member, &[]);
-    assert_eq!(synced(&mut bench, &joined.member, 2).len(), 1);
+    assert_eq!(synced(&mut bench, &joined.member, 3).len(), 1);
     assert_eq!(bench.state("g"), "Stable");
 }
 
@@ -378,7 +378,7 @@ fn a_classic_member_that_does_not_sync_or_does_not_join_again_is_removed() {
     let ticket = bench.send(patient.clone().into());
     let generation = bench.joined(ticket).generation;
     let mut clients = [Client {
-        epoch: 1,
+        epoch: 2,
         owned: bench.of("t", &[0, 1]),
         ..Client::new("a", &["t"])
     }];

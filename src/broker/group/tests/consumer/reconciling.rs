@@ -16,26 +16,26 @@ fn a_partition_is_given_when_its_owner_has_given_it_up() {
         Some(all.clone())
     );
     let b = bench.beats(joins("b", &["t"]));
-    assert_eq!((b.epoch, b.assignment), (2, Some(Partitions::new())));
+    assert_eq!((b.epoch, b.assignment), (3, Some(Partitions::new())));
     assert_eq!(bench.state("g"), "Reconciling");
     let state = |bench: &Bench, member: &str| bench.consumer("g").members()[member].current.state;
     assert_eq!(state(&bench, "b"), State::Unreleased);
 
     // It is told what to keep, and has until then not given up anything.
-    let told = bench.beats(beat("a", 1));
+    let told = bench.beats(beat("a", 2));
     let kept = told.assignment.expect("what it is to keep");
-    assert_eq!((told.epoch, kept.len()), (1, 2));
+    assert_eq!((told.epoch, kept.len()), (2, 2));
     assert_eq!(state(&bench, "a"), State::Unrevoked);
-    for still in [beat("a", 1), owns("a", 1, &all)] {
+    for still in [beat("a", 2), owns("a", 2, &all)] {
         let reply = bench.beats(still);
-        assert_eq!((reply.epoch, reply.assignment), (1, None));
-        assert_eq!(bench.beats(beat("b", 2)).assignment, None);
+        assert_eq!((reply.epoch, reply.assignment), (2, None));
+        assert_eq!(bench.beats(beat("b", 3)).assignment, None);
     }
-    let done = bench.beats(owns("a", 1, &kept));
-    assert_eq!((done.epoch, done.assignment), (2, None));
+    let done = bench.beats(owns("a", 2, &kept));
+    assert_eq!((done.epoch, done.assignment), (3, None));
     assert_eq!(state(&bench, "a"), State::Stable);
 
-    let got = bench.beats(beat("b", 2)).assignment.expect("the rest");
+    let got = bench.beats(beat("b", 3)).assignment.expect("the rest");
     assert_eq!(got, all.without(&kept));
     assert_eq!(bench.state("g"), "Stable");
 }
@@ -46,17 +46,17 @@ fn who_does_not_give_up_in_time_is_removed() {
     bench.add_topic("t", 4);
     bench.beats(joins("a", &["t"]));
     bench.beats(joins("b", &["t"]));
-    bench.beats(beat("a", 1));
+    bench.beats(beat("a", 2));
     for _ in 0..3 {
         bench.pass_ms(19_000);
-        bench.beats(beat("a", 1));
-        bench.beats(beat("b", 2));
+        bench.beats(beat("a", 2));
+        bench.beats(beat("b", 3));
     }
     assert_eq!(bench.consumer("g").members().len(), 2);
     bench.pass_ms(3_000);
-    assert_eq!(bench.beat(beat("a", 1)).error, ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(bench.beat(beat("a", 2)).error, ErrorCode::UNKNOWN_MEMBER_ID);
     let all = bench.of("t", &[0, 1, 2, 3]);
-    assert_eq!(bench.beats(beat("b", 2)).assignment, Some(all));
+    assert_eq!(bench.beats(beat("b", 3)).assignment, Some(all));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_member_of_a_state_not_known_here_begins_anew() {
         member_id: "a".into(),
     };
     let value = ConsumerGroupCurrentMemberAssignmentValue {
-        member_epoch: 1,
+        member_epoch: 2,
         previous_member_epoch: 0,
         state: 99,
         assigned_partitions: vec![ConsumerGroupOwnedTopic {
@@ -152,11 +152,11 @@ fn a_member_of_a_state_not_known_here_begins_anew() {
     let state = bench.consumer("g").members()["a"].current.state;
     assert_eq!(state, State::Unknown);
     assert_eq!(
-        bench.beat(owns("a", 1, &all)).error,
+        bench.beat(owns("a", 2, &all)).error,
         ErrorCode::FENCED_MEMBER_EPOCH
     );
     let again = bench.beats(joins("a", &["t"]));
-    assert_eq!((again.epoch, again.assignment), (1, Some(all)));
+    assert_eq!((again.epoch, again.assignment), (2, Some(all)));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn the_group_is_told_by_its_states() {
     assert_eq!(state(&mut bench), "Reconciling");
     bench.beats(beat("b", -1));
     assert_eq!(state(&mut bench), "Assigning");
-    bench.beats(beat("a", 1));
+    bench.beats(beat("a", 2));
     assert_eq!(state(&mut bench), "Stable");
     bench.beats(beat("a", -1));
     assert_eq!(state(&mut bench), "Empty");
@@ -200,10 +200,10 @@ fn describing_tells_what_members_want_and_have_and_are_to_have() {
     bench.beats(join);
     bench.beats(joins("b", &["t"]));
     let described = bench.describe_consumer("g");
-    assert_eq!((described.epoch, described.assignment_epoch), (2, 2));
+    assert_eq!((described.epoch, described.assignment_epoch), (3, 3));
     let a = &described.members[0];
     assert_eq!((&*a.member, a.rack.as_deref()), ("a", Some("r")));
-    assert_eq!((a.instance.as_deref(), a.epoch), (Some("i"), 1));
+    assert_eq!((a.instance.as_deref(), a.epoch), (Some("i"), 2));
     assert_eq!(a.topics, ["absent".into(), "t".into()]);
     assert_eq!((&*a.client_id, &*a.client_host), ("client", "/10.0.0.1"));
     assert!(!a.is_classic && a.regex.is_empty());
@@ -217,7 +217,7 @@ fn describing_tells_what_members_want_and_have_and_are_to_have() {
     let b = &described.members[1];
     assert_eq!((b.assigned.len(), &b.target[..]), (0, &[topic(&[1])][..]));
     // Partition 1 is being revoked, and is still a's.
-    bench.beats(beat("a", 1));
+    bench.beats(beat("a", 2));
     let mut members = bench.consumer("g").members().values();
     assert!(members.any(|member| !member.current.revoking.is_empty()));
     assert_eq!(

@@ -160,10 +160,10 @@ fn names_and_an_expression_are_wanted_together_and_an_empty_one_is_none() {
     assert_eq!(bench.beats(both).assignment, Some(bench.of("bar", &[0])));
     bench.pass_ms(10);
     let all = bench.of("foo", &[0]).or(&bench.of("bar", &[0]));
-    assert_eq!(bench.beats(beat("a", 1)).assignment, Some(all.clone()));
+    assert_eq!(bench.beats(beat("a", 2)).assignment, Some(all.clone()));
     let none = ConsumerHeartbeat {
         owned: Some(all),
-        ..wants_now("a", 2, "")
+        ..wants_now("a", 3, "")
     };
     assert_eq!(bench.beats(none).assignment, Some(bench.of("bar", &[0])));
     assert_eq!(resolved(&bench, "foo"), None);

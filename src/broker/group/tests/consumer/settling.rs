@@ -128,23 +128,23 @@ fn targets_are_computed_no_sooner_than_an_interval_after_one_another_but_the_fir
     bench.pass_ms(200);
     let b = bench.beats(joins("b", &["t"]));
     // It is told to come when the next one may be computed.
-    assert_eq!((b.epoch, b.interval_ms), (1, 800));
-    assert_eq!((epochs(&bench), bench.state("g")), ((2, 1), "Assigning"));
+    assert_eq!((b.epoch, b.interval_ms), (2, 800));
+    assert_eq!((epochs(&bench), bench.state("g")), ((3, 2), "Assigning"));
     bench.pass_ms(799);
-    assert_eq!(bench.beats(beat("a", 1)).interval_ms, 1);
-    assert_eq!(epochs(&bench), (2, 1));
+    assert_eq!(bench.beats(beat("a", 2)).interval_ms, 1);
+    assert_eq!(epochs(&bench), (3, 2));
     bench.pass_ms(1);
-    bench.beats(beat("b", 1));
-    assert_eq!(epochs(&bench), (2, 2));
+    bench.beats(beat("b", 2));
+    assert_eq!(epochs(&bench), (3, 3));
     // A coordinator that loads the log goes on with the same interval.
     bench.beats(joins("c", &["t"]));
     bench.reload();
     bench.pass_ms(999);
-    bench.beats(beat("c", 2));
-    assert_eq!(epochs(&bench), (3, 2));
+    bench.beats(beat("c", 3));
+    assert_eq!(epochs(&bench), (4, 3));
     bench.pass_ms(1);
-    bench.beats(beat("c", 2));
-    assert_eq!(epochs(&bench), (3, 3));
+    bench.beats(beat("c", 3));
+    assert_eq!(epochs(&bench), (4, 4));
 }
 
 #[test]
@@ -153,14 +153,14 @@ fn the_groups_own_interval_between_assignments_goes_before_the_brokers() {
     bench.add_topic("t", 4);
     bench.configure_group("g", "consumer.assignment.interval.ms", "0");
     bench.beats(joins("a", &["t"]));
-    assert_eq!(bench.beats(joins("b", &["t"])).epoch, 2);
+    assert_eq!(bench.beats(joins("b", &["t"])).epoch, 3);
     bench.configure_group("g", "consumer.assignment.interval.ms", "3000");
     let c = bench.beats(joins("c", &["t"]));
-    assert_eq!((c.epoch, c.interval_ms), (2, 500));
+    assert_eq!((c.epoch, c.interval_ms), (3, 500));
     bench.pass_ms(2_500);
-    assert_eq!(bench.beats(beat("c", 2)).interval_ms, 500);
+    assert_eq!(bench.beats(beat("c", 3)).interval_ms, 500);
     bench.pass_ms(500);
-    assert_eq!(bench.beats(beat("c", 2)).epoch, 3);
+    assert_eq!(bench.beats(beat("c", 3)).epoch, 4);
 }
 
 #[test]
@@ -170,5 +170,5 @@ fn a_clock_that_is_set_back_does_not_hold_up_the_next_assignment() {
     bench.pass_ms(3_600_000);
     bench.beats(joins("a", &["t"]));
     bench.now_us -= 3_000_000_000;
-    assert_eq!(bench.beats(joins("b", &["t"])).epoch, 2);
+    assert_eq!(bench.beats(joins("b", &["t"])).epoch, 3);
 }
