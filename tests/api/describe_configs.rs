@@ -259,7 +259,7 @@ fn throttles_of_replication_are_shown_with_their_values_once_they_are_set() {
             (value, it.config_source, it.config_type),
             (Some("2000"), 2, 5)
         );
-        assert!(!it.is_sensitive && it.read_only);
+        assert!(!it.is_sensitive && !it.read_only);
         let synonyms = it.synonyms.iter();
         let synonyms: Vec<_> = synonyms
             .map(|it| (it.value.as_deref(), it.source))

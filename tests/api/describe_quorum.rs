@@ -25,6 +25,10 @@ fn describe(client: &mut Client, version: i16) -> DescribeQuorumResponse<'static
     assert_eq!(response.error_code, ErrorCode::NONE);
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, ErrorCode::NONE);
+    if version >= 2 {
+        assert_eq!(response.error_message.as_deref(), Some(""));
+        assert_eq!(partition.error_message.as_deref(), Some(""));
+    }
     response
 }
 

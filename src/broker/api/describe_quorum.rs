@@ -9,7 +9,7 @@ use crate::types::Now;
 use crate::wire::{
     DecodeError, DescribeQuorumListener, DescribeQuorumNode, DescribeQuorumPartitionResult,
     DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopicResult, ErrorCode,
-    QuorumReplica,
+    QuorumReplica, Str,
 };
 
 /// A request that waits for the metadata log's owner.
@@ -41,6 +41,11 @@ pub(super) fn begin(
     Ok(Progress::Wait(Pending::DescribeQuorum(waiting)))
 }
 
+/// Kafka sends an empty message with `NONE`, not null.
+pub(super) fn no_error_message<'a>() -> Option<Str<'a>> {
+    Some("".into())
+}
+
 /// There is one quorum: partitions of any other topic are unknown.
 fn unknown<'a>(request: &DescribeQuorumRequest<'a>, version: i16) -> DescribeQuorumResponse<'a> {
     let error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
@@ -59,6 +64,7 @@ fn unknown<'a>(request: &DescribeQuorumRequest<'a>, version: i16) -> DescribeQuo
     });
     DescribeQuorumResponse {
         topics: topics.collect(),
+        error_message: no_error_message(),
         ..Default::default()
     }
 }
@@ -115,6 +121,7 @@ impl DescribeQuorum {
             high_watermark: quorum.log_end.0,
             current_voters: voters.collect(),
             observers: readers.chain(others).collect(),
+            error_message: no_error_message(),
             ..Default::default()
         };
         let nodes = quorum.voters.iter().filter(|_| version >= 2);
@@ -136,6 +143,7 @@ impl DescribeQuorum {
                 partitions: vec![partition],
             }],
             nodes: nodes.collect(),
+            error_message: no_error_message(),
             ..Default::default()
         };
         self.head.reply(&response)

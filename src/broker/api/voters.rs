@@ -202,7 +202,10 @@ pub(super) fn describe_cluster(
 pub(super) fn describe_quorum(context: &mut Context<'_>, head: &Head) -> Progress {
     let head = *head;
     with_view(context, None, move |_, view| {
-        let mut response = DescribeQuorumResponse::default();
+        let mut response = DescribeQuorumResponse {
+            error_message: super::describe_quorum::no_error_message(),
+            ..Default::default()
+        };
         let partition = if view.is_serving {
             let voters = view
                 .replicas
@@ -275,6 +278,7 @@ fn quorum_partition(view: &QuorumView, version: i16) -> DescribeQuorumPartitionR
         high_watermark: view.high_watermark.0,
         current_voters: members(true).collect(),
         observers: members(false).chain(brokers).collect(),
+        error_message: super::describe_quorum::no_error_message(),
         ..Default::default()
     }
 }

@@ -394,6 +394,7 @@ fn throttle(name: &str, places: &[(Source, &String)]) -> Entry {
     });
     Entry {
         kind: Kind::Long as i8,
+        is_read_only: false,
         synonyms: synonyms.collect(),
         ..unlisted(name, value, source, false)
     }
