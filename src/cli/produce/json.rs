@@ -47,7 +47,6 @@ pub(super) fn record(line: &[u8]) -> Result<NewRecord, String> {
     let has = |name| members.get(name).is_some();
     // The names that `consume --json` prints take precedence over those of other tools.
     let is_native = has("value") || has("value_base64");
-    let is_kcat = !is_native && has("payload");
     let mut record = NewRecord::default();
     let mut value_from: Option<&str> = None;
     let (mut has_value, mut size, mut unknown) = (false, None, None);
@@ -64,7 +63,7 @@ pub(super) fn record(line: &[u8]) -> Result<NewRecord, String> {
                 record.value = base64(name, member)?.or(record.value);
             }
             "partition" => record.partition = partition(member)?,
-            "headers" => record.headers = headers(member, is_kcat)?,
+            "headers" => record.headers = headers(member)?,
             "key" => {}
             "payload" | "content" if has("value") => {}
             "ts" if has("timestamp") || is_native && timestamp(name, member).is_err() => {}
@@ -159,7 +158,7 @@ fn timestamp(name: &str, member: &RawValue) -> Result<Option<i64>, String> {
 type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An array of objects; one of names and values in turn (kcat); or an object.
-fn headers(member: &RawValue, is_kcat: bool) -> Result<Headers, String> {
+fn headers(member: &RawValue) -> Result<Headers, String> {
     let mut headers = Vec::new();
     if let Some(items) = parse::<Vec<&RawValue>>(member) {
         if !items.iter().copied().any(is_string) {
@@ -175,8 +174,8 @@ fn headers(member: &RawValue, is_kcat: bool) -> Result<Headers, String> {
     } else if let Some(Object(members)) = parse(member) {
         for (name, value) in members {
             let name = name.into_bytes();
-            // kcat lists the values of a repeated header. In other input a list is one value.
-            if is_kcat && let Some(values) = parse::<Vec<Option<String>>>(value) {
+            // A list of strings is a repeated header, as kcat prints one.
+            if let Some(values) = parse::<Vec<Option<String>>>(value) {
                 for value in values {
                     headers.push((name.clone(), value.map(String::into_bytes)));
                 }
@@ -355,14 +354,18 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_the_value_of_one_header() {
-        let record = read(r#"{"value":"v","headers":{"z":["a","b"],"a":[]}}"#);
-        assert_eq!(
-            record.headers,
-            [
-                (b"z".to_vec(), text(r#"["a","b"]"#)),
-                (b"a".to_vec(), text("[]"))
-            ]
-        );
+    fn a_list_of_strings_is_a_repeated_header() {
+        for value in ["value", "payload", "content"] {
+            let headers = r#"{"z":["a",null],"none":[],"n":[1,"a"]}"#;
+            let record = read(&format!(r#"{{"{value}":"v","headers":{headers}}}"#));
+            assert_eq!(
+                record.headers,
+                [
+                    (b"z".to_vec(), text("a")),
+                    (b"z".to_vec(), None),
+                    (b"n".to_vec(), text(r#"[1,"a"]"#))
+                ]
+            );
+        }
     }
 }
