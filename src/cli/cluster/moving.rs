@@ -135,6 +135,18 @@ impl MoveReplicas {
             return Err(Failure::new(format!("there is no live broker {id}"))
                 .advise("`millstream cluster` shows which there are"));
         }
+        // An unregistered broker can still have replicas to move away.
+        let exists = |id: &i32| {
+            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            response.brokers.iter().any(|it| it.broker_id == *id)
+                || partitions.any(|partition| partition.replicas.contains(id))
+        };
+        if let Some(id) = self.empty.iter().find(|id| !exists(id)) {
+            return Err(Failure::new(format!(
+                "there is no broker {id}: it is not registered and has no replica"
+            ))
+            .advise("`millstream cluster` shows which there are"));
+        }
         let emptied: SortedSet<i32> = self.empty.iter().copied().collect();
         let balances = emptied.is_empty() && self.replication_factor.is_none();
         let states = || {
