@@ -12,6 +12,7 @@
 //! Keys are not merged here: the later of two equal keys is for the reader to prefer, who can then
 //! name the line.
 
+use crate::sorted::SortedSet;
 use crate::text::{self, BadText};
 
 /// One key with its value, and where it began.
@@ -39,6 +40,69 @@ pub struct BadEscape {
 pub fn text_of(bytes: &[u8]) -> Result<String, BadText> {
     let marked = text::marked(bytes)?;
     Ok(marked.unwrap_or_else(|| bytes.iter().map(|byte| char::from(*byte)).collect()))
+}
+
+/// A setting that was written in UTF-8 and is read as ISO-8859-1.
+pub(super) struct Misread {
+    pub(super) line: usize,
+    pub(super) key: String,
+    /// What the bytes beyond ASCII mean in UTF-8.
+    characters: SortedSet<char>,
+}
+
+impl Misread {
+    /// Names the key and the characters only if the setting `is_public`: any other line may be part of a secret.
+    pub(super) fn warning(&self, is_public: bool) -> String {
+        const SHOWN_MAX: usize = 16;
+        let escape = |character: &char| {
+            let mut units = [0; 2];
+            let units = character.encode_utf16(&mut units).iter();
+            let escapes: String = units.map(|unit| format!("\\u{unit:04x}")).collect();
+            format!("{} as {escapes}", character.escape_debug())
+        };
+        let (subject, remedy) = if is_public {
+            let escapes: Vec<String> = self.characters.iter().take(SHOWN_MAX).map(escape).collect();
+            (self.key.as_str(), escapes.join(", "))
+        } else {
+            (
+                "this setting",
+                "each character beyond ASCII as \\uXXXX".into(),
+            )
+        };
+        format!(
+            "{subject} is in UTF-8, but is read as ISO-8859-1, as in Java: write {remedy}, or save the file \
+             with a byte order mark"
+        )
+    }
+}
+
+/// Those of `pairs`, the settings in `bytes`, that have multi-byte UTF-8 which was not read as such.
+pub(super) fn misread_utf8(bytes: &[u8], pairs: &[Pair]) -> Vec<Misread> {
+    if bytes.is_ascii() || !matches!(text::marked(bytes), Ok(None)) {
+        return Vec::new();
+    }
+    let text = String::from_utf8_lossy(bytes);
+    let unescaped: SortedSet<char> = text
+        .chars()
+        .filter(|it| !it.is_ascii() && *it != char::REPLACEMENT_CHARACTER)
+        .collect();
+    // The syntax is all ASCII, so both readings have the same lines.
+    let meant = parse_text(&text).unwrap_or_default();
+    let differing = pairs
+        .iter()
+        .zip(meant)
+        .filter(|(read, meant)| *read != meant);
+    differing
+        .map(|(_, meant)| {
+            let characters = meant.key.chars().chain(meant.value.chars());
+            Misread {
+                line: meant.line,
+                characters: characters.filter(|it| unescaped.contains(it)).collect(),
+                key: meant.key,
+            }
+        })
+        .filter(|misread| !misread.characters.is_empty())
+        .collect()
 }
 
 /// Every pair of the text, in its order.

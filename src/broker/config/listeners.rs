@@ -1,7 +1,7 @@
 //! `listeners`, `advertised.listeners` and the protocols behind their names.
 
 use super::load::{ConfigError, Machine, Note, Settings};
-use super::property::list_elements;
+use super::property::{list_elements, without_last_comma};
 use super::quorum::{has_role, own_address};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -363,7 +363,7 @@ fn protocols(
     opened: &[Listener],
 ) -> Result<SortedMap<String, SecurityProtocol>, ConfigError> {
     let mut map = SortedMap::new();
-    for text in list_elements(settings.get(MAP).unwrap_or("")) {
+    for text in list_elements(without_last_comma(settings.get(MAP).unwrap_or(""))) {
         let Some((name, protocol)) = text.split_once(':') else {
             return Err(settings.refuse(MAP, format!("'{text}' is not NAME:PROTOCOL")));
         };

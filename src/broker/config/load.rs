@@ -5,7 +5,7 @@ use super::broker::BrokerConfig;
 use super::dynamic::listener_property;
 use super::java_properties::{self, BadEscape};
 use super::properties::{FAMILIES, REMOVED, SECURITY};
-use super::property::{Kind, Property, Scope, Support};
+use super::property::{Kind, Property, Scope, Support, without_last_comma};
 use super::providers::{self, Outside};
 use super::security::is_security_property;
 use super::{PROPERTIES, broker_property};
@@ -32,6 +32,10 @@ pub fn load(
         let pairs = java_properties::parse_text(&text).map_err(|BadEscape { line }| {
             fault(line, "\\u needs four hexadecimal digits".into())
         })?;
+        for misread in java_properties::misread_utf8(bytes, &pairs) {
+            let warning = misread.warning(has_public_value(&misread.key));
+            notes.push(Note::Warn(format!("{name}:{}: {warning}", misread.line)));
+        }
         for pair in pairs {
             let place = Place::File(name.to_owned(), pair.line);
             settings.set(place, pair.key, pair.value);
@@ -182,7 +186,11 @@ impl Settings {
                 notes.push(Note::Warn(format!("{}{}", shown(place), unknown(name))));
                 continue;
             };
-            *value = property.normalise(value).map_err(|refusal| ConfigError {
+            let text = match property.kind {
+                Kind::List => without_last_comma(value),
+                _ => value,
+            };
+            *value = property.normalise(text).map_err(|refusal| ConfigError {
                 place: place.clone(),
                 property: Some(name.clone()),
                 reason: refusal.to_user(property, value),
@@ -278,6 +286,12 @@ fn is_used_without_row(name: &str, value: &str) -> bool {
         Some(base) => is_security_property(name) && !matches!(base.support, Support::Later(_)),
         None => ["super.users", "allow.everyone.if.no.acl.found"].contains(&name),
     }
+}
+
+/// Whether a setting is known not to be a secret.
+fn has_public_value(name: &str) -> bool {
+    let property = broker_property(name).or_else(|| listener_property(name));
+    name == "super.users" || property.is_some_and(|property| !property.is_sensitive())
 }
 
 fn known(name: &str) -> &'static Property {

@@ -450,13 +450,23 @@ pub(super) fn list_elements(text: &str) -> Vec<&str> {
     }
 }
 
+/// A list without the commas at its end, unless it has nothing else.
+pub(super) fn without_last_comma(text: &str) -> &str {
+    match text.trim_end_matches(|it: char| it == ',' || it.is_whitespace()) {
+        "" => text,
+        list => list,
+    }
+}
+
+/// As in Kafka, empty elements are allowed.
 fn throttled_replicas(elements: &[&str]) -> Result<(), Refusal> {
     let is_replica = |element: &&str| {
         element.split_once(':').is_some_and(|(partition, broker)| {
             partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
         })
     };
-    if elements == ["*"] || elements.iter().all(is_replica) {
+    let mut named = elements.iter().filter(|element| !element.is_empty());
+    if elements.concat() == "*" || named.all(is_replica) {
         return Ok(());
     }
     Err(Refusal::NotReplicas)

@@ -16,7 +16,7 @@ impl ThrottledPartitions {
     /// What `*`, or a list of `partition:broker`, says of this broker.
     pub(super) fn of(list: &str, broker: NodeId) -> ThrottledPartitions {
         let elements = list_elements(list);
-        if elements == ["*"] {
+        if elements.concat() == "*" {
             return ThrottledPartitions::All;
         }
         let here = elements.iter().filter_map(|element| {
@@ -56,6 +56,8 @@ mod tests {
         assert_eq!(named(list, 2), [0]);
         assert_eq!(named(list, 12), [2]);
         assert_eq!(named("*", 7), [0, 1, 2, 3]);
+        assert_eq!(named("*,", 7), [0, 1, 2, 3]);
+        assert_eq!(named("2:7,", 7), [2]);
         assert!(named("", 1).is_empty());
     }
 }
