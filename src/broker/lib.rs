@@ -66,6 +66,8 @@ pub mod store;
 /// What the other packages of the workspace need beyond the released API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::config::client_file::ClientFile;
+    pub use crate::config::shard_cpus::listed_cpus;
     pub use crate::server::http::password::check_metrics_password;
 
     /// A TLS client for the current stores of a loaded listener, which presents no certificate.

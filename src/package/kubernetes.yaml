@@ -23,6 +23,8 @@ data:
     min.insync.replicas=2
     # One shard for each CPU that the pod requests.
     num.shards=2
+    # A request reserves no particular CPUs.
+    shard.cpus=none
 ---
 # Gives each pod a DNS name.
 apiVersion: v1

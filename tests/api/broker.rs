@@ -185,6 +185,11 @@ impl Broker {
         self.port
     }
 
+    /// Its process id.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Where it answers for its metrics.
     pub fn metrics_port(&self) -> u16 {
         let said = self.said();

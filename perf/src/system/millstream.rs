@@ -46,7 +46,16 @@ pub fn begin(
     let data = format!("log.dirs={}", directory.join("data").display());
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{port}");
     let shards = format!("num.shards={}", cores.len());
-    let fixed = [&listeners, &shards, &data, "millstream.metrics.listener="];
+    // Builds that take turns on the same cores are all pinned to them.
+    let ids: Vec<String> = cores.iter().map(|core| core.id.to_string()).collect();
+    let cpus = format!("shard.cpus={}", ids.join(","));
+    let fixed = [
+        &listeners,
+        &shards,
+        &cpus,
+        &data,
+        "millstream.metrics.listener=",
+    ];
     for property in fixed {
         command.args(["--override", property]);
     }

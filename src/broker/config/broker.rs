@@ -5,12 +5,13 @@ use super::cleaner::CleanerConfig;
 use super::consumer_groups::ConsumerGroups;
 use super::listeners::{self, Listener};
 use super::load::{ConfigError, Machine, Note, Settings};
-use super::property::list_elements;
+use super::property::{list_elements, without_last_comma};
 use super::providers::Outside;
 use super::quarantine::QuarantineConfig;
 use super::quorum::{Controllers, VoterConfig};
 use super::replication::Replication;
 use super::security::{self, ListenerSpec};
+use super::shard_cpus::ShardCpus;
 use super::topic::TopicConfig;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -66,6 +67,8 @@ pub struct BrokerConfig {
 
     /// `num.shards`.
     pub shards: u16,
+    /// `shard.cpus`.
+    pub(crate) shard_cpus: ShardCpus,
     /// `shard.spin.us`.
     pub shard_spin_us: u32,
     /// `log.append.mode`.
@@ -292,6 +295,7 @@ impl BrokerConfig {
         let is_alone = controllers == Controllers::Own && listeners.controller.is_empty();
         let log_dirs = log_dirs(&settings, notes)?;
         let topic_defaults = TopicConfig::broker_defaults(&settings)?;
+        let shard_cpus = ShardCpus::new(&settings)?;
         Ok(BrokerConfig {
             listener_specs: security::resolve(&settings, &listeners, &controllers, notes)?,
             outside: machine.outside,
@@ -319,7 +323,8 @@ impl BrokerConfig {
 
             shards: settings
                 .number_or_null("num.shards")
-                .unwrap_or(machine.cores.clamp(1, 1024) as u16),
+                .unwrap_or(shard_cpus.default_shards(machine.cores).clamp(1, 1024) as u16),
+            shard_cpus,
             shard_spin_us: settings.number("shard.spin.us"),
             append_mode: match settings.get("log.append.mode") {
                 Some("uring") => AppendMode::Uring,
@@ -641,7 +646,7 @@ fn per_ip_overrides(settings: &Settings) -> Result<SortedMap<IpAddr, u32>, Confi
 /// `address:count, ...`, or why it is not.
 pub(super) fn parse_per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, u32>, String> {
     let mut overrides = SortedMap::new();
-    for text in list_elements(text) {
+    for text in list_elements(without_last_comma(text)) {
         let parsed = text.rsplit_once(':').and_then(|(host, count)| {
             let host = host.trim().trim_start_matches('[').trim_end_matches(']');
             Some((host.parse().ok()?, count.trim().parse().ok()?))

@@ -120,7 +120,9 @@ const MAIN: &[Property] = &[
         .doc("The timeout of the broker's requests to other nodes."),
     // -- shards and engine: Millstream's own
     int("num.shards").between(1, 1024).high()
-        .doc("Millstream: the number of shards, each a pinned thread with its own partitions and io_uring; by default the available cores."),
+        .doc("Millstream: the number of shards, each a thread with its own partitions and io_uring; by default the available cores, or those in shard.cpus."),
+    string("shard.cpus").default("auto")
+        .doc("Millstream: the CPUs that shards are pinned to: a list such as 0-3,8; none; or (auto) those that no other broker has taken, unless a CPU quota applies."),
     int("shard.spin.us").default("100").between(0, 10_000)
         .doc("Millstream: how long an idle shard polls before it sleeps, unless many connections keep it busy; 0 sleeps at once."),
     string("log.append.mode").default("auto").one_of(&["auto", "uring", "inline"])

@@ -20,6 +20,7 @@ mod member;
 mod metadata_log;
 pub mod notify;
 mod outbound;
+mod placement;
 mod post;
 mod preflight;
 mod progress;

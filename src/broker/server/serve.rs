@@ -5,6 +5,7 @@ use super::boot::{self, Listening, StartError};
 use super::discover::find_cluster;
 use super::event_loop::{self, Channels};
 use super::member::{Prepared, WorkerBuilder, prepare_member};
+use super::placement::Placement;
 use super::progress::Progress;
 use super::signals::StopHandler;
 use super::threads::Threads;
@@ -62,6 +63,7 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         .map_err(|error| StartError(error.to_string()))?;
     drop(probe);
     tell_residency();
+    let placement = Placement::choose(&config)?;
     let progress = Progress::default();
     let node = progress.tell_during(|| {
         let now = sys::clock();
@@ -70,13 +72,13 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
             None => boot::prepare(&config, &*files, listeners, seed, now),
         }
     })?;
-    let threads = Threads::start(&config, node.recovery_threads)?;
+    let threads = Threads::start(&config, placement, node.recovery_threads)?;
     run(&config, node, &threads, bound, &stop, attach)
 }
 
 /// What a shard's thread needs to start.
 struct Start {
-    core: usize,
+    core: Option<usize>,
     kernel: KernelConfig,
     channels: Channels,
     ready: Sender<(ShardId, Result<Waker, KernelError>)>,
@@ -86,7 +88,7 @@ struct Start {
 fn run(
     config: &BrokerConfig,
     node: Prepared,
-    placement: &Threads,
+    pools: &Threads,
     bound: Vec<SocketAddr>,
     stop: &StopHandler,
     attach: &dyn Fn(Node),
@@ -97,8 +99,8 @@ fn run(
         ..
     } = node;
     let shards = workers.len();
-    let topology = &placement.topology;
-    let crowded = shards > topology.cpu_count();
+    let placement = &pools.placement;
+    let crowded = shards > placement.cpu_count();
     let (senders, events): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
     let (mail_senders, inboxes): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded()).unzip();
     let (ready, readiness) = bounded(shards);
@@ -109,12 +111,12 @@ fn run(
         for (shard, ((worker, events), inbox)) in
             workers.into_iter().zip(events).zip(inboxes).enumerate()
         {
-            let cpu = topology.cpu_of_shard(shard);
-            let tasks = placement.tasks_of_node(cpu.node);
+            let numa_node = placement.node_of_shard(shard);
+            let tasks = pools.tasks_of_node(numa_node);
             let start = Start {
-                core: cpu.id,
+                core: placement.cpu_of_shard(shard),
                 kernel: KernelConfig {
-                    worker_cores: topology.affinity_of_node(cpu.node),
+                    worker_cores: placement.affinity_of_node(numa_node),
                     ..kernel_config(config, crowded)
                 },
                 channels: Channels {
@@ -192,7 +194,9 @@ fn collect_wakers(
 impl Start {
     /// Runs the shard until it has stopped; says why, if that was by itself.
     fn run(self, build: WorkerBuilder, tasks: &TaskThreads<Task>) -> Option<String> {
-        sys::cpu::pin(self.core);
+        if let Some(core) = self.core {
+            sys::cpu::pin(core);
+        }
         // Built after pinning, so that its memory is on this CPU's NUMA node.
         let mut worker = build();
         worker.measure_with(sys::monotonic_ns);

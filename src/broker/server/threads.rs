@@ -1,9 +1,9 @@
-//! Places the shards on CPUs, and gives each NUMA node task pools that are sized for its shards.
+//! Gives each NUMA node task pools that are sized for its shards.
 
 use super::boot::StartError;
+use super::placement::Placement;
 use crate::config::BrokerConfig;
 use crate::store::Task;
-use crate::sys::topology::Topology;
 use crate::sys::{Files, PoolSizes, TaskThreads};
 use std::sync::Arc;
 
@@ -12,21 +12,21 @@ const DISK_THREADS_MIN: usize = 4;
 const DISK_THREADS_MAX: usize = 256;
 
 pub(super) struct Threads {
-    pub(super) topology: Topology,
-    /// By NUMA node.
-    pools: Vec<(usize, TaskThreads<Task>)>,
+    pub(super) placement: Placement,
+    /// By NUMA node. Shards that are not pinned have none, and share their pools.
+    pools: Vec<(Option<usize>, TaskThreads<Task>)>,
 }
 
 impl Threads {
     /// Starts the pools. Logs are recovered by at least `recovery_threads` threads in all.
     pub(super) fn start(
         config: &BrokerConfig,
+        placement: Placement,
         recovery_threads: usize,
     ) -> Result<Threads, StartError> {
-        let topology = Topology::of_this_process();
-        let cpus = usize::from(config.shards).min(topology.cpu_count());
-        let mut nodes: Vec<usize> = (0..cpus)
-            .map(|shard| topology.cpu_of_shard(shard).node)
+        let cpus = usize::from(config.shards).min(placement.cpu_count());
+        let mut nodes: Vec<Option<usize>> = (0..cpus)
+            .map(|shard| placement.node_of_shard(shard))
             .collect();
         nodes.sort_unstable();
         let mut pools = Vec::new();
@@ -41,17 +41,17 @@ impl Threads {
             threads += sizes.bulk;
             let pool = TaskThreads::with_sizes(
                 sizes,
-                &topology.affinity_of_node(shards[0]),
+                &placement.affinity_of_node(shards[0]),
                 &(Arc::new(Files) as _),
             )
             .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
             pools.push((shards[0], pool));
         }
         tracing::info!(threads, "loading the logs");
-        Ok(Threads { topology, pools })
+        Ok(Threads { placement, pools })
     }
 
-    pub(super) fn tasks_of_node(&self, node: usize) -> &TaskThreads<Task> {
+    pub(super) fn tasks_of_node(&self, node: Option<usize>) -> &TaskThreads<Task> {
         &self
             .pools
             .iter()

@@ -22,9 +22,11 @@
 #![allow(unsafe_code)]
 
 pub mod append;
+pub(crate) mod cgroup;
 mod clock;
 mod contention;
 pub mod cpu;
+pub(crate) mod cpu_claims;
 mod crowd;
 mod error;
 mod files;

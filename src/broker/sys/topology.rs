@@ -1,4 +1,4 @@
-//! The machine's NUMA nodes and hyperthreads, as sysfs describes them, and the CPU that each shard is pinned to.
+//! The machine's NUMA nodes and hyperthreads, as sysfs describes them, and the order in which shards take the CPUs.
 
 use super::cpu::allowed_cores;
 use nix::sched::{CpuSet, sched_setaffinity};
@@ -20,6 +20,8 @@ pub(crate) struct Cpu {
 /// The CPUs that this process may use.
 pub(crate) struct Topology {
     cpus: Vec<Cpu>,
+    /// Some of the machine's CPUs are not among them.
+    pub(crate) has_cpu_set: bool,
 }
 
 impl Topology {
@@ -45,7 +47,7 @@ impl Topology {
     }
 
     /// A CPU that sysfs does not describe counts as a physical core on node 0.
-    fn parse(
+    pub(crate) fn parse(
         allowed: &[usize],
         read: &dyn Fn(&str) -> Option<String>,
         list: &dyn Fn(&str) -> Vec<String>,
@@ -69,16 +71,15 @@ impl Topology {
             });
         }
         cpus.sort_unstable();
-        Topology { cpus }
-    }
-
-    pub(crate) fn cpu_count(&self) -> usize {
-        self.cpus.len()
+        let online = read("online").unwrap_or_default();
+        let has_cpu_set =
+            (0..CpuSet::count()).any(|id| !allowed.contains(&id) && list_contains(&online, id));
+        Topology { cpus, has_cpu_set }
     }
 
     /// Shards take isolated CPUs first. They fill the physical cores node by node, then their hyperthreads.
-    pub(crate) fn cpu_of_shard(&self, shard: usize) -> Cpu {
-        self.cpus[shard % self.cpus.len()]
+    pub(crate) fn cpus(&self) -> &[Cpu] {
+        &self.cpus
     }
 
     /// The CPUs for the helper threads of a node's shards; empty, which means any, if there is no other node.
@@ -144,15 +145,10 @@ mod tests {
         }
         let order = |allowed: &[usize]| -> Vec<usize> {
             let topology = Topology::read(&root, allowed);
-            (0..=allowed.len())
-                .map(|shard| topology.cpu_of_shard(shard).id)
-                .collect()
+            topology.cpus().iter().map(|cpu| cpu.id).collect()
         };
-        assert_eq!(
-            order(&[0, 1, 2, 3, 4, 5, 6, 7]),
-            [0, 4, 2, 6, 1, 5, 3, 7, 0]
-        );
-        assert_eq!(order(&[1, 2, 3, 5]), [1, 5, 2, 3, 1]);
+        assert_eq!(order(&[0, 1, 2, 3, 4, 5, 6, 7]), [0, 4, 2, 6, 1, 5, 3, 7]);
+        assert_eq!(order(&[1, 2, 3, 5]), [1, 5, 2, 3]);
         assert_eq!(
             Topology::read(&root, &[1, 2, 3]).affinity_of_node(1),
             [2, 3]
@@ -163,9 +159,9 @@ mod tests {
                 .is_empty()
         );
         fs::write(root.join("isolated"), "0-1,3\n").unwrap();
-        assert_eq!(order(&[0, 1, 3, 4]), [0, 3, 1, 4, 0]);
+        assert_eq!(order(&[0, 1, 3, 4]), [0, 3, 1, 4]);
         fs::remove_dir_all(&root).unwrap();
-        assert_eq!(order(&[1, 2, 3]), [1, 2, 3, 1]);
+        assert_eq!(order(&[1, 2, 3]), [1, 2, 3]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::finding::{Asked, Finding, Unknown};
 use super::network::{cards, interrupts};
 use super::parse::{core_list, cores, status};
 use millstream::config::AppendMode;
+use millstream::internal::listed_cpus;
 use millstream::sorted::SortedSet;
 use millstream::sys::shard_cpu_order;
 
@@ -19,9 +20,15 @@ pub(super) fn allowed(asked: &Asked) -> Result<SortedSet<usize>, Unknown> {
     }
 }
 
-/// The cores to which `serve` pins the shards.
+/// The cores on which `serve` runs the shards, if the machine is its own.
 fn shards_cores(asked: &Asked) -> Result<SortedSet<usize>, Unknown> {
     let shards = usize::from(asked.config.shards);
+    if let Some(listed) = listed_cpus(asked.config) {
+        return match listed {
+            [] => allowed(asked),
+            listed => Ok(listed.iter().copied().take(shards).collect()),
+        };
+    }
     let allowed: Vec<usize> = allowed(asked)?.into_iter().collect();
     let path = |name: &str| format!("/sys/devices/system/cpu/{name}");
     let order = shard_cpu_order(
@@ -33,7 +40,10 @@ fn shards_cores(asked: &Asked) -> Result<SortedSet<usize>, Unknown> {
 }
 
 pub(super) fn shards(asked: &Asked) -> Result<Vec<Finding>, Unknown> {
-    let allowed = allowed(asked)?.len();
+    let allowed = match listed_cpus(asked.config) {
+        None | Some([]) => allowed(asked)?.len(),
+        Some(listed) => listed.len(),
+    };
     let shards = usize::from(asked.config.shards);
     let now = format!("{shards} on {allowed} cores");
     let wanted = format!("at most {allowed}");

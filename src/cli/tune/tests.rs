@@ -356,6 +356,12 @@ fn interrupts_leave_the_shards_cores_when_others_are_free() {
 }
 
 #[test]
+fn shards_are_judged_by_the_cpus_that_the_setting_lists() {
+    let lines = good().lines(&[("num.shards", "2"), ("shard.cpus", "1")]);
+    assert_eq!(of(&lines, "num.shards")[0].now, "2 on 1 cores");
+}
+
+#[test]
 fn a_directory_is_judged_by_the_mount_that_holds_it() {
     let lines = good().lines(&[("metadata.log.dir", "/var/meta")]);
     let found = of(&lines, "fs.type");

@@ -960,6 +960,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "node.id",
             "num.shards",
             "process.roles",
+            "shard.cpus",
             "shard.spin.us",
         ]
     );
@@ -1013,4 +1014,53 @@ fn throttles_of_replication_are_a_brokers_own_or_those_of_all() {
     assert_eq!(rates(&[(LEADERS, "7")]), (Some(7), Some(600)));
     let none = config("").replication;
     assert_eq!((none.sent_rate_max, none.fetched_rate_max), (None, None));
+}
+
+#[test]
+fn a_list_may_end_in_a_comma() {
+    let config = config(
+        "listeners=A://:1,\nlistener.security.protocol.map=A:PLAINTEXT, ,\ninter.broker.listener.name=A\n\
+         log.dirs=/a,/b,\nmax.connections.per.ip.overrides=10.0.0.1:5,",
+    );
+    assert_eq!((config.listeners.len(), config.log_dirs.len()), (1, 2));
+    assert_eq!(config.connections_per_ip_overrides.len(), 1);
+    for replicas in ["0:1,1:1,", "*,"] {
+        assert_eq!(
+            topic_may_have(&[("leader.replication.throttled.replicas", replicas)]),
+            Ok(())
+        );
+    }
+    // Apache Kafka refuses it, and could not load it from the metadata log.
+    assert!(topic_may_have(&[("cleanup.policy", "compact,")]).is_err());
+}
+
+#[test]
+fn utf_8_is_read_as_java_reads_it_with_a_warning_that_shows_no_secret() {
+    let text = "# caf\u{e9}\nbroker.rack=z\u{fc}rich\u{1f600}\nmillstream.metrics.password=\u{e4}";
+    assert!(config(text).rack.unwrap().starts_with("z\u{c3}\u{bc}rich"));
+    let warned = warnings(text);
+    assert!(
+        warned[0].starts_with("server.properties:2: broker.rack is in UTF-8"),
+        "{warned:?}"
+    );
+    assert!(
+        warned[0].contains("\u{fc} as \\u00fc, \u{1f600} as \\ud83d\\ude00"),
+        "{warned:?}"
+    );
+    assert!(
+        warned[1].starts_with("server.properties:3: this setting"),
+        "{warned:?}"
+    );
+    assert!(
+        warned[1].is_ascii() && !warned[1].contains("00e4"),
+        "{warned:?}"
+    );
+    for bytes in [
+        &b"broker.rack=z\xfcrich"[..],
+        b"broker.rack=\\u00c3\\u00bc",
+        b"\xef\xbb\xbfbroker.rack=\xc3\xbc",
+    ] {
+        let notes = load(Some(("f", bytes)), &[], &MACHINE).unwrap().notes;
+        assert!(!format!("{notes:?}").contains("8859"), "{notes:?}");
+    }
 }

@@ -104,7 +104,8 @@ impl Directory {
                  millstream.metrics.listener=127.0.0.1:{console}\n\
                  default.replication.factor={replicas}\n\
                  min.insync.replicas={min_isr}\n\
-                 num.shards=1\n"
+                 num.shards=1\n\
+                 shard.cpus=none\n"
             );
             let directory = self.node(id);
             fs::create_dir_all(&directory)

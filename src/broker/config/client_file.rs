@@ -1,0 +1,48 @@
+//! A Kafka client's properties file, with what the command line needs to warn about it.
+
+use super::java_properties::{misread_utf8, parse_text, text_of};
+use super::providers::{Outside, fill_in};
+use std::collections::BTreeMap;
+
+/// The parsed file.
+pub struct ClientFile {
+    /// The values by key.
+    pub properties: BTreeMap<String, String>,
+    /// The line of each key, from 1.
+    pub lines: BTreeMap<String, usize>,
+    /// Lines that are probably not read as they were meant, each with a message that shows no secret.
+    pub warnings: Vec<(usize, String)>,
+}
+
+impl ClientFile {
+    /// See [`super::client::parse`].
+    ///
+    /// # Errors
+    /// A message that names the line or the property at fault.
+    pub fn parse(bytes: &[u8], outside: &Outside) -> Result<ClientFile, String> {
+        let text = text_of(bytes).map_err(|error| error.to_string())?;
+        let pairs = parse_text(&text)
+            .map_err(|error| format!("line {}: \\u needs four hexadecimal digits", error.line))?;
+        let raw: BTreeMap<&str, &str> = pairs
+            .iter()
+            .map(|pair| (pair.key.as_str(), pair.value.trim()))
+            .collect();
+        let resolved = raw.iter().map(|(&key, &value)| {
+            let filled = fill_in(value, &|name| raw.get(name).copied(), outside)
+                .map_err(|error| format!("{key}: {error}"))?;
+            Ok((key.to_owned(), filled.unwrap_or_else(|| value.to_owned())))
+        });
+        let warnings = misread_utf8(bytes, &pairs).into_iter().map(|misread| {
+            let is_public = misread.key == "client.id" || misread.key.ends_with(".location");
+            (misread.line, misread.warning(is_public))
+        });
+        Ok(ClientFile {
+            properties: resolved.collect::<Result<_, String>>()?,
+            lines: pairs
+                .iter()
+                .map(|pair| (pair.key.clone(), pair.line))
+                .collect(),
+            warnings: warnings.collect(),
+        })
+    }
+}
