@@ -92,6 +92,7 @@ mod standing;
 mod timers;
 mod transactions;
 mod unreplicated;
+pub(crate) mod unserved;
 
 pub use assign::Assignor;
 pub use call::*;

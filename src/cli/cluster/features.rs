@@ -4,7 +4,7 @@ use crate::client::{Client, Connect, To};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use millstream::sorted::SortedMap;
-use millstream::wire::{ApiVersionsRequest, ApiVersionsResponse};
+use millstream::wire::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use serde_json::{Value, json};
 
 /// The range that the broker supports and the level that the cluster has agreed on.
@@ -12,7 +12,16 @@ use serde_json::{Value, json};
 struct Feature {
     supported: Option<(i16, i16)>,
     finalized: Option<i16>,
+    /// The groups that the feature enables, if the broker lacks their APIs.
+    unserved: Option<&'static str>,
 }
+
+/// Features that enable a type of group, each with an API of its members.
+#[rustfmt::skip] // a table
+pub(super) const GROUP_FEATURES: [(&str, ApiKey, &str); 2] = [
+    ("share.version", ApiKey::SHARE_GROUP_HEARTBEAT, "share"),
+    ("streams.version", ApiKey::STREAMS_GROUP_HEARTBEAT, "streams"),
+];
 
 /// Shows the features.
 pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
@@ -31,6 +40,16 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     for it in &response.finalized_features {
         features.entry(&it.name).or_default().finalized = Some(it.max_version_level);
     }
+    // Millstream advertises these levels only so that it may join clusters that have finalized them.
+    for (name, api, groups) in GROUP_FEATURES {
+        if let Some(feature) = features.get_mut(name)
+            && feature.supported.is_some()
+            && response.api_keys.iter().all(|it| it.api_key != api.0)
+        {
+            feature.supported = Some((0, 0));
+            feature.unserved = Some(groups);
+        }
+    }
     let mut out = Out::new(connect.json);
     if out.json {
         let features: Vec<Value> = features
@@ -41,6 +60,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
                     "min_supported": feature.supported.map(|(first, _)| first),
                     "max_supported": feature.supported.map(|(_, last)| last),
                     "finalized": feature.finalized,
+                    "served": feature.supported.is_some() && feature.unserved.is_none(),
                 })
             })
             .collect();
@@ -50,7 +70,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         }))?;
         return out.flush();
     }
-    let mut table = Table::new(&["FEATURE", ">SUPPORTED FROM", ">TO", ">FINALIZED"]);
+    let mut table = Table::new(&["FEATURE", ">SUPPORTED FROM", ">TO", ">FINALIZED", "NOTE"]);
     let level = |level: Option<i16>| level.map_or("-".to_owned(), |level| level.to_string());
     for (name, feature) in &features {
         table.row([
@@ -58,6 +78,9 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
             level(feature.supported.map(|(first, _)| first)),
             level(feature.supported.map(|(_, last)| last)),
             level(feature.finalized),
+            feature.unserved.map_or("-".to_owned(), |kind| {
+                format!("this broker does not serve {kind} groups")
+            }),
         ]);
     }
     out.table(&table)?;

@@ -11,6 +11,7 @@ use crate::batch::{self, Header};
 use crate::shard::fetch::{LookUp, To};
 use crate::shard::{Outbox, Partitions, ReadResult, Waiting};
 
+use crate::group::unserved::UnservedGroups;
 use crate::limits::GROUP_LOAD_BYTES;
 use crate::log::Isolation;
 use crate::store::{Task, TaskOutcome, Want};
@@ -40,6 +41,7 @@ pub(in crate::shard) struct Load {
     records: u64,
     /// Records that were passed over.
     skipped: u64,
+    unserved: UnservedGroups,
 }
 
 impl Coordinators {
@@ -233,6 +235,9 @@ impl Coordinators {
                 "the coordinator skipped damaged or unsupported records"
             );
         }
+        if let Some(warning) = load.unserved.warning() {
+            tracing::warn!("{warning}");
+        }
         tracing::debug!(%directory, records = load.records, "loaded the coordinator");
         self.run_any(partitions, now, slot, out, |coordinator, context| {
             coordinator.loaded(context)
@@ -274,7 +279,11 @@ impl Load {
                 continue;
             };
             let transaction = header.is_transactional().then_some(header.producer_id);
-            self.count(coordinator.replay(transaction, key, record.value));
+            let replayed = coordinator.replay(transaction, key, record.value);
+            if replayed.is_err() {
+                self.unserved.note(key, record.value.is_none());
+            }
+            self.count(replayed);
         }
         Ok(())
     }
