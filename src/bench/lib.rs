@@ -49,6 +49,8 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 /// Java properties by name.
 pub type Properties = BTreeMap<String, String>;
 
+type ReportApplied = Box<dyn Fn(&[String])>;
+
 /// What the command line provides.
 pub struct Environment {
     /// The brokers that the user named, if any.
@@ -59,6 +61,8 @@ pub struct Environment {
     pub timeout: Duration,
     /// The contents of `--command-config`.
     pub properties: Properties,
+    /// Takes the names of the properties that the run applies, and warns of the others in `--command-config`.
+    pub report_applied: ReportApplied,
     /// Whether to print JSON in place of text.
     pub json: bool,
     /// Parses the text of a properties file.

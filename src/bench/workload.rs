@@ -6,6 +6,7 @@ use crate::settings::{Mode, Settings, share};
 use crate::{Environment, Options, Properties, Result};
 use clap::{ArgMatches, FromArgMatches};
 use millstream_client::{ClientSecurity, Config, clock};
+use std::cell::RefCell;
 use std::error::Error as _;
 use std::ffi::OsString;
 use std::fs::File;
@@ -99,8 +100,12 @@ impl Plan {
                 .map_err(|error| format!("{}: {error}", path.display()))?;
         }
         merged
-            .add_properties(environment.properties.clone(), "--command-config")
+            .add_properties(environment.properties.clone())
             .map_err(|error| format!("--command-config: {error}"))?;
+        let applied = CLIENT_PROPERTIES
+            .iter()
+            .filter(|(_, flag, _)| !merged.has_flag(&[flag]));
+        let applied = RefCell::new(Vec::from_iter(applied.map(|(name, ..)| name.to_string())));
         let Merged {
             mut arguments,
             properties,
@@ -127,8 +132,12 @@ impl Plan {
                 .map_or("millstream-bench", String::as_str)
                 .to_owned(),
             timeout: environment.timeout,
-            security: ClientSecurity::from_properties(&|name| properties.get(name).cloned())?,
+            security: ClientSecurity::from_properties(&|name| {
+                applied.borrow_mut().push(name.to_owned());
+                properties.get(name).cloned()
+            })?,
         };
+        (environment.report_applied)(&applied.borrow());
         let bootstrap = bootstrap(environment, &properties, &settings, &client.security)?;
         let output_name = options.output.as_deref().and_then(|path| {
             Some(
@@ -334,10 +343,11 @@ impl Merged<'_> {
             section("producerConfig")?,
             section("consumerConfig")?,
         ];
-        self.add_properties(
-            sections.into_iter().flatten().collect(),
-            &path.to_string_lossy(),
-        )?;
+        let unused = self.add_properties(sections.into_iter().flatten().collect())?;
+        self.note(
+            &format!("{}: these client properties have no effect", path.display()),
+            &unused,
+        );
         self.note(
             &format!("{}: unknown fields are ignored", path.display()),
             &fields,
@@ -345,7 +355,8 @@ impl Merged<'_> {
         Ok(())
     }
 
-    fn add_properties(&mut self, mut properties: Properties, source: &str) -> Result<()> {
+    /// Returns those that configure neither a connection nor the load.
+    fn add_properties(&mut self, mut properties: Properties) -> Result<Properties> {
         self.properties.extend(properties.clone());
         properties.retain(|name, _| {
             !CONNECTION_PROPERTIES
@@ -356,11 +367,7 @@ impl Merged<'_> {
             .values_mut()
             .for_each(|value| value.make_ascii_lowercase());
         self.translate(&mut properties, CLIENT_PROPERTIES)?;
-        self.note(
-            &format!("{source}: these client properties have no effect"),
-            &properties,
-        );
-        Ok(())
+        Ok(properties)
     }
 
     fn translate(&mut self, fields: &mut Properties, mappings: &[Mapping]) -> Result<()> {

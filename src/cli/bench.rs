@@ -1,6 +1,6 @@
 //! `millstream bench`: connects the load generator to the common flags and to the brokers' metrics.
 
-use crate::client::{Client, Connect, NamedServers};
+use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::{machine, stats};
 use clap::Args;
@@ -19,8 +19,7 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(
     args_conflicts_with_subcommands = true,
     mut_arg("bootstrap", |flag| flag
-        .hide_default_value(true)
-        .help("Brokers of the cluster to measure [default: a temporary broker]")),
+        .help("Brokers of the cluster to measure [default: bootstrap.servers of --command-config, or a temporary broker]")),
     after_help = "Examples:\n\
     \x20 millstream bench\n\
     \x20 millstream bench -b broker:9092 --rate 50k --partitions 100 --duration 1m -o before\n\
@@ -29,10 +28,6 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
     \x20 millstream bench compare before.json after.json -o comparison"
 )]
 pub(super) struct Bench {
-    // Before `connect`, which removes the servers from the matches.
-    #[command(flatten)]
-    servers: NamedServers,
-
     #[command(flatten)]
     connect: Connect,
 
@@ -43,15 +38,19 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn run(self) -> Result<(), Failure> {
         let connect = self.connect;
+        connect.expect_metrics();
+        let reporter = connect.clone();
         let environment = Environment {
-            bootstrap: self.servers.0,
-            client_id: connect.client_id.clone(),
-            timeout: connect.timeout,
-            properties: connect
-                .command_config
-                .clone()
-                .map(|config| config.properties)
-                .unwrap_or_default(),
+            bootstrap: connect.named_servers()?,
+            client_id: connect.client_id(),
+            timeout: connect.timeout(),
+            properties: connect.properties(),
+            report_applied: Box::new(move |names| {
+                for name in names {
+                    reporter.property(name);
+                }
+                reporter.report_ignored();
+            }),
             json: connect.json,
             // Without a byte order mark, properties are read as ISO-8859-1.
             parse_properties: |text| {

@@ -1,5 +1,7 @@
 //! `cluster check --stop`, and the refusals of `cluster quorum add` and `remove`.
 
+use crate::broker::{Broker, Directory};
+use crate::command_line::run_at;
 use crate::members::until;
 use crate::three::{Three, reassign};
 use millstream::wire::ErrorCode;
@@ -43,6 +45,30 @@ fn a_broker_that_hangs_does_not_count_although_it_is_in_the_isr() {
     assert_eq!(reasons(&three, "2"), ["under_min_in_sync"]);
     three.broker(3).resume();
     until(|| reasons(&three, "2"), Vec::is_empty);
+}
+
+#[test]
+fn share_groups_are_announced_without_changing_the_verdict() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    let check = || run_at(&broker, &["cluster", "check", "--stop", "1", "--json"], b"");
+    let before = check();
+    assert!(!before.err.contains("share groups"), "{before:?}");
+    broker.topic("__share_group_state", 1);
+    let after = check();
+    assert_eq!(after.code, before.code);
+    assert!(
+        after.err.contains("share groups") && after.out.contains("warnings"),
+        "{after:?}"
+    );
+    broker.stop();
+    let broker = Broker::start(&directory, &["num.shards=1"]);
+    assert!(
+        broker.said().contains("has had share groups"),
+        "{}",
+        broker.said()
+    );
+    broker.stop();
 }
 
 #[test]

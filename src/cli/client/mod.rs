@@ -6,90 +6,30 @@
 mod connection;
 mod direct;
 pub(super) mod groups;
+mod librdkafka;
 mod offsets;
+mod options;
 mod properties;
 mod times;
 mod topics;
 
 pub(super) use connection::{Deadline, Reply};
-pub(super) use direct::{Direct, NamedServers};
+pub(super) use direct::Direct;
 pub(super) use groups::{Committer, Group, GroupMember, Part, Parts, unknown_group};
 pub(super) use millstream_client::NEWEST;
 pub(super) use offsets::{At, OffsetAt, is_stale};
+pub(super) use options::Connect;
 pub(super) use topics::{TopicState, unknown};
 
 use super::failure::Failure;
-use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
 use millstream::wire::{
     ApiKey, Body, DescribeClusterRequest, DescribeClusterResponse, MetadataResponse,
 };
-use millstream_client::admin::Admin;
+use millstream_client::Error;
 use millstream_client::blocking::Connection;
-use millstream_client::{Config, Error};
-use properties::CommandConfig;
 use std::time::Duration;
-
-const DEFAULT_CLIENT_ID: &str = "millstream";
-
-/// How the cluster is found, and how results are shown.
-#[derive(Args, Clone, Debug)]
-pub(super) struct Connect {
-    /// Comma-separated bootstrap servers.
-    #[arg(
-        short = 'b',
-        long = "bootstrap-server",
-        env = "MILLSTREAM_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        value_name = "HOST:PORT,...",
-        value_delimiter = ',',
-        value_parser = address,
-        global = true
-    )]
-    bootstrap: Vec<String>,
-
-    /// How long to wait for a broker, in seconds.
-    #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = seconds, global = true)]
-    pub(super) timeout: Duration,
-
-    /// The client id, for the broker's logs and quotas [default: client.id of --command-config, or millstream].
-    #[arg(long, value_name = "NAME", global = true)]
-    pub(super) client_id: Option<String>,
-
-    /// A Kafka client's properties file, for TLS and SASL: security.protocol, ssl.* and sasl.*.
-    #[arg(long, env = "MILLSTREAM_COMMAND_CONFIG", value_name = "FILE", value_parser = CommandConfig::read, global = true)]
-    pub(super) command_config: Option<CommandConfig>,
-
-    /// Print JSON.
-    #[arg(long, global = true)]
-    pub(super) json: bool,
-}
-
-impl Connect {
-    /// A property of `--command-config`.
-    pub(super) fn property(&self, name: &str) -> Option<String> {
-        self.command_config.as_ref()?.properties.get(name).cloned()
-    }
-
-    /// The client package's admin client for this cluster.
-    pub(super) fn admin(&self) -> Result<Admin, Failure> {
-        Ok(Admin::new(self.config()?, self.bootstrap.clone()))
-    }
-
-    fn config(&self) -> Result<Config, Failure> {
-        let client_id = self
-            .client_id
-            .clone()
-            .or_else(|| self.property("client.id"));
-        let security = self.command_config.as_ref().map(CommandConfig::security);
-        Ok(Config {
-            client_id: client_id.unwrap_or_else(|| DEFAULT_CLIENT_ID.to_owned()),
-            timeout: self.timeout,
-            security: security.transpose()?.unwrap_or_default(),
-        })
-    }
-}
 
 /// Which broker a request goes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,12 +93,12 @@ impl Client {
 
     /// How long a request may take.
     pub(super) fn timeout(&self) -> Duration {
-        self.options.timeout
+        self.options.timeout()
     }
 
     /// The same for a request that tells the broker, in ms.
     pub(super) fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.options.timeout.as_millis()).unwrap_or(i32::MAX)
+        i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Sends a request and waits for its answer.
@@ -280,13 +220,7 @@ impl Client {
         }
         let mut failures = Vec::new();
         let known = self.nodes.values().cloned();
-        let addresses: Vec<String> = self
-            .options
-            .bootstrap
-            .iter()
-            .cloned()
-            .chain(known)
-            .collect();
+        let addresses: Vec<String> = self.options.servers()?.into_iter().chain(known).collect();
         for address in addresses {
             match self.open(&address) {
                 Ok(connection) => {
@@ -349,25 +283,5 @@ impl Client {
             ));
         }
         Ok(reply)
-    }
-}
-
-fn address(text: &str) -> Result<String, String> {
-    let text = text.trim();
-    match text.rsplit_once(':') {
-        Some((host, port))
-            if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) =>
-        {
-            Ok(text.to_owned())
-        }
-        _ => Err("not of the form host:port".into()),
-    }
-}
-
-fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| "not a number of seconds")?;
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(time) if time >= Duration::from_millis(1) => Ok(time),
-        _ => Err("at least a millisecond".into()),
     }
 }

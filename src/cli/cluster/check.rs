@@ -1,9 +1,9 @@
 //! `cluster check --stop N`: whether nodes can be stopped without making anything unavailable.
 
-use super::moving;
 use super::quorum::{Quorum, majority};
+use super::{kafka_only, moving};
 use crate::client::{Client, Connect, Direct, Part, TopicState};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, list, plural};
 use clap::Args;
 use millstream::config::Address;
@@ -22,6 +22,8 @@ const MIN_ISR: &str = "min.insync.replicas";
 ///
 /// Stopping is not safe if a partition would go offline or below min.insync.replicas, a reassignment would stall, or the
 /// metadata quorum would lose its majority. Only topics that the user may describe are checked.
+///
+/// It also warns of share groups and streams groups, which stop if Millstream replaces their Apache Kafka brokers.
 #[derive(Args)]
 pub(super) struct Check {
     /// The node ids of brokers or controllers that would be down at the same time.
@@ -56,7 +58,9 @@ impl Check {
     pub(super) fn run(mut self, connect: &Connect) -> Result<(), Failure> {
         self.stop.sort_unstable();
         self.stop.dedup();
-        let reasons = self.reasons(&mut Client::new(connect))?;
+        let (reasons, live) = self.reasons(&mut Client::new(connect))?;
+        let warnings = kafka_only::warnings(&connect.with_timeout_max(PROBE_TIMEOUT), &live);
+        warnings.iter().for_each(warn);
         let nodes = format!(
             "{} {}",
             plural(self.stop.len() as u64, "node"),
@@ -67,7 +71,11 @@ impl Check {
             if out.json {
                 let documents: Vec<&Value> = reasons.iter().map(|it| &it.document).collect();
                 let safe = reasons.is_empty();
-                out.document(&json!({"stop": self.stop, "safe": safe, "reasons": documents}))?;
+                let mut document = json!({"stop": self.stop, "safe": safe, "reasons": documents});
+                if !warnings.is_empty() {
+                    document["warnings"] = json!(warnings);
+                }
+                out.document(&document)?;
             } else if reasons.is_empty() {
                 out.line(format!("{nodes} can be stopped"))?;
             } else {
@@ -85,7 +93,8 @@ impl Check {
         printed
     }
 
-    fn reasons(&self, client: &mut Client) -> Result<Vec<Reason>, Failure> {
+    /// The reasons against stopping, and the brokers that respond.
+    fn reasons(&self, client: &mut Client) -> Result<(Vec<Reason>, Vec<i32>), Failure> {
         let quorum = Quorum::describe(client)?;
         let reply = client.describe_cluster()?;
         let brokers = reply.body::<DescribeClusterResponse>()?.brokers;
@@ -111,7 +120,7 @@ impl Check {
             let harmed = partitions.iter().filter(|it| it.harm() == Some(harm));
             reasons.extend(harm.reason(&harmed.collect::<Vec<_>>()));
         }
-        Ok(reasons)
+        Ok((reasons, live))
     }
 
     /// The partitions that count on a node that is to stop: it is in their ISR, or is running and catching up.
@@ -167,8 +176,7 @@ impl Check {
 
 /// The unfenced brokers that respond. One that has crashed stays in its ISRs until its session expires.
 fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec<i32> {
-    let mut connect = connect.clone();
-    connect.timeout = connect.timeout.min(PROBE_TIMEOUT);
+    let connect = connect.with_timeout_max(PROBE_TIMEOUT);
     let probe = |broker: &DescribeClusterBroker<'_>| {
         let address = Address {
             host: broker.host.to_string(),

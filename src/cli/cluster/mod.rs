@@ -4,6 +4,7 @@ mod apis;
 mod check;
 mod dev;
 mod features;
+mod kafka_only;
 mod lag;
 mod log_dirs;
 mod moving;
@@ -71,7 +72,10 @@ impl Cluster {
             Command::Replicas(replicas) => replicas.run(&self.connect),
             Command::Recover(recover) => recover.run(&self.connect),
             Command::Move(replicas) => replicas.run(&self.connect),
-            Command::Dev(dev) => dev.run(&self.connect),
+            Command::Dev(dev) => {
+                self.connect.report_ignored();
+                dev.run(&self.connect)
+            }
         }
     }
 }

@@ -149,14 +149,15 @@ impl Consume {
             (Membership::Classic(member), Tended::Same)
         };
         let serves = client.coordinator_serves(group, ApiKey::CONSUMER_GROUP_HEARTBEAT)?;
-        match self.group_protocol {
+        let protocol = self.group_protocol.unwrap_or(Protocol::Auto);
+        match protocol {
             Protocol::Classic => return Ok(classic()),
             Protocol::Auto if !serves => return Ok(classic()),
             Protocol::Auto | Protocol::Consumer => {}
         }
         match Consumer::join(client, group, &self.topic, topic_id)? {
             Joined::Yes(member, tended) => Ok((Membership::Consumer(member), tended)),
-            Joined::ClassicOnly(_) if self.group_protocol == Protocol::Auto => Ok(classic()),
+            Joined::ClassicOnly(_) if protocol == Protocol::Auto => Ok(classic()),
             Joined::ClassicOnly(why) => Err(why),
         }
     }

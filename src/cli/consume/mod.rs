@@ -43,21 +43,16 @@ pub(super) struct Consume {
     #[arg(short, long, value_name = "GROUP", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
 
-    /// The group protocol: consumer (KIP-848), classic, or auto for consumer if the broker and the group support it.
-    #[arg(
-        long,
-        value_enum,
-        default_value = "auto",
-        requires = "group",
-        hide_possible_values = true
-    )]
-    group_protocol: Protocol,
+    /// The group protocol: consumer (KIP-848), classic, or auto for consumer if the broker and the group support it
+    /// [default: group.protocol of --command-config, or auto].
+    #[arg(long, value_enum, requires = "group", hide_possible_values = true)]
+    group_protocol: Option<Protocol>,
 
     /// The start position; with --group, used only if no offset is committed. One of beginning, end, an offset, -N for
     /// N records before the end, or a time: 2026-11-22T10:00:00Z, @1800000000000 (ms since 1970) or -2h (two hours
-    /// ago).
-    #[arg(short = 'o', long, default_value = "beginning", value_name = "PLACE", value_parser = from, allow_hyphen_values = true)]
-    from: From,
+    /// ago) [default: with --group, auto.offset.reset of --command-config; else beginning].
+    #[arg(short = 'o', long, value_name = "PLACE", value_parser = from, allow_hyphen_values = true)]
+    from: Option<From>,
 
     /// Exit at the current end of each assigned partition.
     #[arg(short, long)]
@@ -90,9 +85,10 @@ pub(super) struct Consume {
     #[arg(long, default_value = "", value_name = "TEXT", value_parser = text::unescape)]
     null: Bytes,
 
-    /// The isolation level; committed skips aborted records and stops at the last stable offset.
-    #[arg(long, value_enum, default_value = "uncommitted")]
-    isolation: Isolation,
+    /// The isolation level; committed skips aborted records and stops at the last stable offset [default:
+    /// isolation.level of --command-config, or uncommitted].
+    #[arg(long, value_enum)]
+    isolation: Option<Isolation>,
 }
 
 /// What clap makes of text with escapes; an alias, or it would look for several values.
@@ -114,7 +110,8 @@ enum From {
 }
 
 impl Consume {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        self.apply_properties();
         if let Some(group) = &self.group {
             return self.run_as_member(group);
         }
@@ -144,6 +141,29 @@ impl Consume {
         Ok(())
     }
 
+    /// Fills in options from `--command-config`. Its `group.id` is left out: borrowing an application's file must not take
+    /// that application's partitions and commit its offsets.
+    fn apply_properties(&mut self) {
+        let connect = &self.connect;
+        self.isolation = connect.setting(self.isolation, "isolation.level", |level| {
+            Isolation::from_str(level.to_ascii_lowercase().strip_prefix("read_")?, true).ok()
+        });
+        let Some(group) = &self.group else {
+            return;
+        };
+        connect.setting(Some(group.clone()), "group.id", |id| Some(id.to_owned()));
+        self.group_protocol = connect.setting(self.group_protocol, "group.protocol", |name| {
+            Protocol::from_str(name, true).ok()
+        });
+        self.from = connect.setting(self.from, "auto.offset.reset", |reset| {
+            match reset.to_ascii_lowercase().as_str() {
+                "earliest" | "smallest" | "beginning" => Some(From::At(At::Earliest)),
+                "latest" | "largest" | "end" => Some(From::At(At::Latest)),
+                _ => None,
+            }
+        });
+    }
+
     fn printer(&self) -> Printer {
         let template = match &self.format {
             Some(template) => template.clone(),
@@ -158,13 +178,17 @@ impl Consume {
     }
 
     fn is_committed(&self) -> bool {
-        self.isolation == Isolation::Committed
+        self.isolation == Some(Isolation::Committed)
+    }
+
+    fn start(&self) -> From {
+        self.from.unwrap_or(From::At(At::Earliest))
     }
 
     /// Whether there is anything to read up to the ends. An offset beyond all of them is a mistake that
     /// nothing else would tell; some partitions may have fewer records than others. So is a time to come.
     fn check_places(&self, places: &SortedMap<i32, Place>) -> Result<(), Failure> {
-        let offset = match self.from {
+        let offset = match self.start() {
             From::Offset(offset) => offset,
             From::At(At::Time(time)) if time > clock().wall => {
                 let is_at_end = |place: &Place| place.end == Some(place.next);
@@ -208,14 +232,14 @@ impl Consume {
         };
         let ends = ask(At::Latest)?;
         let end = |index: i32| ends[&index].offset.unwrap_or(Offset(0));
-        let starts = match self.from {
+        let starts = match self.start() {
             From::At(At::Latest) | From::Offset(_) => SortedMap::new(),
             From::At(at) => ask(at)?,
             From::BeforeEnd(_) => ask(At::Earliest)?,
         };
         let place = |index: i32| {
             let start = starts.get(&index).and_then(|it| it.offset);
-            let next = match self.from {
+            let next = match self.start() {
                 From::Offset(offset) => offset,
                 // Nothing is that new: what comes next will be.
                 From::At(_) => start.unwrap_or(end(index)),

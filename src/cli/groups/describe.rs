@@ -62,6 +62,9 @@ impl Describe {
             (false, _, true) => View::State,
             _ => View::Offsets,
         };
+        if matches!(view, View::Offsets) {
+            connect.expect_metrics();
+        }
         show(connect, &self.chosen, view, self.verbose)
     }
 }

@@ -25,6 +25,8 @@ use std::fs::File;
 use std::io::{Read, stdin};
 use std::path::PathBuf;
 
+const BATCH_BYTES_DEFAULT: u32 = 512 * 1024;
+
 /// The lines of an input that comes in these parts.
 pub(super) fn lines_of(
     parts: Vec<Vec<u8>>,
@@ -120,13 +122,14 @@ pub(super) struct Produce {
     #[arg(long, value_name = "TEXT", value_parser = text::unescape)]
     null: Option<Bytes>,
 
-    /// The compression codec.
-    #[arg(short = 'z', long, value_enum, default_value = "none")]
-    codec: CodecName,
+    /// The compression codec [default: compression.type of --command-config, or none].
+    #[arg(short = 'z', long, value_enum)]
+    codec: Option<CodecName>,
 
-    /// The required acknowledgements: all in-sync replicas (all), the leader (1), or none (0).
-    #[arg(long, value_enum, default_value = "all")]
-    acks: AcksName,
+    /// The required acknowledgements: all in-sync replicas (all), the leader (1), or none (0) [default: acks of
+    /// --command-config, or all].
+    #[arg(long, value_enum)]
+    acks: Option<AcksName>,
 
     /// Send all records to this partition, regardless of their keys.
     #[arg(short, long, value_name = "NUMBER", conflicts_with = "partitioner")]
@@ -136,9 +139,9 @@ pub(super) struct Produce {
     #[arg(long, value_enum, default_value = "murmur2")]
     partitioner: Partitioner,
 
-    /// The batch size before compression.
-    #[arg(long, default_value = "524288", value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
-    batch_bytes: u32,
+    /// The batch size before compression [default: batch.size of --command-config, or 524288].
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
+    batch_bytes: Option<u32>,
 
     /// Disable idempotence, so that retries may write duplicates; implied by --acks 1 and --acks 0.
     #[arg(long)]
@@ -158,7 +161,7 @@ enum Input {
     Json,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum CodecName {
     None,
     Gzip,
@@ -186,6 +189,7 @@ impl Produce {
                     .map_err(|error| Failure::new(format!("{}: {error}", path.display())))?,
             ),
         };
+        let rules = self.rules();
         let mut client = Client::new(&self.connect);
         let topic = client.topic(&self.topic, true)?;
         if let Some(partition) = self.partition {
@@ -194,7 +198,7 @@ impl Produce {
         let partitions = topic.partitions.len() as u32;
         let seed = u64::from_le_bytes(random_bytes());
         let mut chooser = Chooser::new(self.partitioner, partitions, seed);
-        let mut sender = Sender::new(client, topic, self.rules())?;
+        let mut sender = Sender::new(client, topic, rules)?;
         let ends = match &self.delimiter {
             _ if self.whole => Ends::Never,
             Some(delimiter) => Ends::At(delimiter.clone()),
@@ -301,21 +305,37 @@ impl Produce {
     }
 
     fn rules(&self) -> Rules {
+        let connect = &self.connect;
+        let acks = connect.setting(self.acks, "acks", |name| {
+            AcksName::from_str(name, true).ok()
+        });
+        let acks = acks.unwrap_or(AcksName::All);
+        let codec = connect.setting(self.codec, "compression.type", |name| {
+            CodecName::from_str(name, true).ok()
+        });
+        let batch_bytes =
+            connect.setting(self.batch_bytes, "batch.size", |bytes| bytes.parse().ok());
+        let is_ruled_out = self.no_idempotence || acks != AcksName::All;
+        let idempotent = connect.setting(
+            is_ruled_out.then_some(false),
+            "enable.idempotence",
+            |value| value.to_ascii_lowercase().parse().ok(),
+        );
         Rules {
-            acks: match self.acks {
+            acks: match acks {
                 AcksName::Nobody => Acks::Nobody,
                 AcksName::Leader => Acks::Leader,
                 AcksName::All => Acks::All,
             },
-            codec: match self.codec {
+            codec: match codec.unwrap_or(CodecName::None) {
                 CodecName::None => Codec::None,
                 CodecName::Gzip => Codec::Gzip,
                 CodecName::Snappy => Codec::Snappy,
                 CodecName::Lz4 => Codec::Lz4,
                 CodecName::Zstd => Codec::Zstd,
             },
-            batch_bytes: self.batch_bytes as usize,
-            idempotent: self.acks == AcksName::All && !self.no_idempotence,
+            batch_bytes: batch_bytes.unwrap_or(BATCH_BYTES_DEFAULT).max(1) as usize,
+            idempotent: idempotent.unwrap_or(true),
         }
     }
 

@@ -92,6 +92,7 @@ impl Stats {
         if self.slow {
             return slow::run(&self.connect, self.node);
         }
+        self.connect.expect_metrics();
         let wanted = match &self.at {
             Some(address) => Wanted::at(address, &self.connect)?,
             None => find(&mut Client::new(&self.connect), self.node.map(NodeId))?,
@@ -136,7 +137,7 @@ impl Stats {
     }
 
     fn look(&self, wanted: &Wanted) -> Result<Figures, Failure> {
-        let document = wanted.page("/stats", self.connect.timeout)?;
+        let document = wanted.page("/stats", self.connect.timeout())?;
         Figures::read(&document).ok_or_else(|| wanted.is_other())
     }
 }
@@ -234,9 +235,11 @@ fn connected_broker(
 impl Wanted {
     /// The broker that answers there, whichever it is.
     pub(crate) fn at(address: &Address, connect: &Connect) -> Result<Wanted, Failure> {
+        let access = page::Access::new(connect, false, &address.host)?;
+        connect.report_ignored();
         Ok(Wanted {
             address: address.clone(),
-            access: page::Access::new(connect, false, &address.host)?,
+            access,
             identity: None,
         })
     }

@@ -39,6 +39,7 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
+        connect.expect_metrics();
         let mut client = Client::new(connect);
         for topic in &self.topics {
             client.topic(topic, false)?;
@@ -49,7 +50,7 @@ impl Retention {
             (None, None) => return self.run_on_cluster(&mut client, connect),
         };
         let mut forecast = Forecast::default();
-        forecast.add(&broker.page("/retention", connect.timeout)?, &self.topics);
+        forecast.add(&broker.page("/retention", connect.timeout())?, &self.topics);
         forecast.show(connect.json)
     }
 
@@ -76,7 +77,7 @@ impl Retention {
         for node in brokers.iter() {
             let page = if live.contains(node) {
                 find(client, Some(*node))
-                    .and_then(|broker| broker.page("/retention", connect.timeout))
+                    .and_then(|broker| broker.page("/retention", connect.timeout()))
             } else {
                 Err(Failure::new("it is down"))
             };

@@ -3,7 +3,7 @@
 mod gather;
 mod report;
 
-use crate::client::{Connect, NamedServers};
+use crate::client::Connect;
 use crate::failure::Failure;
 use crate::output::{Out, list};
 use crate::{key_value, serve};
@@ -27,9 +27,6 @@ pub(super) struct Recover {
     #[arg(long = "override", value_name = "key=value", value_parser = key_value)]
     overrides: Vec<(String, String)>,
 
-    #[command(flatten)]
-    servers: NamedServers,
-
     /// A log directory of a stopped broker, or a current copy of it; repeatable.
     #[arg(long = "directory", value_name = "PATH")]
     directories: Vec<PathBuf>,
@@ -50,8 +47,11 @@ pub(super) struct Recover {
 impl Recover {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let config = serve::configuration(self.file.as_deref(), &self.overrides)?;
-        let gathered =
-            Gathered::collect(connect, config.node_id, &self.servers.0, &self.directories)?;
+        let servers = connect.named_servers()?;
+        if servers.is_empty() {
+            connect.report_ignored();
+        }
+        let gathered = Gathered::collect(connect, config.node_id, &servers, &self.directories)?;
         let options = Options {
             now: sys::clock().wall,
             seed: u64::from_ne_bytes(sys::random_bytes()),

@@ -1,0 +1,302 @@
+//! The options of every command that talks to a cluster. A flag or variable wins over `--command-config`, and the file
+//! over the default.
+
+use super::properties::{CommandConfig, SERVERS, parse_servers};
+use crate::failure::Failure;
+use clap::Args;
+use millstream_auth::tls::TlsSettings;
+use millstream_client::Config;
+use millstream_client::admin::Admin;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const DEFAULT_SERVER: &str = "127.0.0.1:9092";
+const DEFAULT_CLIENT_ID: &str = "millstream";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How the cluster is found, and how results are shown.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Connect {
+    /// Comma-separated bootstrap servers [default: bootstrap.servers of --command-config, or 127.0.0.1:9092].
+    #[arg(
+        short = 'b',
+        long = "bootstrap-server",
+        env = "MILLSTREAM_BOOTSTRAP_SERVER",
+        value_name = "HOST:PORT,...",
+        value_delimiter = ',',
+        value_parser = address,
+        global = true
+    )]
+    bootstrap: Vec<String>,
+
+    /// How long to wait for a broker, in seconds [default: default.api.timeout.ms or request.timeout.ms of
+    /// --command-config, or 30].
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
+    timeout: Option<Duration>,
+
+    /// The client id, for the broker's logs and quotas [default: client.id of --command-config, or millstream].
+    #[arg(long, value_name = "NAME", global = true)]
+    client_id: Option<String>,
+
+    /// A Kafka client's properties file, with Java's or librdkafka's names. Flags override it, and a warning names the
+    /// keys that have no effect.
+    #[arg(long, env = "MILLSTREAM_COMMAND_CONFIG", value_name = "FILE", value_parser = CommandConfig::read, global = true)]
+    command_config: Option<CommandConfig>,
+
+    /// Print JSON.
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+}
+
+impl Connect {
+    /// A property of `--command-config`, which counts as applied.
+    pub(crate) fn property(&self, name: &str) -> Option<String> {
+        self.command_config.as_ref()?.get(name)
+    }
+
+    /// All of `--command-config`, of which none counts as applied.
+    pub(crate) fn properties(&self) -> BTreeMap<String, String> {
+        let file = self.command_config.as_ref();
+        file.map(|file| file.properties().clone())
+            .unwrap_or_default()
+    }
+
+    /// The flag, else the property. A property that cannot be parsed or differs from the flag is left for the warning.
+    pub(crate) fn setting<T: PartialEq>(
+        &self,
+        flag: Option<T>,
+        name: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        let file = self.command_config.as_ref();
+        let value = file.and_then(|file| parse(file.properties().get(name)?));
+        if value.is_some() && (flag.is_none() || flag == value) {
+            self.property(name);
+        }
+        flag.or(value)
+    }
+
+    /// The bootstrap servers without the default, where some unrelated broker may listen.
+    pub(crate) fn named_servers(&self) -> Result<Vec<String>, Failure> {
+        match &self.command_config {
+            Some(file) if self.bootstrap.is_empty() => file.servers(),
+            _ => {
+                let flag = Some(self.bootstrap.clone());
+                Ok(self
+                    .setting(flag, SERVERS, parse_servers)
+                    .unwrap_or_default())
+            }
+        }
+    }
+
+    pub(super) fn servers(&self) -> Result<Vec<String>, Failure> {
+        let mut servers = self.named_servers()?;
+        if servers.is_empty() {
+            servers.push(DEFAULT_SERVER.to_owned());
+        }
+        Ok(servers)
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        let millis = |text: &str| {
+            let ms = text.parse::<u32>().ok().filter(|ms| *ms > 0)?;
+            Some(Duration::from_millis(ms.into()))
+        };
+        let timeout = self.setting(self.timeout, "default.api.timeout.ms", millis);
+        self.setting(timeout, "request.timeout.ms", millis)
+            .unwrap_or(DEFAULT_TIMEOUT)
+    }
+
+    pub(crate) fn client_id(&self) -> Option<String> {
+        self.setting(self.client_id.clone(), "client.id", |id| {
+            Some(id.to_owned())
+        })
+    }
+
+    /// Counts the properties for the brokers' metrics listeners as applied, which are read only after connecting.
+    pub(crate) fn expect_metrics(&self) {
+        // It also limits requests to a listener that is named directly, without a Kafka connection.
+        self.timeout();
+        let names = ["ssl.enable", "username", "password"];
+        let values = names.map(|name| self.property(&format!("millstream.metrics.{name}")));
+        if values.iter().any(Option::is_some) {
+            let _ = TlsSettings::from_properties(&|name| self.property(name));
+        }
+    }
+
+    /// Warns of the keys of `--command-config` that have not been applied, once. Connecting does so too.
+    pub(crate) fn report_ignored(&self) {
+        self.command_config.iter().for_each(CommandConfig::report);
+    }
+
+    /// These options with a timeout of at most `limit`.
+    pub(crate) fn with_timeout_max(&self, limit: Duration) -> Connect {
+        Connect {
+            timeout: Some(self.timeout().min(limit)),
+            ..self.clone()
+        }
+    }
+
+    /// These options with other bootstrap servers and client properties.
+    pub(crate) fn with_cluster(
+        &self,
+        bootstrap: &[String],
+        properties: &BTreeMap<String, String>,
+    ) -> Connect {
+        Connect {
+            bootstrap: bootstrap.to_vec(),
+            command_config: Some(CommandConfig::merged(properties.clone())),
+            ..self.clone()
+        }
+    }
+
+    /// The client package's admin client for this cluster.
+    pub(crate) fn admin(&self) -> Result<Admin, Failure> {
+        let servers = self.servers()?;
+        Ok(Admin::new(self.config()?, servers))
+    }
+
+    pub(super) fn config(&self) -> Result<Config, Failure> {
+        let (client_id, timeout) = (self.client_id(), self.timeout());
+        let security = self.command_config.as_ref().map(CommandConfig::security);
+        self.report_ignored();
+        Ok(Config {
+            client_id: client_id.unwrap_or_else(|| DEFAULT_CLIENT_ID.to_owned()),
+            timeout,
+            security: security.transpose()?.unwrap_or_default(),
+        })
+    }
+}
+
+pub(super) fn address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    match text.rsplit_once(':') {
+        Some((host, port))
+            if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) =>
+        {
+            Ok(text.to_owned())
+        }
+        _ => Err("not of the form host:port".into()),
+    }
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds: f64 = text.parse().map_err(|_| "not a number of seconds")?;
+    match Duration::try_from_secs_f64(seconds) {
+        Ok(time) if time >= Duration::from_millis(1) => Ok(time),
+        _ => Err("at least a millisecond".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn connect(flag: &[&str], file: &[u8]) -> Connect {
+        Connect {
+            bootstrap: flag.iter().map(|server| server.to_string()).collect(),
+            timeout: None,
+            client_id: None,
+            command_config: Some(CommandConfig::parse("f", file).unwrap()),
+            json: false,
+        }
+    }
+
+    /// What a command prints before its first connection.
+    fn warnings(connect: &Connect) -> String {
+        connect.admin().map_err(|error| error.to_string()).unwrap();
+        connect
+            .command_config
+            .as_ref()
+            .unwrap()
+            .warnings()
+            .join("\n")
+    }
+
+    fn servers(flag: &[&str], file: &[u8]) -> Result<String, String> {
+        let servers = connect(flag, file).servers();
+        Ok(servers.map_err(|error| error.to_string())?.join(" "))
+    }
+
+    #[test]
+    fn the_file_wins_over_the_default_however_it_was_saved() {
+        let utf16 = "\u{feff}bootstrap.servers=a:1\r\n".encode_utf16();
+        let utf16: Vec<u8> = utf16.flat_map(u16::to_le_bytes).collect();
+        for file in [
+            &b"bootstrap.servers=a:1"[..],
+            b"\xef\xbb\xbfbootstrap.servers = a:1 \r\n",
+            b"# staging\rmetadata.broker.list: SSL://a:1,\r",
+            &utf16,
+            &utf16[2..],
+        ] {
+            assert_eq!(servers(&[], file).unwrap(), "a:1");
+            assert_eq!(warnings(&connect(&[], file)), "");
+        }
+        assert_eq!(
+            servers(&[], b"bootstrap.servers=a, [::1],b:2").unwrap(),
+            "a:9092 [::1]:9092 b:2"
+        );
+        assert_eq!(servers(&[], b"client.id=c").unwrap(), DEFAULT_SERVER);
+    }
+
+    #[test]
+    fn servers_that_cannot_be_read_do_not_fall_back_to_the_default() {
+        for file in [
+            "bootstrap.servers=",
+            "bootstrap.servers=a:x",
+            "bootstrap.servers=\"a:1\"",
+            "bootstrap.server=a:1",
+            "KAFKA_BOOTSTRAP_SERVERS=a:1",
+            "bootstrap.controllers=a:1",
+            "a.b=c\n\u{feff}bootstrap.servers=a:1",
+        ] {
+            assert!(servers(&[], file.as_bytes()).is_err(), "{file}");
+            assert_eq!(servers(&["b:2"], file.as_bytes()).unwrap(), "b:2");
+        }
+    }
+
+    #[test]
+    fn a_flag_wins_and_the_key_is_named_if_it_differs() {
+        let file = b"bootstrap.servers=a:1\nrequest.timeout.ms=1500";
+        assert_eq!(servers(&["b:2"], file).unwrap(), "b:2");
+        assert!(warnings(&connect(&["b:2"], file)).ends_with(": bootstrap.servers"));
+        assert_eq!(warnings(&connect(&["a:1"], file)), "");
+        assert_eq!(connect(&[], file).timeout(), Duration::from_millis(1500));
+    }
+
+    #[test]
+    fn keys_without_effect_are_named_as_written_and_no_secret_is_shown() {
+        let file = "security.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\nsasl.username=u\nsasl.password=secr\u{e9}t\n\
+            ssl.ca.location=secret\nsasl.kerberos.keytab=secret\nacks=secret\nsecretMIIEvQ==\nrequest.timeout.ms=secret";
+        assert_eq!(
+            warnings(&connect(&[], file.as_bytes())),
+            "f:4: this setting is in UTF-8, but is read as ISO-8859-1, as in Java: write each character beyond ASCII \
+             as \\uXXXX, or save the file with a byte order mark\n\
+             f: these client properties have no effect on this command: ssl.ca.location, sasl.kerberos.keytab, acks, \
+             line 8, request.timeout.ms"
+        );
+    }
+
+    #[test]
+    fn librdkafkas_tls_properties_apply_and_errors_use_their_names() {
+        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../auth/tls/fixtures");
+        let file = format!(
+            "security.protocol=ssl\nssl.ca.location={fixtures}/root.crt\nssl.certificate.location={fixtures}/broker.pem\n\
+             ssl.key.location={fixtures}/broker.pem\nssl.endpoint.identification.algorithm=none\n\
+             enable.ssl.certificate.verification=true\nssl.crl.location=c\nssl.client.auth=none"
+        );
+        let warned = warnings(&connect(&[], file.as_bytes()));
+        assert!(
+            warned.ends_with("command: ssl.crl.location, ssl.client.auth"),
+            "{warned}"
+        );
+        let both = format!("{file}\nssl.truststore.location={fixtures}/trust.jks");
+        assert!(warnings(&connect(&[], both.as_bytes())).contains(": ssl.ca.location, "));
+        let missing = connect(&[], file.replace("root.crt", "absent").as_bytes());
+        let error = missing.config().err().unwrap().to_string();
+        assert!(
+            error.starts_with("f: failed to load ssl.ca.location"),
+            "{error}"
+        );
+    }
+}
