@@ -32,12 +32,12 @@ impl CpuClaims {
             let file = File::open(path).ok()?;
             (file.metadata().ok()?.ino() == *initial).then_some(file)
         });
-        CpuClaims::begin_in(files.collect())
+        CpuClaims::begin_in(files.collect(), TURN_ATTEMPTS)
     }
 
-    fn begin_in(files: Vec<File>) -> CpuClaims {
+    fn begin_in(files: Vec<File>, attempts: u32) -> CpuClaims {
         for file in &files {
-            for _ in 0..TURN_ATTEMPTS {
+            for _ in 0..attempts {
                 match file.try_lock() {
                     Err(TryLockError::WouldBlock) => std::thread::sleep(TURN_PAUSE),
                     Ok(()) | Err(TryLockError::Error(_)) => break,
@@ -92,7 +92,7 @@ mod tests {
     fn brokers_that_start_together_claim_different_cpus_until_they_end() {
         let path = std::env::temp_dir().join(format!("millstream-claims-{}", std::process::id()));
         File::create(&path).unwrap();
-        let begin = || CpuClaims::begin_in(vec![File::open(&path).unwrap()]);
+        let begin = || CpuClaims::begin_in(vec![File::open(&path).unwrap()], u32::MAX);
         let start = || {
             let claims = begin();
             let taken = claims.taken(0..8).unwrap();
@@ -107,8 +107,12 @@ mod tests {
         brokers.sort_by_key(|(cpu, _)| *cpu);
         assert_eq!(Vec::from_iter(brokers.iter().map(|it| it.0)), [0, 1, 2, 3]);
         brokers.remove(1);
+        // A process that another test has forked holds the file until it executes.
+        while begin().taken(1..2) != Some(Vec::new()) {
+            std::thread::sleep(TURN_PAUSE);
+        }
         assert_eq!(begin().taken(0..8), Some(vec![0, 2, 3]));
-        assert_eq!(CpuClaims::begin_in(Vec::new()).taken(0..8), None);
+        assert_eq!(CpuClaims::begin_in(Vec::new(), 1).taken(0..8), None);
         std::fs::remove_file(&path).unwrap();
     }
 }
