@@ -3,13 +3,18 @@
 use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
+use crate::create_acls::topic_acl;
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, values};
 use crate::recover::nodes::{copy, from_directory, recover};
+use crate::sasl::{drive, password, upsertion};
 use crate::three::{partition, topic_request};
 use millstream::metadata;
+use millstream::security::{CLUSTER_NAME, Operation, ResourceType};
 use millstream::wire::*;
+use millstream_auth::sasl::ScramMechanism;
+use millstream_client::handshake::Handshake;
 use std::fmt::Debug;
 use std::fs;
 use std::io::{Read, Write};
@@ -588,6 +593,86 @@ fn quorum_runs_over_a_secured_listener_with_an_authorizer() {
     let leader = voters.leader(1);
     voters.take(leader).kill();
     assert_ne!(voters.leader(others(leader)[0]), leader);
+}
+
+#[test]
+fn restarted_voter_trusts_its_acls_and_users_only_once_it_has_caught_up() {
+    let mut voters = Voters::new(3);
+    voters.settings = [
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
+        "sasl.mechanism.controller.protocol=PLAIN",
+        "listener.name.controller.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=node password=secret user_node=secret user_bob=secret;",
+        "listener.name.controller.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:node;User:ANONYMOUS",
+    ]
+    .map(String::from)
+    .into();
+    voters.start(&[1, 2, 3]);
+    let acl = AclCreation {
+        resource_type: ResourceType::Cluster.code(),
+        principal: "User:bob".into(),
+        ..topic_acl(CLUSTER_NAME, Operation::Describe, metadata::Acl::ALLOW)
+    };
+    let _: CreateAclsResponse<'_> = voters.call(
+        1,
+        3,
+        &CreateAclsRequest {
+            creations: vec![acl],
+        },
+    );
+    let credentials = AlterUserScramCredentialsRequest {
+        upsertions: vec![upsertion("bob", ScramMechanism::Sha256, "secret")],
+        deletions: Vec::new(),
+    };
+    let _: AlterUserScramCredentialsResponse<'_> = voters.call(1, 0, &credentials);
+    // `None` if the login fails.
+    let describe_acls = |voters: &Voters, mechanism, user| {
+        let (mut client, login) = (
+            voters.controller_client(3),
+            password(mechanism, user, "secret"),
+        );
+        drive(
+            &mut client,
+            Handshake::start("tests", Some(&login)).unwrap(),
+        )
+        .ok()?;
+        let request = DescribeAclsRequest {
+            resource_type_filter: 1,
+            pattern_type_filter: 1,
+            operation: 1,
+            permission_type: 1,
+            ..Default::default()
+        };
+        Some(
+            client
+                .call::<DescribeAclsResponse<'_>>(3, &request)
+                .error_code,
+        )
+    };
+    let wait_until_served = |voters: &Voters| {
+        until(
+            || describe_acls(voters, "SCRAM-SHA-256", "bob"),
+            |error| *error == Some(ErrorCode::NONE),
+        )
+    };
+    wait_until_served(&voters);
+    voters.take(3).stop();
+    (1..=2).for_each(|id| voters.take(id).kill());
+    voters.spawn(3);
+    assert_eq!(
+        describe_acls(&voters, "PLAIN", "node"),
+        Some(ErrorCode::NONE)
+    );
+    assert_eq!(
+        describe_acls(&voters, "PLAIN", "bob"),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    );
+    assert_eq!(describe_acls(&voters, "SCRAM-SHA-256", "bob"), None);
+    voters.start(&[1]);
+    wait_until_served(&voters);
 }
 
 #[test]

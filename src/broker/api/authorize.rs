@@ -5,20 +5,39 @@
 
 use super::Context;
 use super::grants::Grants;
-use crate::metadata::{Resource, Topic};
+use crate::metadata::{AclIndex, Resource, Topic};
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,
     TopicFilter,
 };
 use crate::types::TopicId;
-use crate::wire::{ApiKey, Body, ErrorCode, RecoveryStateRequest};
+use crate::wire::{ApiKey, Body, ErrorCode, QuorumRequest, RecoveryStateRequest};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 
 /// A connection logs this many denials in a window, so that one request cannot fill the log.
 const DENIALS_LOGGED_MAX: u32 = 100;
 const DENIAL_WINDOW_US: u64 = 10_000_000;
+
+static NO_ACLS: LazyLock<AclIndex> = LazyLock::new(AclIndex::default);
+
+/// The requests that a voter authorizes by its stored ACLs before it has caught up. The voters need their exchange to
+/// elect a leader, and the others are only told to ask that leader.
+fn is_between_nodes(api: ApiKey) -> bool {
+    api == QuorumRequest::KEY
+        || matches!(
+            api,
+            ApiKey::FETCH
+                | ApiKey::FETCH_SNAPSHOT
+                | ApiKey::ENVELOPE
+                | ApiKey::BROKER_REGISTRATION
+                | ApiKey::BROKER_HEARTBEAT
+                | ApiKey::ALTER_PARTITION
+                | ApiKey::ALLOCATE_PRODUCER_IDS
+                | ApiKey::ASSIGN_REPLICAS_TO_DIRS
+        )
+}
 
 /// A connection's principal, and the state of its authorization.
 #[derive(Debug)]
@@ -325,11 +344,17 @@ impl<'a> Context<'a> {
 
     fn authorizer(&self) -> Option<Authorizer<'_>> {
         let config = self.config.authorizer.as_ref()?;
+        // As in Kafka, only super users are served until the current ACLs are loaded.
+        let is_loaded = self.image.metadata_version() > 0
+            && (!self.image.is_stale || is_between_nodes(self.session.caller.api));
         Some(Authorizer {
-            acls: self.image.acl_index(),
+            acls: if is_loaded {
+                self.image.acl_index()
+            } else {
+                &NO_ACLS
+            },
             super_users: &config.super_users,
-            // As in Kafka, only super users are served until the ACLs are loaded.
-            allow_if_no_acl: config.allow_if_no_acl && self.image.metadata_version() > 0,
+            allow_if_no_acl: config.allow_if_no_acl && is_loaded,
             principal: self.session.principal(),
             address: self.session.peer,
         })

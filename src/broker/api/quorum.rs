@@ -453,6 +453,10 @@ pub(super) fn envelope(
             ..Default::default()
         }))
     };
+    // The client's rights are not known yet, and such a voter does not lead.
+    if context.image.is_stale {
+        return refuse(ErrorCode::NOT_CONTROLLER).map(routine);
+    }
     let requester = match Requester::of_envelope(&envelope) {
         Ok(requester) => requester,
         Err(error) => return refuse(error),

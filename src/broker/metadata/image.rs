@@ -50,6 +50,8 @@ pub struct Image {
     pub(super) pending: Option<Box<Image>>,
     pub(super) lineage: super::lineage::Lineage,
     pub(super) owners: super::Owners,
+    /// A voter has read it from its disk and has not caught up since, so rights and users in it may have been revoked.
+    pub(crate) is_stale: bool,
 }
 
 /// A topic.
@@ -461,6 +463,15 @@ impl Image {
     ) -> Option<(&Arc<Topic>, &Partition)> {
         let topic = self.topics.by_id.get(&topic)?;
         Some((topic, topic.partitions.get(&index)?))
+    }
+
+    /// This image marked as stale, without delegation tokens, and with only the SCRAM users that `keeps` selects.
+    pub(crate) fn to_stale(&self, keeps: impl Fn(&str) -> bool) -> Image {
+        let mut image = self.clone();
+        image.is_stale = true;
+        image.tokens = Arc::default();
+        Arc::make_mut(&mut image.scram).retain(|(_, user), _| keeps(user));
+        image
     }
 
     /// This image, in which those partitions have no leader if it would be `node`.

@@ -184,6 +184,18 @@ impl Voter {
             .then(|| self.epoch())
     }
 
+    /// Whether it has applied all that the current leader has reported as committed.
+    pub fn has_caught_up(&self) -> bool {
+        let leader = self.peers.get(self.node.raft.leader_id);
+        let log = leader.map(|leader| leader.status.log);
+        self.leader_epoch().is_some()
+            || log.is_some_and(|log| {
+                self.is_member()
+                    && log.epoch == self.epoch()
+                    && log.end <= self.state().position.end
+            })
+    }
+
     /// Whether it leads, and is not handing that over.
     pub fn can_propose(&self) -> bool {
         self.leader_epoch().is_some() && self.node.raft.lead_transferee.is_none()

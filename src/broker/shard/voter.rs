@@ -11,14 +11,15 @@ use super::{
 use crate::config::BrokerConfig;
 use crate::controller::Rules;
 use crate::log::{self, FileKind};
-use crate::metadata::{self, Image, LogPosition, QuorumState, Refusal, State};
+use crate::metadata::{self, Acl, Image, LogPosition, QuorumState, Refusal, State};
 use crate::quorum::{
     DiskWrite, Event, JOURNAL_NAME, JournalWrite, Member, Reassembly, ReplicaView, Seed, Status,
     Voter, VoterChange,
 };
+use crate::security::{CLUSTER_NAME, Operation, ResourceType};
 use crate::sorted::SortedMap;
 use crate::store::{Content, Task, TaskOutcome, VoterAppend, VoterWrite, files};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
 use crate::wire::QuorumRequest;
 use std::path::Path;
 use std::sync::Arc;
@@ -117,7 +118,7 @@ impl VoterHost {
             },
         );
         VoterHost {
-            image: Arc::new(voter.state().image.clone()),
+            image: listener_image(&voter, config, true),
             first_listener: config.listeners.len(),
             published: Published::new(voter.state().position),
             voter,
@@ -326,8 +327,11 @@ impl VoterHost {
             self.resign(out);
         }
         let events = self.voter.take_events();
+        let is_stale = self.image.is_stale && !self.voter.has_caught_up();
+        if !events.is_empty() || is_stale != self.image.is_stale {
+            self.image = listener_image(&self.voter, &partitions.config, is_stale);
+        }
         if !events.is_empty() {
-            self.image = Arc::new(self.voter.state().image.clone());
             self.ended.retain(|id, epoch| {
                 self.image
                     .broker(*id)
@@ -393,6 +397,38 @@ impl VoterHost {
             phase => phase,
         };
     }
+}
+
+/// The committed image for the controller listeners. A stale one keeps only the credentials that other voters may need
+/// to elect a leader.
+fn listener_image(voter: &Voter, config: &BrokerConfig, is_stale: bool) -> Arc<Image> {
+    let image = &voter.state().image;
+    if !is_stale {
+        return Arc::new(image.clone());
+    }
+    let mechanism = config.value("sasl.mechanism.controller.protocol");
+    let voters_use_scram = mechanism.is_some_and(|name| name.trim().starts_with("SCRAM"));
+    let may_be_voter = |user: &str| {
+        let Some(authorizer) = &config.authorizer else {
+            return true;
+        };
+        let principal = format!("User:{user}");
+        let mut acls = image
+            .acl_index()
+            .matching(ResourceType::Cluster.code(), CLUSTER_NAME)
+            .peekable();
+        let grants = |acl: &Acl| {
+            acl.permission == Acl::ALLOW
+                && [Operation::ClusterAction, Operation::All]
+                    .iter()
+                    .any(|it| it.code() == acl.operation)
+                && (acl.principal == principal || acl.principal == "User:*")
+        };
+        authorizer.super_users.contains(&principal)
+            || (authorizer.allow_if_no_acl && acls.peek().is_none())
+            || acls.any(grants)
+    };
+    Arc::new(image.to_stale(|user| voters_use_scram && may_be_voter(user)))
 }
 
 #[derive(Debug)]
