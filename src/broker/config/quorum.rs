@@ -5,6 +5,7 @@ use super::listeners::{Listener, Listeners};
 use super::load::{ConfigError, Settings};
 use super::property::list_elements;
 use crate::types::NodeId;
+use std::net::IpAddr;
 
 /// The property that lets a node serve in a cluster although it lacks features that the cluster uses.
 pub(crate) const IGNORE_UNSUPPORTED: &str = "millstream.ignore.unsupported";
@@ -14,6 +15,7 @@ const ELECTION_TIMEOUT_MS_MIN: u64 = 100;
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 /// The controllers that decide about a broker.
@@ -37,6 +39,8 @@ pub struct VoterConfig {
     pub(crate) listener: String,
     pub(crate) election_timeout_ms: u64,
     pub(crate) auto_join: bool,
+    /// `servers` are the present addresses of one name, which may not list every controller.
+    pub(crate) has_shared_name: bool,
     pub(crate) bytes_between_snapshots: u64,
     pub(crate) snapshot_interval_ms: u64,
 }
@@ -89,7 +93,8 @@ impl VoterConfig {
             election_timeout_ms: settings
                 .number::<u64>("controller.quorum.election.timeout.ms")
                 .max(ELECTION_TIMEOUT_MS_MIN),
-            auto_join: settings.flag("controller.quorum.auto.join.enable"),
+            auto_join: settings.flag(AUTO_JOIN),
+            has_shared_name: false,
             bytes_between_snapshots: settings
                 .number("metadata.log.max.record.bytes.between.snapshots"),
             snapshot_interval_ms: settings.number("metadata.log.max.snapshot.interval.ms"),
@@ -151,6 +156,106 @@ impl BrokerConfig {
     /// Whether the file or `--override` sets the property.
     pub(crate) fn is_set(&self, name: &str) -> bool {
         self.set.contains_key(name)
+    }
+
+    /// The only bootstrap server of a controller without static voters, if it is a name that others may share.
+    pub(crate) fn bootstrap_name(&self) -> Option<Address> {
+        let server = parse_address(list_elements(self.value(SERVERS)?).first()?)?;
+        let is_name = !server.host.is_empty()
+            && !server.host.eq_ignore_ascii_case("localhost")
+            && server.host.parse::<IpAddr>().is_err();
+        let has_voters = !list_elements(self.value(VOTERS).unwrap_or("")).is_empty();
+        (self.controllers == Controllers::Own && is_name && !has_voters).then_some(server)
+    }
+
+    /// Whether the quorum settings name `localhost` and nothing else, as Kafka's sample file does.
+    pub(crate) fn has_local_quorum(&self) -> bool {
+        let lists = [SERVERS, VOTERS].map(|name| list_elements(self.value(name).unwrap_or("")));
+        let is_local = |entry: &&str| {
+            let address = entry.rsplit(['/', '@']).next().and_then(Address::parse);
+            address.is_some_and(|address| address.host.eq_ignore_ascii_case("localhost"))
+        };
+        let entries = lists.concat();
+        !entries.is_empty() && entries.iter().all(is_local)
+    }
+
+    /// `controller.quorum.auto.join.enable`.
+    pub(crate) fn joins_automatically(&self) -> bool {
+        self.value(AUTO_JOIN) == Some("true")
+    }
+
+    /// The index of the controller listener by which voters would reach this node.
+    ///
+    /// # Errors
+    /// It has none.
+    pub(crate) fn voter_listener(&self) -> Result<usize, String> {
+        let names = list_elements(self.value("controller.listener.names").unwrap_or(""));
+        let name = names.first().copied().unwrap_or("CONTROLLER");
+        let mut listeners = self.controller_listeners.iter();
+        listeners
+            .position(|listener| listener.name.eq_ignore_ascii_case(name))
+            .ok_or_else(|| {
+                format!(
+                    "{SERVERS} may stand for several controllers, and a voter needs a listener that is the first of \
+                     controller.listener.names, such as {name}://:9093. To run this node alone, remove the setting"
+                )
+            })
+    }
+
+    /// Makes this node a voter among the controllers at the addresses of its [`BrokerConfig::bootstrap_name`]. `own` is
+    /// the address at which they reach it.
+    ///
+    /// # Errors
+    /// It has no listener for them.
+    pub(crate) fn with_controllers_at(
+        mut self,
+        name: &Address,
+        addresses: &[IpAddr],
+        own: Option<IpAddr>,
+    ) -> Result<BrokerConfig, String> {
+        let index = self.voter_listener()?;
+        let at = |address: &IpAddr| Address {
+            host: address.to_string(),
+            port: name.port,
+        };
+        let mut servers: Vec<Address> = addresses.iter().map(at).collect();
+        if servers.is_empty() {
+            servers.push(name.clone());
+        }
+        // The shared name would lead to any controller.
+        let advertised = &mut self.advertised_controller_listeners[index];
+        if advertised.host.eq_ignore_ascii_case(&name.host) {
+            let own = own.ok_or_else(|| {
+                format!(
+                    "{SERVERS}: {name} does not resolve, so this node's own address is unknown: add {} to \
+                     advertised.listeners",
+                    advertised.name
+                )
+            })?;
+            advertised.host = own.to_string();
+        }
+        // The addresses may change while the node runs, and its own voter always knows the leader.
+        let own = Address {
+            host: advertised.host.clone(),
+            port: advertised.port,
+        };
+        let others = servers.iter().filter(|server| **server != own).cloned();
+        self.controllers =
+            Controllers::Others(std::iter::once(own.clone()).chain(others).collect());
+        self.add_controller_client(index, &name.host, addresses);
+        self.voter = Some(VoterConfig {
+            static_voters: Vec::new(),
+            servers,
+            listener: self.controller_listeners[index].name.clone(),
+            election_timeout_ms: self
+                .number::<u64>("controller.quorum.election.timeout.ms")
+                .max(ELECTION_TIMEOUT_MS_MIN),
+            auto_join: self.joins_automatically(),
+            has_shared_name: true,
+            bytes_between_snapshots: self.metadata_bytes_between_snapshots,
+            snapshot_interval_ms: self.metadata_snapshot_interval_ms,
+        });
+        Ok(self)
     }
 
     /// A controller's bootstrap server, unless its settings show that this is the node itself.

@@ -12,6 +12,7 @@ use super::quorum::Controllers;
 use millstream_auth::tls::{ReloadableTls, TlsSettings, TlsUse};
 use millstream_auth::{SecurityProtocol, sasl};
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 /// The name under which the metrics listener has its `listener.name.*` settings.
@@ -43,6 +44,8 @@ pub struct ListenerSpec {
     pub role: ListenerRole,
     usage: TlsUse,
     credentials: OnceLock<Credentials>,
+    /// A bootstrap name and its addresses, whose certificates are checked against that name.
+    resolved: OnceLock<(String, Vec<IpAddr>)>,
 }
 
 /// What a listener's protocol needs on this node.
@@ -70,7 +73,16 @@ impl ListenerSpec {
             role,
             usage,
             credentials,
+            resolved: OnceLock::new(),
         })
+    }
+
+    /// The name that the certificate of that host must have.
+    pub(crate) fn server_name<'a>(&'a self, host: &'a str) -> &'a str {
+        match (self.resolved.get(), host.parse()) {
+            (Some((name, addresses)), Ok(address)) if addresses.contains(&address) => name,
+            _ => host,
+        }
     }
 
     /// # Errors
@@ -290,6 +302,15 @@ impl BrokerConfig {
     pub(crate) fn listener_with_role(&self, role: ListenerRole) -> Option<&Arc<ListenerSpec>> {
         let specs = self.listener_specs.iter().filter(|spec| spec.role == role);
         specs.min_by_key(|spec| spec.usage == TlsUse::Server)
+    }
+
+    /// Lets a node connect by the controller listener with that index to the addresses of a bootstrap name.
+    pub(super) fn add_controller_client(&mut self, index: usize, name: &str, addresses: &[IpAddr]) {
+        let opened = self.listener(self.listeners.len() + index);
+        let spec = ListenerSpec::new(&opened.name, opened.protocol, opened.role, TlsUse::Client);
+        spec.resolved
+            .get_or_init(|| (name.to_owned(), addresses.to_vec()));
+        self.listener_specs.push(spec);
     }
 
     /// The value of `listener.name.LISTENER.NAME`.

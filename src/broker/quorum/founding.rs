@@ -84,6 +84,14 @@ pub(super) fn plan(
                 .into(),
         );
     }
+    // A directory that is formatted without initial controllers is meant to join others, which the name may not list yet.
+    if config.has_shared_name
+        && nodes.len() == 1
+        && found.voters.is_empty()
+        && own.format == Format::Bootstrap
+    {
+        return Err("waiting for another controller: the name in controller.quorum.bootstrap.servers lists only this one".into());
+    }
     let mut voters = vec![own];
     for node in nodes.iter().filter(|node| **node != own.member.node) {
         match peers.of_node(now, *node) {

@@ -52,8 +52,16 @@ pub fn plan(
         }
     };
     let mut own = target.sources(disk, &cluster_id)?;
+    // One name may stand for all controllers, and then only the directory tells that the node is a voter.
+    let has_journal = || {
+        let entries = disk.list(&target.metadata_path()).unwrap_or_default();
+        entries
+            .iter()
+            .any(|entry| entry.name == crate::quorum::JOURNAL_NAME)
+    };
+    let is_voter = config.voter.is_some() || (config.bootstrap_name().is_some() && has_journal());
     // A surviving voter's log is intact, and yet it cannot form a quorum.
-    let copy = if config.voter.is_some() {
+    let copy = if is_voter {
         let copies = newest_copy(brokers).into_iter().chain(newest_copy(&own));
         copies
             .max_by_key(|(_, state)| metadata_copy::age(state))
@@ -87,7 +95,7 @@ pub fn plan(
             (None, new_cluster(config, &sources)?)
         }
     };
-    if config.voter.is_some() {
+    if is_voter {
         make_sole_voter(config.node_id, &target, &mut state)?;
     } else {
         check_controller(config.node_id, &state)?;
@@ -95,8 +103,7 @@ pub fn plan(
     if state.image.in_transaction() {
         apply(&mut state.image, metadata::abort_transaction())?;
     }
-    let is_surviving_voter =
-        config.voter.is_some() && own.iter().any(|source| source.metadata.is_some());
+    let is_surviving_voter = is_voter && own.iter().any(|source| source.metadata.is_some());
     unknown.extend(topics::add_missing(config, &mut state.image, &sources)?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;

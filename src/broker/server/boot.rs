@@ -96,10 +96,10 @@ pub(super) fn prepare(
     node.start(config, disk, Vec::new(), Some(metadata))
 }
 
-/// A controller without a listener would fence running brokers and take over their partitions without their knowing.
+/// A controller without a listener would fence running brokers without their knowing, and keep stopped ones out.
 fn check_alone(config: &BrokerConfig, image: &metadata::Image) -> Result<(), StartError> {
     let mut brokers = image.brokers();
-    match brokers.find(|broker| broker.id != config.node_id && !broker.fenced) {
+    match brokers.find(|broker| broker.id != config.node_id) {
         Some(broker) => Err(StartError(format!(
             "cannot open the controller listener (see above), which broker {} needs",
             broker.id

@@ -43,7 +43,7 @@ impl Outbound {
         socket.stream.set_nodelay(true)?;
         let mut outbound = match &credentials.tls {
             Some(tls) => Outbound(Box::new(TlsStream::establish(
-                tls.connect(&address.host)?,
+                tls.connect(listener.server_name(&address.host))?,
                 socket,
             )?)),
             None => Outbound(Box::new(socket)),

@@ -34,7 +34,7 @@ use std::time::Duration;
 /// without which it cannot go on.
 pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<(), StartError> {
     let stop = StopHandler::install().map_err(|error| StartError(format!("signals: {error}")))?;
-    super::preflight::check(&config)?;
+    let config = super::preflight::check(config)?;
     super::security::load(&config)?;
     let seat = find_cluster(&config)?;
     stop.defer();
@@ -279,8 +279,7 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     for (listener, advertised) in controllers.zip(&config.advertised_controller_listeners) {
         match open_listener(config, listener, advertised) {
             Ok(listening) => open.push(listening),
-            Err(why) if !config.is_broker() || config.voter.is_some() => return Err(why),
-            // A broker alone needs nobody to reach it as a controller.
+            Err(why) if !may_serve_alone(config) => return Err(why),
             Err(why) => {
                 tracing::warn!("other brokers cannot join this one: {why}");
                 // A listener's index selects its security, so none may move up.
@@ -291,6 +290,15 @@ fn open_listeners(config: &BrokerConfig) -> Result<Vec<Listening>, StartError> {
     Ok(open)
 }
 
+/// Whether a single controller may start without its controller listener. A new one may not, because the port's owner
+/// may be the cluster that it was meant for, unless its quorum is `localhost`: several nodes on one machine may use
+/// Kafka's sample file. The start also fails later if the metadata has other brokers.
+fn may_serve_alone(config: &BrokerConfig) -> bool {
+    config.is_broker()
+        && config.voter.is_none()
+        && (config.has_local_quorum() || super::preflight::has_metadata_log(config))
+}
+
 fn open_listener(
     config: &BrokerConfig,
     listener: &Listener,
@@ -298,8 +306,17 @@ fn open_listener(
 ) -> Result<Listening, StartError> {
     let address = resolve(listener)?;
     let everywhere = listener.host.is_empty();
-    let socket = listen(address, everywhere, config.socket_listen_backlog)
-        .map_err(|error| listen_error(address, &error))?;
+    let socket = listen(address, everywhere, config.socket_listen_backlog).map_err(|error| {
+        if error.kind() == ErrorKind::AddrInUse && config.controller_listeners.contains(listener) {
+            let port = address.port();
+            return StartError(format!(
+                "port {port} is in use: stop what listens there (ss -ltnp 'sport = :{port}' names it), or give the \
+                 controller listener {} another port in listeners and in the quorum settings",
+                listener.name
+            ));
+        }
+        listen_error(address, &error)
+    })?;
     let bound =
         sys::local_address(&socket).map_err(|error| StartError(format!("{address}: {error}")))?;
     tracing::info!("listening on {bound}");

@@ -64,6 +64,51 @@ pub(super) fn read(
     }))
 }
 
+/// Who has written the metadata log of a controller's node.
+pub(super) enum Owner {
+    Nobody,
+    SingleController,
+    Quorum,
+}
+
+/// Files that cannot be read count as a single controller's, whose start reports the error.
+pub(super) fn owner(config: &BrokerConfig, disk: &dyn Disk) -> Owner {
+    let path = config.metadata_log_dir.join(metadata::DIRECTORY);
+    let read = || {
+        let quorum_state = read_quorum_state(disk, &path).ok()?;
+        let journal = read_journal(disk, &path, quorum_state.as_ref()).ok()?;
+        if journal.as_ref().and_then(Journal::snapshot).is_some() {
+            return Some(Owner::Quorum);
+        }
+        let state = read_state(disk, &path).ok()?.state;
+        let voters = [
+            state.quorum.voters.as_ref().map_or(0, Vec::len),
+            quorum_state
+                .and_then(|it| it.voters)
+                .map_or(0, |it| it.len()),
+            state.image.controllers().count(),
+        ];
+        Some(if voters.iter().any(|count| *count > 1) {
+            Owner::Quorum
+        } else if state.position.end > Offset(0) {
+            Owner::SingleController
+        } else if journal.is_some() {
+            Owner::Quorum
+        } else {
+            Owner::Nobody
+        })
+    };
+    read().unwrap_or(Owner::SingleController)
+}
+
+fn read_quorum_state(disk: &dyn Disk, path: &Path) -> Result<Option<QuorumState>, String> {
+    let text = files::read_if_there(disk, &path.join(QuorumState::NAME))
+        .map_err(|error| error.to_string())?;
+    text.map(|text| QuorumState::parse(&String::from_utf8_lossy(&text)))
+        .transpose()
+        .map_err(|fault| fault.to_string())
+}
+
 /// As in Kafka, a static voter is reached at its address in `controller.quorum.voters`.
 fn endpoints(node: NodeId, voter: &VoterConfig, advertised: &[Endpoint]) -> Vec<Endpoint> {
     let mut endpoints = advertised.to_vec();
@@ -84,11 +129,7 @@ fn read_files(
     directory: Uuid,
 ) -> Result<(Option<Journal>, State, FoundLog), String> {
     let read = |path: &Path| files::read_if_there(disk, path).map_err(|error| error.to_string());
-    let quorum_state = read(&path.join(QuorumState::NAME))?
-        .map(|text| QuorumState::parse(&String::from_utf8_lossy(&text)));
-    let quorum_state = quorum_state
-        .transpose()
-        .map_err(|fault| fault.to_string())?;
+    let quorum_state = read_quorum_state(disk, path)?;
     let journal = read_journal(disk, path, quorum_state.as_ref())?
         .filter(|journal| journal.belongs_to(config.node_id, directory));
     let mut found = FoundLog {
