@@ -127,6 +127,7 @@ mod transactional_produce;
 mod transactor;
 mod txn_commands;
 mod txn_offset_commit;
+mod unreachable_ports;
 mod unregister_broker;
 mod unsupported_features;
 mod update_features;

@@ -52,15 +52,16 @@ class Network:
 
     def host(self) -> str:
         """A new namespace; returns its address."""
-        at = len(self.spaces)
-        name, host = f"node{at}", f"10.77.0.{at}"
+        with self.lock:
+            at = len(self.spaces)
+            name, host = f"node{at}", f"10.77.0.{at}"
+            self.spaces[host] = name
         run("ip", "netns", "add", name)
         run("ip", "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", name)
         run("ip", "link", "set", name, "master", "bridge", "up")
         run("ip", "-n", name, "address", "add", f"{host}/24", "dev", "eth0")
         run("ip", "-n", name, "link", "set", "lo", "up")
         run("ip", "-n", name, "link", "set", "eth0", "up")
-        self.spaces[host] = name
         self.prepare(name)
         return host
 
@@ -97,6 +98,22 @@ class Network:
         self.deafen(node, *off)
         for target in [it.host for it in off] or [it for it in self.spaces if it != node.host]:
             self.drop(target, node.host)
+
+    def block(self, node: Node, inward: list[int], outward: list[int], action: str) -> None:
+        """A firewall on the node rejects or drops connections to these ports of its own and of others. Rejecting also
+        aborts the established ones, where the kernel can."""
+        verdict = {"reject": "reject with tcp reset", "drop": "drop"}[action]
+        chains = ""
+        for hook, link, ports in ("input", "iif", inward), ("output", "oif", outward):
+            rules = "".join(f"{link} eth0 tcp dport {port} {verdict}; " for port in ports)
+            chains += f"chain {hook} {{ type filter hook {hook} priority 0; {rules}}}; "
+        run(*node.before, "nft", f"table inet firewall {{ {chains}}}")
+        if action == "reject":
+            ends = [f"sport = :{port}" for port in inward] + [f"dport = :{port}" for port in outward]
+            subprocess.run([*node.before, "ss", "--kill", "--tcp", " or ".join(ends)], capture_output=True)
+
+    def unblock(self, node: Node) -> None:
+        run(*node.before, "nft", "delete table inet firewall")
 
     def heal(self) -> None:
         """Everything arrives again."""

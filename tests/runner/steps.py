@@ -20,7 +20,7 @@ BROKER = "broker"
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink yaml""".split()
-TOOLCHAINS += ["javascript", "chromium"]
+TOOLCHAINS += ["javascript", "chromium", "nftables"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -209,6 +209,9 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
     yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
+    blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/reject leader/controller/out/drop"
+    yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
+    yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", FULL, WHOLE, "java python debian",
                 "tests/cluster/faults --voters 3 --rounds 200")
     yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml", "tests/cluster/deployments")

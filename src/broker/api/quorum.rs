@@ -14,14 +14,14 @@ use crate::net::{Part, Reply};
 use crate::security::Requester;
 use crate::shard::{
     AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
-    QuorumAsk, SnapshotPart,
+    Pulse, PulseSource, QuorumAsk, SnapshotPart,
 };
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
-    ApiKey, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker, DescribeClusterRequest,
-    DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode, FetchEpochEndOffset,
-    FetchLeader, FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotNodeEndpoint,
+    ApiKey, BrokerHeartbeatRequest, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker,
+    DescribeClusterRequest, DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode,
+    FetchEpochEndOffset, FetchLeader, FetchNodeEndpoint, FetchPartitionResponse, FetchRequest,
+    FetchResponse, FetchSnapshotId, FetchSnapshotLeader, FetchSnapshotNodeEndpoint,
     FetchSnapshotPartitionResponse, FetchSnapshotRequest, FetchSnapshotResponse,
     FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records, RequestHeader,
 };
@@ -49,7 +49,12 @@ pub(super) fn decide(
             let request = head.decode::<BrokerRegistrationRequest<'_>>(&frame)?;
             BrokerAsk::Register(Box::new(Registration::from(&request)))
         }
-        ApiKey::BROKER_HEARTBEAT => BrokerAsk::Beat(head.decode(&frame)?),
+        ApiKey::BROKER_HEARTBEAT => {
+            let request: BrokerHeartbeatRequest = head.decode(&frame)?;
+            let (node, epoch) = (NodeId(request.broker_id), request.broker_epoch);
+            report_pulse(context, node, PulseSource::Broker { epoch });
+            BrokerAsk::Beat(request)
+        }
         ApiKey::ALTER_PARTITION => BrokerAsk::AlterPartitions(head.decode(&frame)?),
         ApiKey::ALLOCATE_PRODUCER_IDS => BrokerAsk::AllocateProducerIds(head.decode(&frame)?),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => BrokerAsk::AssignReplicas(head.decode(&frame)?),
@@ -58,6 +63,20 @@ pub(super) fn decide(
     let ask = Ask::Admin(AdminAsk::Broker(ask));
     context.asks.asks.push((Context::CONTROLLER, ask));
     Ok(wait(FromBroker::Decision(*head)))
+}
+
+/// Tells the controller's watch that a node lives, and on which connection. The worker reports that connection's end.
+pub(super) fn report_pulse(context: &mut Context<'_>, node: NodeId, source: PulseSource) {
+    let last = context.session.pulse.as_deref();
+    let pulse = Pulse {
+        node,
+        source,
+        connection: last.map_or(context.now.monotonic_us, |last| last.connection),
+        is_closed: false,
+    };
+    context.session.pulse = Some(Box::new(pulse));
+    let ask = Ask::Quorum(Box::new(QuorumAsk::Pulse(pulse)));
+    context.asks.asks.push((Context::CONTROLLER, ask));
 }
 
 fn wait(question: FromBroker) -> Progress {

@@ -8,6 +8,7 @@ use super::throttle::QuotaCache;
 use crate::metrics::{Activity, FETCH_OF_FOLLOWER};
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
+use crate::shard::Pulse;
 use crate::types::{LeaderEpoch, NodeId, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 use std::net::IpAddr;
@@ -64,6 +65,8 @@ pub struct Session {
     pub(super) quotas: QuotaCache,
     pub(crate) affinity: Affinity,
     pub(crate) activity: Activity,
+    /// The latest heartbeat or status that another node has sent over it.
+    pub(crate) pulse: Option<Box<Pulse>>,
 }
 
 impl Session {
@@ -83,6 +86,7 @@ impl Session {
             quotas: QuotaCache::default(),
             affinity: Affinity::default(),
             activity: Activity::default(),
+            pulse: None,
             login: Login::NOT_REQUIRED,
             caller: Caller::new(Principal::anonymous()),
         }

@@ -1,12 +1,12 @@
 //! What the controller listener of a quorum of several serves differently from that of a single controller: the
 //! voters' own exchange, and every response that depends on who leads.
 
-use super::quorum::{CONTROLLER_ENDPOINTS, Leader, is_foreign, routine};
+use super::quorum::{CONTROLLER_ENDPOINTS, Leader, is_foreign, report_pulse, routine};
 use super::{Context, Head, Pending, Progress};
 use crate::io::Pieces;
 use crate::metadata::METADATA_TOPIC_NAME;
 use crate::quorum::{ReplicaView, Status, VoterChange};
-use crate::shard::{Answer, Ask, QuorumAnswer, QuorumAsk, QuorumView};
+use crate::shard::{Answer, Ask, PulseSource, QuorumAnswer, QuorumAsk, QuorumView};
 use crate::types::{LeaderEpoch, Uuid};
 use crate::wire::{
     DecodeError, DescribeClusterBroker, DescribeClusterResponse, DescribeQuorumListener,
@@ -98,6 +98,8 @@ pub(super) fn exchange(
     let Some(status) = Status::decode(&request.status) else {
         return refuse(ErrorCode::INVALID_REQUEST);
     };
+    let (node, incarnation) = (status.member.node, status.incarnation);
+    report_pulse(context, node, PulseSource::Voter { incarnation });
     let part = QuorumRequest {
         bundle_id: request.bundle_id,
         bundle_size: request.bundle_size,

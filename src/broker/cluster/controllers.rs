@@ -19,6 +19,7 @@ use crate::io::Pieces;
 use crate::metadata::NO_LOG_DIRECTORY;
 use crate::metadata::versions;
 use crate::mutation::{Mutation, planted};
+use crate::replica::ChangeAnswer;
 use crate::shard::{Answer, Ask, BrokerAnswer, InspectAsk, Inspected, Shard};
 use crate::types::{NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
 use crate::wire::{BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode};
@@ -132,7 +133,16 @@ impl Controllers {
     }
 
     /// A leader here wants another in-sync set.
-    pub(super) fn propose(&mut self, proposal: Proposal) {
+    pub(super) fn propose(
+        &mut self,
+        proposal: Proposal,
+        peers: &Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        // A resignation is not kept for a later controller: the followers may be back by then.
+        if !proposal.change.includes(self.node) && !self.link.can_request(peers) {
+            return proposal.answer(ChangeAnswer::Lost, context.out);
+        }
         self.in_sync.add(proposal);
     }
 
@@ -311,6 +321,7 @@ impl Controllers {
         };
         let has_changed = membership.has_unsent(&log_dirs);
         if !self.link.can_heartbeat(peers) {
+            membership.disconnected(now);
             return has_changed;
         }
         let (question, request) = match membership.next(now, applied, log_dirs) {

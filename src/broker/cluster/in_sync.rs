@@ -26,7 +26,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    fn answer(&self, answer: ChangeAnswer, out: &mut Outbox) {
+    pub(super) fn answer(&self, answer: ChangeAnswer, out: &mut Outbox) {
         let answer = Answer::InSyncSet {
             id: self.id,
             partition_epoch: self.change.partition_epoch,

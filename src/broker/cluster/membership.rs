@@ -148,6 +148,14 @@ impl Membership {
         }
     }
 
+    /// There is no connection for heartbeats. The next one carries a heartbeat at once, because a controller notices the
+    /// end of this process by the end of that connection.
+    pub(super) fn disconnected(&mut self, now: Now) {
+        if self.phase == Phase::Serving {
+            self.due_us = self.due_us.min(now.monotonic_us);
+        }
+    }
+
     /// Whether the log directories have changed since the last heartbeat.
     pub fn has_unsent(&self, log_dirs: &LogDirs) -> bool {
         self.phase == Phase::Serving && self.told != *log_dirs

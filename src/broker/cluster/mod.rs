@@ -43,7 +43,7 @@ use crate::config::{Address, BrokerConfig};
 use crate::io::{Outcome, Pieces};
 use crate::metadata::{Identity, Image};
 use crate::net::Budget;
-use crate::shard::{AdminAnswer, Answer, Ask, Mail, ReplicaNews, Shard};
+use crate::shard::{AdminAnswer, Answer, Ask, Mail, Pulse, ReplicaNews, Shard};
 use crate::store::TaskOutcome;
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
@@ -299,6 +299,7 @@ impl Cluster {
             .chain(controllers)
             .chain(followers)
             .chain(self.voters.poll_timeout())
+            .chain(self.watch.poll_timeout())
             .min()
     }
 
@@ -306,6 +307,9 @@ impl Cluster {
     pub fn handle_timeout(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
         self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
+        if self.watch.poll_timeout().is_some() {
+            self.watch.report(context.now, shard);
+        }
         self.go_on(shard, context);
     }
 
@@ -360,7 +364,7 @@ impl Cluster {
         context: &mut PeerContext<'_>,
     ) {
         if let Some(controllers) = &mut self.controllers {
-            controllers.propose(proposal);
+            controllers.propose(proposal, &self.peers, context);
         }
         self.go_on(shard, context);
     }
@@ -377,6 +381,11 @@ impl Cluster {
             controllers.note_directory(id, directory);
         }
         self.go_on(shard, context);
+    }
+
+    /// Another node has been heard on a controller listener, or has closed that connection (shard 0).
+    pub(crate) fn on_pulse(&mut self, now: Now, pulse: Pulse, shard: &mut Shard) {
+        self.watch.on_pulse(now, pulse, &self.peers, shard);
     }
 
     /// Whether other nodes are this broker's controllers (shard 0).
@@ -430,7 +439,7 @@ impl Cluster {
         while let Some(news) = self.peers.next_news(context) {
             match news {
                 News::Connected(peer) => {
-                    self.watch.connected(peer, shard);
+                    self.watch.connected(peer);
                     self.voters.connected(peer, &mut self.peers, context);
                 }
                 News::Answer {
@@ -443,7 +452,7 @@ impl Cluster {
                     self.peers.release(reservation);
                 }
                 News::Lost(peer, questions) => {
-                    self.watch.lost(peer, &self.peers, shard);
+                    self.watch.lost(context.now, peer, &self.peers, shard);
                     self.voters.lost(peer, shard, &self.peers, context);
                     self.leader_requests
                         .on_disconnect(peer, shard, &mut self.peers, context);

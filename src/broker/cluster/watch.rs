@@ -1,72 +1,245 @@
-//! Whether the processes of the other brokers live, as their controller sees it.
+//! Whether the processes of the other brokers live, as a controller sees it.
 //!
-//! A broker that is silent is fenced when its session ends, after seconds. But when a process dies, its machine closes
-//! its connections, and refuses new ones: that is seen within milliseconds. So each broker has a connection on which
-//! nothing is asked. If that ends and the next one is refused, the broker's session is over.
+//! A silent broker is fenced when its session ends, after seconds. But when a process dies, its machine closes its
+//! connections and refuses new ones within milliseconds. So the controller keeps an idle connection to each broker.
 //!
-//! A broker that never had such a connection is left to its session: its address may be one that only others reach.
+//! A firewall refuses connections too, so a refusal alone proves nothing. A session ends early only if the broker has
+//! also closed the connections that carried its heartbeats and, if it is a voter, its statuses.
+//!
+//! A broker that was never reached is left to its session: its address may be one that only others reach.
 
 use super::peers::{PeerContext, PeerId, Peers};
-use crate::shard::{Shard, address_of};
+use crate::shard::{Pulse, PulseSource, Shard, address_of};
 use crate::sorted::SortedMap;
-use crate::types::NodeId;
+use crate::types::{NodeId, Now};
 
-/// The brokers that are watched.
+/// A process that outlives the refusal of its port by more than this was not ended by it, in microseconds.
+const SAME_EVENT_US: u64 = 1_000_000;
+/// How long such a process has to replace a closed connection, in microseconds.
+const RECONNECT_US: u64 = 5_000_000;
+
+/// The other registered brokers.
 #[derive(Default)]
-pub(super) struct Watch(SortedMap<NodeId, Watched>);
+pub(super) struct Watch {
+    brokers: SortedMap<NodeId, Watched>,
+    due_us: Option<u64>,
+}
 
 struct Watched {
-    peer: PeerId,
-    /// The epoch of its registration: of its process.
+    /// The epoch of its registration, which identifies its process.
     epoch: i64,
-    /// The process had a connection.
+    /// The idle connection, while the broker is not fenced.
+    peer: Option<PeerId>,
+    evidence: Evidence,
+}
+
+/// What is known of one process.
+#[derive(Default)]
+struct Evidence {
     was_reached: bool,
+    /// Since when its port has been refusing connections, in microseconds.
+    refused_us: Option<u64>,
+    /// The connections of its latest heartbeat and of its latest status.
+    connections: [Option<Inbound>; 2],
+    /// The controller has been told that the process has ended.
+    is_reported: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Inbound {
+    id: u64,
+    heard_us: u64,
+    closed_us: Option<u64>,
+}
+
+impl Evidence {
+    fn on_pulse(&mut self, now_us: u64, pulse: Pulse) {
+        let latest = &mut self.connections[usize::from(pulse.is_status())];
+        if !pulse.is_closed {
+            *latest = Some(Inbound {
+                id: pulse.connection,
+                heard_us: now_us,
+                closed_us: None,
+            });
+        } else if let Some(latest) = latest.as_mut().filter(|it| it.id == pulse.connection) {
+            latest.closed_us = Some(now_us);
+        }
+    }
+
+    /// From when on the process counts as ended, in microseconds. A connection that has been silent for a session is
+    /// no evidence either way: it may be half open, or date from an earlier leadership.
+    fn end_us(&self, now_us: u64, session_us: u64) -> Option<u64> {
+        let refused_us = self.refused_us?;
+        let connections = self.connections.iter().flatten();
+        let mut recent = connections.filter(|it| now_us < it.heard_us.saturating_add(session_us));
+        let first_us = recent.next()?.closed_us?;
+        let closed_us = recent.try_fold(first_us, |us, it| Some(us.max(it.closed_us?)))?;
+        let has_outlived_refusal = closed_us > refused_us + SAME_EVENT_US;
+        Some(closed_us + u64::from(has_outlived_refusal) * RECONNECT_US)
+    }
 }
 
 impl Watch {
     /// Turns to the brokers that the image has now.
     pub(super) fn turn(&mut self, shard: &Shard, peers: &mut Peers, context: &mut PeerContext<'_>) {
         let (image, config) = (shard.committed_image(), shard.config());
-        let is_there = |id: NodeId, epoch: i64| {
-            let broker = image.broker(id);
-            broker.is_some_and(|it| !it.fenced && it.epoch == epoch)
-        };
-        let gone = self.0.iter().filter(|(id, it)| !is_there(**id, it.epoch));
-        for id in gone.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let watched = self.0.remove(&id).expect("just seen");
-            peers.remove(watched.peer, context);
-        }
-        for broker in image.brokers() {
-            if broker.id == config.node_id || broker.fenced || self.0.contains_key(&broker.id) {
-                continue;
+        self.brokers.retain(|id, watched| {
+            let broker = image.broker(*id).filter(|it| it.epoch == watched.epoch);
+            if let Some(peer) = watched.peer.take_if(|_| broker.is_none_or(|it| it.fenced)) {
+                peers.remove(peer, context);
+                (watched.evidence.was_reached, watched.evidence.refused_us) = (false, None);
             }
-            if let Some(address) = address_of(image, broker.id, &config.inter_broker_listener) {
-                let watched = Watched {
-                    peer: peers.watch(address, context),
-                    epoch: broker.epoch,
-                    was_reached: false,
-                };
-                self.0.insert(broker.id, watched);
+            broker.is_some()
+        });
+        for broker in image.brokers().filter(|it| it.id != config.node_id) {
+            let watched = self.brokers.entry(broker.id).or_insert_with(|| Watched {
+                epoch: broker.epoch,
+                peer: None,
+                evidence: Evidence::default(),
+            });
+            if !broker.fenced && watched.peer.is_none() {
+                let address = address_of(image, broker.id, &config.inter_broker_listener);
+                watched.peer = address.map(|address| peers.watch(address, context));
             }
         }
     }
 
-    /// A connection stands.
-    pub(super) fn connected(&mut self, peer: PeerId, shard: &mut Shard) {
-        if let Some((id, watched)) = self.0.iter_mut().find(|(_, it)| it.peer == peer) {
-            watched.was_reached = true;
-            shard.process_reached(*id);
+    /// When [`Watch::report`] is next due, in microseconds.
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    fn evidence_of(&mut self, peer: PeerId) -> Option<&mut Evidence> {
+        let watched = self.brokers.values_mut().find(|it| it.peer == Some(peer))?;
+        Some(&mut watched.evidence)
+    }
+
+    /// A connection has been established.
+    pub(super) fn connected(&mut self, peer: PeerId) {
+        if let Some(evidence) = self.evidence_of(peer) {
+            evidence.was_reached = true;
+            // After the process has closed its connections, it may be its successor that listens.
+            let mut connections = evidence.connections.iter().flatten();
+            if connections.any(|it| it.closed_us.is_none()) {
+                evidence.refused_us = None;
+            }
         }
     }
 
-    /// A connection has ended, or did not come about.
-    pub(super) fn lost(&mut self, peer: PeerId, peers: &Peers, shard: &mut Shard) {
-        let mut all = self.0.iter();
-        if let Some((id, watched)) = all.find(|(_, it)| it.peer == peer)
-            && watched.was_reached
+    /// A connection has ended, or could not be established.
+    pub(super) fn lost(&mut self, now: Now, peer: PeerId, peers: &Peers, shard: &mut Shard) {
+        if let Some(evidence) = self.evidence_of(peer)
+            && evidence.was_reached
             && peers.refuses(peer)
         {
-            shard.process_ended(*id, watched.epoch);
+            evidence.refused_us.get_or_insert(now.monotonic_us);
+            self.report(now, shard);
         }
+    }
+
+    /// A node has been heard on a controller listener, or has closed that connection.
+    pub(super) fn on_pulse(&mut self, now: Now, pulse: Pulse, peers: &Peers, shard: &mut Shard) {
+        let Some(watched) = self.brokers.get_mut(&pulse.node) else {
+            return;
+        };
+        let is_registered_process = match pulse.source {
+            PulseSource::Broker { epoch } => epoch == watched.epoch,
+            PulseSource::Voter { incarnation } => {
+                let broker = shard.committed_image().broker(pulse.node);
+                broker.is_some_and(|it| (it.epoch, it.incarnation) == (watched.epoch, incarnation))
+            }
+        };
+        if !is_registered_process {
+            return;
+        }
+        let evidence = &mut watched.evidence;
+        evidence.on_pulse(now.monotonic_us, pulse);
+        if pulse.is_closed {
+            return self.report(now, shard);
+        }
+        if watched.peer.is_some_and(|peer| peers.is_connected(peer)) {
+            evidence.refused_us = None;
+        }
+        if std::mem::take(&mut evidence.is_reported) {
+            shard.process_heard(pulse.node);
+        }
+    }
+
+    /// Tells the controller of the processes that have ended.
+    pub(super) fn report(&mut self, now: Now, shard: &mut Shard) {
+        let session_ms = shard.config().replication.session_timeout_ms;
+        let (now_us, session_us) = (now.monotonic_us, session_ms.saturating_mul(1000));
+        self.due_us = None;
+        for (id, watched) in self.brokers.iter_mut() {
+            let evidence = &watched.evidence;
+            // A single controller is the only one to send heartbeats to, so their absence is evidence too.
+            let is_unheard =
+                shard.has_controller() && evidence.connections.iter().all(Option::is_none);
+            let end_us = match evidence.refused_us {
+                Some(refused_us) if is_unheard => Some(refused_us + RECONNECT_US),
+                _ => evidence.end_us(now_us, session_us),
+            };
+            match end_us {
+                Some(end_us) if now_us < end_us => {
+                    self.due_us = Some(self.due_us.map_or(end_us, |us| us.min(end_us)));
+                }
+                Some(_) if !watched.evidence.is_reported => {
+                    watched.evidence.is_reported = true;
+                    shard.process_ended(*id, watched.epoch);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    const SESSION_US: u64 = 9_000_000;
+    const HEARTBEAT: PulseSource = PulseSource::Broker { epoch: 7 };
+    const STATUS: PulseSource = PulseSource::Voter {
+        incarnation: Uuid::ZERO,
+    };
+
+    /// A process whose port has been refused since time 0, after these events: source, connection, and whether it closed.
+    fn refused(now_us: u64, events: &[(PulseSource, u64, bool)]) -> Evidence {
+        let mut evidence = Evidence {
+            refused_us: Some(0),
+            ..Evidence::default()
+        };
+        for &(source, connection, is_closed) in events {
+            let pulse = Pulse {
+                node: NodeId(2),
+                source,
+                connection,
+                is_closed,
+            };
+            evidence.on_pulse(now_us, pulse);
+        }
+        evidence
+    }
+
+    #[test]
+    fn refused_port_ends_a_session_only_with_the_brokers_own_connections() {
+        let end_us = |events: &[_]| refused(5, events).end_us(5, SESSION_US);
+        let (heard, closed) = ((HEARTBEAT, 1, false), (HEARTBEAT, 1, true));
+        assert_eq!(end_us(&[]), None);
+        assert_eq!(end_us(&[heard]), None);
+        assert_eq!(end_us(&[heard, closed]), Some(5));
+        assert_eq!(end_us(&[heard, (HEARTBEAT, 2, false), closed]), None);
+        assert_eq!(end_us(&[heard, (STATUS, 3, false), closed]), None);
+        assert_eq!(end_us(&[(STATUS, 3, false), (STATUS, 3, true)]), Some(5));
+    }
+
+    #[test]
+    fn broker_that_outlives_the_refusal_has_time_to_reconnect() {
+        let now_us = 2 * SAME_EVENT_US;
+        let evidence = refused(now_us, &[(HEARTBEAT, 1, false), (HEARTBEAT, 1, true)]);
+        let end_us = evidence.end_us(now_us, SESSION_US);
+        assert_eq!(end_us, Some(now_us + RECONNECT_US));
+        assert_eq!(evidence.end_us(now_us + SESSION_US, SESSION_US), None);
     }
 }

@@ -4,7 +4,7 @@
 use super::{Cluster, Draft};
 use crate::limits;
 use crate::metadata::{Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Topic};
-use crate::types::PartitionIndex;
+use crate::types::{NodeId, PartitionIndex};
 use crate::wire::ErrorCode;
 
 /// Elections of one round of those that are due by themselves, as in Kafka: clients look for the new leaders
@@ -74,8 +74,14 @@ impl Cluster<'_> {
     /// What `auto.leader.rebalance.enable` does every `leader.imbalance.check.interval.seconds`: first replicas
     /// lead again, [`ELECTIONS_MAX`] at a time. The answer says whether there may be more.
     pub fn balance_leaders(&self) -> Decision<bool> {
+        self.balance_leaders_except(&[])
+    }
+
+    /// The same for the partitions that prefer none of these brokers.
+    pub(crate) fn balance_leaders_except(&self, skipped: &[NodeId]) -> Decision<bool> {
         self.elect_due(Election::Preferred, |_, partition| {
-            !has_preferred_leader(partition)
+            let preferred = partition.replicas.first();
+            !has_preferred_leader(partition) && preferred.is_none_or(|id| !skipped.contains(id))
         })
     }
 

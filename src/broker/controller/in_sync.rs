@@ -1,13 +1,15 @@
 //! AlterPartition: a leader asks for another in-sync set. With it a reassignment ends when all new replicas
 //! are in sync, which may take the lead away from the broker that asks.
+//!
+//! Beyond Kafka's rules, a leader that its followers cannot reach resigns by asking for the ISR without itself.
 
-use super::{Answer, Cluster, Draft, refused};
-use crate::metadata::{Election, Partition, PartitionChange};
+use super::{Answer, Cluster, Draft, Sessions, refused};
+use crate::metadata::{BrokerEvent, Election, Partition, PartitionChange};
 use crate::mutation::{Mutation, planted};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::types::{NodeId, Now, PartitionIndex, TopicId};
 use crate::wire::{
     AlterPartitionChange, AlterPartitionRequest, AlterPartitionResponse, AlterPartitionResult,
-    AlterPartitionTopicResult, ErrorCode, InSyncReplica,
+    AlterPartitionTopicResult, ErrorCode, InSyncReplica, MetadataRecord,
 };
 
 /// The leader recovers from an unclean election.
@@ -21,6 +23,36 @@ impl Cluster<'_> {
         &self,
         request: &AlterPartitionRequest,
     ) -> Answer<AlterPartitionResponse> {
+        self.alter_each(request, |draft, sender, topic, wanted| {
+            draft.alter(self, sender, topic, wanted)
+        })
+    }
+
+    /// Like [`Cluster::alter_partitions`], and accepts resignations.
+    pub(crate) fn alter_partitions_or_resign(
+        &self,
+        sessions: &mut Sessions,
+        now: Now,
+        request: &AlterPartitionRequest,
+    ) -> Answer<AlterPartitionResponse> {
+        self.alter_each(request, |draft, sender, topic, wanted| {
+            match draft.resign(sessions, now, sender, topic, wanted) {
+                Some(error) => Err(error),
+                None => draft.alter(self, sender, topic, wanted),
+            }
+        })
+    }
+
+    fn alter_each(
+        &self,
+        request: &AlterPartitionRequest,
+        mut alter: impl FnMut(
+            &mut Draft,
+            NodeId,
+            TopicId,
+            &AlterPartitionChange,
+        ) -> Result<AlterPartitionResult, ErrorCode>,
+    ) -> Answer<AlterPartitionResponse> {
         let sender = NodeId(request.broker_id);
         if let Err(why) = self.check_broker_epoch(sender, request.broker_epoch) {
             return refused(why);
@@ -28,7 +60,7 @@ impl Cluster<'_> {
         let mut draft = Draft::new(self.image);
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
-                let result = draft.alter(self, sender, topic.topic_id, wanted);
+                let result = alter(&mut draft, sender, topic.topic_id, wanted);
                 result.unwrap_or_else(|error_code| AlterPartitionResult {
                     partition_index: wanted.partition_index,
                     error_code,
@@ -102,6 +134,50 @@ impl Cluster<'_> {
 }
 
 impl Draft {
+    /// If the change is a current leader's resignation, returns NEW_LEADER_ELECTED, or INELIGIBLE_REPLICA unless every
+    /// successor is healthy: followers that hang are silent too, and if no broker reaches another, an election mends nothing.
+    fn resign(
+        &mut self,
+        sessions: &mut Sessions,
+        now: Now,
+        sender: NodeId,
+        topic: TopicId,
+        wanted: &AlterPartitionChange,
+    ) -> Option<ErrorCode> {
+        let index = PartitionIndex(wanted.partition_index);
+        let (topic, partition) = self.image.partition(topic, index)?;
+        let members = &wanted.new_isr_with_epochs;
+        let is_member = |id: &NodeId| members.iter().any(|member| member.broker_id == id.0);
+        let is_resignation = (
+            partition.leader,
+            partition.leader_epoch.0,
+            partition.partition_epoch,
+        ) == (sender, wanted.leader_epoch, wanted.partition_epoch)
+            && partition.replicas.len() > 2
+            && !members.is_empty()
+            && members.len() + 1 == partition.isr.len()
+            && partition
+                .isr
+                .iter()
+                .all(|id| is_member(id) != (*id == sender));
+        if !is_resignation {
+            return None;
+        }
+        sessions.resigning(sender, now);
+        let are_healthy = members
+            .iter()
+            .all(|member| sessions.may_succeed(NodeId(member.broker_id), member.broker_epoch, now));
+        let change = PartitionChange::new(&self.image, topic, index, partition);
+        let record = change.after(BrokerEvent::Leaves(sender)).record();
+        let elects = matches!(&record, Some(MetadataRecord::PartitionChange(it)) if it.leader >= 0);
+        if !are_healthy || !elects {
+            return Some(ErrorCode::INELIGIBLE_REPLICA);
+        }
+        self.add(record);
+        sessions.resigned(sender);
+        Some(ErrorCode::NEW_LEADER_ELECTED)
+    }
+
     pub(super) fn alter(
         &mut self,
         cluster: &Cluster<'_>,

@@ -8,6 +8,13 @@ use crate::types::{NodeId, Now, Offset, Uuid};
 /// How often the controller looks within `broker.session.timeout.ms`.
 const LOOKS_IN_A_SESSION: u64 = 8;
 
+/// A heartbeat of at most this age shows that a broker runs, in microseconds.
+const RECENT_US: u64 = 3_000_000;
+/// For so long after its last request to resign, a broker succeeds no other, in microseconds.
+const RESIGNING_US: u64 = 5_000_000;
+/// The most rounds of preferred elections that leave out a broker after it has resigned.
+const SKIPPED_ROUNDS_MAX: u8 = 16;
+
 /// The sessions of all brokers.
 #[derive(Clone, Debug)]
 pub struct Sessions {
@@ -47,6 +54,12 @@ pub(super) struct Session {
     /// Its process has ended.
     is_over: bool,
     heard_us: u64,
+    /// When its last heartbeat arrived, in microseconds. Unlike `heard_us`, it allows for no pause of the controller.
+    heartbeat_us: Option<u64>,
+    /// When it last asked to resign, in microseconds.
+    resigning_us: Option<u64>,
+    /// How many rounds of preferred elections leave it out after its last resignation, and how many of them remain.
+    skipped_rounds: (u8, u8),
 }
 
 impl Sessions {
@@ -121,6 +134,9 @@ impl Sessions {
             leaves_at: None,
             is_over: false,
             heard_us: now.monotonic_us,
+            heartbeat_us: None,
+            resigning_us: None,
+            skipped_rounds: (0, 0),
         };
         self.brokers.insert(id, session);
     }
@@ -134,6 +150,7 @@ impl Sessions {
     pub(super) fn hear(&mut self, id: NodeId, offset: i64, now: Now) -> &mut Session {
         let session = self.brokers.get_mut(&id).expect("it has begun");
         session.heard_us = now.monotonic_us;
+        session.heartbeat_us = Some(now.monotonic_us);
         session.is_over = false;
         session.offset = offset;
         session
@@ -144,6 +161,49 @@ impl Sessions {
         if let Some(session) = self.brokers.get_mut(&id).filter(|it| it.epoch == epoch) {
             session.is_over = true;
         }
+    }
+
+    /// Whether that registration has just sent a heartbeat, and does not miss its own followers.
+    pub(super) fn may_succeed(&self, id: NodeId, epoch: i64, now: Now) -> bool {
+        let is_within =
+            |at_us: Option<u64>, us| at_us.is_some_and(|at_us| now.monotonic_us < at_us + us);
+        self.brokers.get(&id).is_some_and(|session| {
+            session.epoch == epoch
+                && !session.is_over
+                && is_within(session.heartbeat_us, RECENT_US)
+                && !is_within(session.resigning_us, RESIGNING_US)
+        })
+    }
+
+    /// A broker has asked to resign.
+    pub(super) fn resigning(&mut self, id: NodeId, now: Now) {
+        if let Some(session) = self.brokers.get_mut(&id) {
+            session.resigning_us = Some(now.monotonic_us);
+        }
+    }
+
+    /// A broker has given up a partition because its followers cannot reach it. Only leading again shows whether they
+    /// can, and stalls the partition if not, so each further attempt waits twice as long.
+    pub(super) fn resigned(&mut self, id: NodeId) {
+        if let Some(session) = self.brokers.get_mut(&id)
+            && let (last, 0) = session.skipped_rounds
+        {
+            tracing::warn!(
+                "broker {id} sends heartbeats, but its followers do not reach it, so they lead in its place: check the \
+                 network to its inter-broker listener"
+            );
+            let rounds = (2 * last).clamp(1, SKIPPED_ROUNDS_MAX);
+            session.skipped_rounds = (rounds, rounds);
+        }
+    }
+
+    /// Begins a round of preferred elections, and returns the brokers that it leaves out.
+    pub(crate) fn skip_round(&mut self) -> Vec<NodeId> {
+        let skipped = self.brokers.iter_mut().filter_map(|(id, session)| {
+            session.skipped_rounds.1 = session.skipped_rounds.1.checked_sub(1)?;
+            Some(*id)
+        });
+        skipped.collect()
     }
 
     /// A broker may go: another process may register in its place at once.

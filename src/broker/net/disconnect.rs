@@ -59,6 +59,15 @@ impl Disconnect {
         Disconnect::File(io::Error::new(error.kind(), ReadError { file, error }))
     }
 
+    /// Whether the other end has closed or reset the connection.
+    pub(crate) fn is_by_peer(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        match self {
+            Disconnect::Broken(error) => matches!(error.kind(), BrokenPipe | ConnectionReset),
+            why => matches!(why, Disconnect::PeerClosed),
+        }
+    }
+
     /// The file that could not be read, and the system's error.
     pub(crate) fn unreadable_file(&self) -> Option<(&File, &io::Error)> {
         let Disconnect::File(error) = self else {

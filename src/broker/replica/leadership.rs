@@ -17,6 +17,7 @@ use super::errors;
 use super::membership::{ChangeAnswer, InSyncBroker, IsrChange, Progress, Reaction, reaction};
 use crate::metadata::{Broker, Image, Partition};
 use crate::mutation::{Mutation, planted};
+use crate::sorted::SortedSet;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Now, Offset, Uuid};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +26,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const REFUSED_US: u64 = 1_000_000;
 /// Microseconds that an idle follower has at least to fetch an append: its silence may have been a pause of the leader.
 const IDLE_GRACE_US: u64 = 1_000_000;
+/// A leader resigns when its followers were silent at this many checks in a row. Unlike a duration, a count does not
+/// grow while the leader itself is paused.
+pub(crate) const SILENT_CHECKS: u8 = 4;
 /// The broker epoch of a follower that does not tell it.
 const NO_BROKER_EPOCH: i64 = -1;
 /// The `acks` of a producer that waits for all replicas in sync.
@@ -163,6 +167,10 @@ struct Followers {
     change: Progress,
     /// What has become of changes since [`Leadership::take_changes`].
     changes: InSyncChanges,
+    /// At how many checks in a row no active follower had fetched.
+    silent_checks: u8,
+    /// Where the leader's log ended at the first of them.
+    silent_end: Offset,
 }
 
 #[derive(Clone, Debug)]
@@ -351,6 +359,8 @@ impl Leadership {
             own_broker_epoch: NO_BROKER_EPOCH,
             change: Progress::Settled,
             changes,
+            silent_checks: 0,
+            silent_end: Offset::UNKNOWN,
             all,
         };
         followers.register(me, brokers);
@@ -528,6 +538,54 @@ impl Leadership {
         })
     }
 
+    /// The followers that have fetched since that time, in microseconds.
+    pub(crate) fn followers_heard_since(&self, since_us: u64) -> impl Iterator<Item = NodeId> {
+        let followers = self.followers.iter().flat_map(|it| &it.all);
+        let heard = followers.filter(move |it| {
+            let session_us = it.session.as_ref().map(|it| it.0.load(Ordering::Relaxed));
+            session_us.max(it.last_fetch.map(|(at_us, _)| at_us)) >= Some(since_us)
+        });
+        heard.map(|it| it.id)
+    }
+
+    /// A periodic check, with the brokers that have fetched anything since the last one. Returns the leader's
+    /// resignation, the ISR without it, once all active followers have been silent for [`SILENT_CHECKS`].
+    ///
+    /// It takes two of them, because one follower's silence may be its own fault. A leader that may commit alone stays
+    /// as long as producers reach it: their records would be lost, and shrinking the ISR is enough.
+    pub(crate) fn check_followers(&mut self, heard: &SortedSet<NodeId>) -> Option<IsrChange> {
+        let commits_alone = self.min_insync() <= 1;
+        let followers = self.followers.as_deref_mut()?;
+        let active = || followers.all.iter().filter(|it| it.active);
+        if active().count() < 2 || active().any(|it| heard.contains(&it.id)) {
+            followers.silent_checks = 0;
+            return None;
+        }
+        if followers.silent_checks == 0 || (commits_alone && followers.silent_end < self.end) {
+            (followers.silent_checks, followers.silent_end) = (0, self.end);
+        }
+        followers.silent_checks = followers.silent_checks.saturating_add(1);
+        if followers.silent_checks < SILENT_CHECKS || followers.change != Progress::Settled {
+            return None;
+        }
+        let successors = followers.all.iter().filter(|it| it.in_sync);
+        let successors = successors.map(|it| InSyncBroker {
+            id: it.id,
+            broker_epoch: it.registered.unwrap_or(NO_BROKER_EPOCH),
+        });
+        let change = IsrChange {
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+            isr: successors.collect(),
+            recovering: false,
+        };
+        if change.isr.is_empty() {
+            return None;
+        }
+        followers.change = Progress::Asked(change.clone());
+        Some(change)
+    }
+
     /// Whether a follower has all that is committed, and keeps up. What lies before this leader's epoch may have been
     /// committed by the leader before it. Where too few are in sync nothing more is committed: then one that is gone has
     /// all of it, and would join and leave again without end.
@@ -552,6 +610,15 @@ impl Leadership {
             Progress::Asked(change) if change.partition_epoch == partition_epoch => change.clone(),
             _ => return self.high_watermark,
         };
+        if !asked.includes(self.me) {
+            // Whatever has become of a resignation, waiting for the whole ISR stays safe. The next check repeats it,
+            // unless the controller does not know resignations.
+            if answer == ChangeAnswer::Refused(errors::INVALID_REQUEST) {
+                followers.silent_checks = 0;
+            }
+            followers.change = Progress::Settled;
+            return self.raise(now);
+        }
         let reaction = match answer {
             ChangeAnswer::Changed {
                 leader_epoch,

@@ -32,6 +32,13 @@ pub struct IsrChange {
     pub recovering: bool,
 }
 
+impl IsrChange {
+    /// Whether the broker is to be in sync. A leader resigns by a change that leaves it out.
+    pub(crate) fn includes(&self, id: NodeId) -> bool {
+        self.isr.iter().any(|member| member.id == id)
+    }
+}
+
 /// How a change was answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChangeAnswer {

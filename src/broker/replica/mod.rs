@@ -28,6 +28,7 @@ pub use fetcher::{
     Position, Step,
 };
 pub(crate) use leadership::LastFetch;
+pub(crate) use leadership::SILENT_CHECKS;
 pub use leadership::{
     Acknowledgement, Brokers, FetchRefusal, FollowerFetch, FollowerState, Leadership,
     LeadershipConfig, MinInSync, NotEnoughReplicas,

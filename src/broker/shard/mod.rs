@@ -51,6 +51,7 @@ mod roster;
 mod runtime;
 mod settings;
 mod shared_limits;
+mod silence;
 mod slot_set;
 mod snapshots;
 mod standings;
@@ -101,7 +102,7 @@ pub use stop::LOCK;
 pub use strays::FoundDirectory;
 pub(crate) use subscriptions::SessionRead;
 pub(crate) use verification::transactional_header;
-pub(crate) use voter::{QuorumAnswer, QuorumAsk, QuorumView, VoterHost};
+pub(crate) use voter::{Pulse, PulseSource, QuorumAnswer, QuorumAsk, QuorumView, VoterHost};
 // Where an answer goes is vocabulary: the pure rooms carry it, too.
 pub use crate::types::ReturnTo;
 

@@ -43,6 +43,7 @@ pub(super) struct Partitions {
     pub(super) followers_due_us: u64,
     /// Led partitions that have changed since the last ISR check, or had a deadline then.
     pub(super) isr_checks: SlotSet,
+    pub(super) silence: super::silence::SilenceCheck,
     pub(super) waiting: SortedMap<u64, Waiting>,
     pub(super) tickets: u64,
     pub(super) leader_channel: LeaderChannel,
@@ -109,6 +110,7 @@ impl Partitions {
             watches: SortedMap::new(),
             subscriptions: Vec::new(),
             isr_checks: SlotSet::default(),
+            silence: Default::default(),
             uncheckpointed: SlotSet::default(),
             expire_us: 0,
             to_drive: Vec::new(),

@@ -159,7 +159,8 @@ impl ActiveController {
                 settle(ask, decision, BrokerAnswer::Beaten)
             }
             BrokerAsk::AlterPartitions(wanted) => {
-                settle(ask, cluster.alter_partitions(wanted), BrokerAnswer::Altered)
+                let decision = cluster.alter_partitions_or_resign(sessions, now, wanted);
+                settle(ask, decision, BrokerAnswer::Altered)
             }
             BrokerAsk::AssignReplicas(lie) => {
                 settle(ask, cluster.assign_replicas(lie), BrokerAnswer::Assigned)
@@ -220,7 +221,9 @@ impl ActiveController {
         }
         if self.balance_due_us <= now.monotonic_us {
             self.balance_due_us = now.monotonic_us.saturating_add(self.balance_interval_us);
-            return cluster.balance_leaders().records;
+            return cluster
+                .balance_leaders_except(&self.sessions.skip_round())
+                .records;
         }
         Vec::new()
     }

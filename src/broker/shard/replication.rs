@@ -246,6 +246,7 @@ impl Partitions {
     /// Includes a led partition in the next ISR check.
     pub(super) fn schedule_isr_check(&mut self, now: Now, slot: u32) {
         self.isr_checks.insert(slot);
+        self.silence.start(now);
         self.followers_due_us = self
             .followers_due_us
             .min(now.monotonic_us + FOLLOWERS_LOOK_US);
@@ -253,7 +254,9 @@ impl Partitions {
 
     /// Followers may have fallen behind, or a change may have to be asked for again.
     pub(super) fn look_after_followers(&mut self, now: Now, out: &mut Outbox) {
-        self.followers_due_us = u64::MAX;
+        super::silence::check(self, now);
+        let silence_due_us = self.silence.due_us(&self.config.replication);
+        self.followers_due_us = silence_due_us.unwrap_or(u64::MAX);
         for slot in self.isr_checks.take() {
             let Some(Some(partition)) = self.slots.get_mut(slot as usize) else {
                 continue;

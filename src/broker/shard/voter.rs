@@ -39,6 +39,32 @@ pub enum QuorumAsk {
     Admin(AdminAsk),
     /// With its deadline in microseconds. -> [`QuorumAnswer::VoterChanged`].
     ChangeVoter(VoterChange, u64),
+    /// For the watch of any controller's node. It has no response.
+    Pulse(Pulse),
+}
+
+/// A sign of life of another node on a controller listener, or the end of the connection that carried it.
+#[derive(Clone, Copy, Debug)]
+pub struct Pulse {
+    pub(crate) node: NodeId,
+    pub(crate) source: PulseSource,
+    /// Tells the sender's connections apart.
+    pub(crate) connection: u64,
+    /// The sender has closed the connection.
+    pub(crate) is_closed: bool,
+}
+
+/// The sender of a heartbeat or of a status, with what identifies its process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PulseSource {
+    Broker { epoch: i64 },
+    Voter { incarnation: Uuid },
+}
+
+impl Pulse {
+    pub(crate) fn is_status(&self) -> bool {
+        matches!(self.source, PulseSource::Voter { .. })
+    }
 }
 
 /// The voter's response.
@@ -92,8 +118,8 @@ pub(crate) struct VoterHost {
     rules: Rules,
     random: Random,
     reassembly: Reassembly,
-    /// Brokers whose process has ended, by the epoch of their registration. Every voter watches, so that a new leader
-    /// fences the broker of its predecessor at once.
+    /// The brokers of quorum members whose process has ended, by the epoch of their registration. Every voter watches, so
+    /// that a new leader fences the broker of its predecessor at once.
     ended: SortedMap<NodeId, i64>,
     /// A controller has started since the connections last looked.
     has_new_peer: bool,
@@ -148,7 +174,10 @@ impl VoterHost {
     }
 
     pub(super) fn process_ended(&mut self, id: NodeId, epoch: i64) {
-        self.ended.insert(id, epoch);
+        // Only a member stays in touch with a voter that does not lead, and so would refute this.
+        if self.voter.members().iter().any(|member| member.node == id) {
+            self.ended.insert(id, epoch);
+        }
         if let Some(leadership) = &mut self.leadership {
             leadership.active.process_ended(id, epoch);
             self.due_us = Some(0);
@@ -209,6 +238,7 @@ impl VoterHost {
                 }
                 QuorumAnswer::Status(self.voter.status())
             }
+            QuorumAsk::Pulse(_) => return Ok(()),
             QuorumAsk::View(committed_epoch) => self.view(now, committed_epoch),
             QuorumAsk::Log(epoch, ..) if self.serving_epoch() != Some(epoch) => {
                 self.view(now, None)
@@ -618,8 +648,8 @@ impl Shard {
             .is_some_and(|host| std::mem::take(&mut host.has_new_peer))
     }
 
-    /// A connection to a broker has been established.
-    pub(crate) fn process_reached(&mut self, id: NodeId) {
+    /// A broker whose process seemed to have ended has been heard again.
+    pub(crate) fn process_heard(&mut self, id: NodeId) {
         if let Some(host) = &mut self.control.voter {
             host.ended.remove(&id);
         }

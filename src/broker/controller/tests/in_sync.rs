@@ -126,3 +126,35 @@ fn a_leader_that_has_recovered_says_so_and_gets_company() {
     world.sync(&[2, 1]);
     assert!(!world.partition().recovering);
 }
+
+fn resign(world: &mut World, isr: &[i32]) -> ErrorCode {
+    let request = world.wish(isr);
+    let cluster = Cluster {
+        image: &world.image,
+        rules: &world.rules,
+    };
+    let decision = cluster.alter_partitions_or_resign(&mut world.sessions, world.now, &request);
+    world.apply(decision).expect("a known broker").topics[0].partitions[0].error_code
+}
+
+#[test]
+fn leader_resigns_only_to_followers_that_send_heartbeats() {
+    let mut world = World::of(3);
+    world.now.monotonic_us += 4_000_000;
+    world.beat(2, |_| {}).expect("heard");
+    assert_eq!(resign(&mut world, &[2]), ErrorCode::INVALID_REQUEST);
+    assert_eq!(resign(&mut world, &[2, 2]), ErrorCode::INVALID_REQUEST);
+    assert_eq!(resign(&mut world, &[2, 3]), ErrorCode::INELIGIBLE_REPLICA);
+    world.beat(3, |_| {}).expect("heard");
+    assert_eq!(resign(&mut world, &[2, 3]), ErrorCode::NEW_LEADER_ELECTED);
+    assert_eq!(world.standing(), (2, vec![2, 3], vec![]));
+
+    world.sync(&[1, 2, 3]);
+    world.beat(1, |_| {}).expect("heard");
+    assert_eq!(resign(&mut world, &[1, 3]), ErrorCode::INELIGIBLE_REPLICA);
+    for elections in [0, 1] {
+        let skipped = world.sessions.skip_round();
+        let balanced = world.cluster().balance_leaders_except(&skipped);
+        assert_eq!(balanced.records.len(), elections);
+    }
+}

@@ -498,3 +498,48 @@ fn a_follower_that_the_controller_removed_rejoins_only_after_a_fetch() {
     let change = leader.change_wanted(at_ms(4)).unwrap();
     assert_eq!(ids(&change), [(0, 100), (1, 101)]);
 }
+
+/// The number of checks after which the leader resigns, while these brokers fetch and, perhaps, producers append.
+fn checks_until_resignation(leader: &mut Leadership, heard: &[i32], appends: bool) -> Option<u8> {
+    let heard = heard.iter().copied().map(NodeId).collect();
+    (1..=10).find(|check| {
+        if appends {
+            leader.appended(at_ms(1), Offset(i64::from(*check)));
+        }
+        let change = leader.check_followers(&heard);
+        change
+            .inspect(|change| assert_eq!(ids(change), [(1, 101), (2, 102)]))
+            .is_some()
+    })
+}
+
+#[test]
+fn leader_resigns_when_two_active_followers_are_silent() {
+    let three = || lead(&partition(&[0, 1, 2]), 0, 0);
+    assert_eq!(checks_until_resignation(&mut three(), &[2], true), None);
+    let mut two = lead(&partition(&[0, 1]), 0, 0);
+    assert_eq!(checks_until_resignation(&mut two, &[], true), None);
+    let mut leader = three();
+    assert_eq!(
+        checks_until_resignation(&mut leader, &[], true),
+        Some(SILENT_CHECKS)
+    );
+    // A controller that knows no resignations does not keep the ISR from shrinking.
+    leader.change_answered(at_ms(2), 0, ChangeAnswer::Refused(42));
+    assert_eq!(
+        ids(&leader.change_wanted(at_ms(5_000)).unwrap()),
+        [(0, 100)]
+    );
+}
+
+#[test]
+fn leader_that_may_commit_alone_stays_while_producers_reach_it() {
+    let mut leader = lead(&partition(&[0, 1, 2]), 0, 0);
+    let config = LeadershipConfig {
+        min_insync: 1,
+        ..CONFIG
+    };
+    leader.configure(at_ms(0), config);
+    assert_eq!(checks_until_resignation(&mut leader, &[], true), None);
+    assert!(checks_until_resignation(&mut leader, &[], false).is_some());
+}

@@ -5,8 +5,8 @@ use crate::api::{Asks, Session};
 use crate::config::FetchColdMode;
 use crate::io::Socket;
 use crate::net::{ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect};
-use crate::shard::{Mail, Outbox};
-use crate::types::{Now, ShardId};
+use crate::shard::{Ask, Mail, Outbox, QuorumAsk};
+use crate::types::{Desk, Now, ShardId};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
 
@@ -137,6 +137,12 @@ impl Worker {
         };
         out.mail.push_back((ShardId(0), left));
         if let Some(why) = live.connection.disconnect() {
+            if let Some(mut pulse) = live.session.pulse.take().filter(|_| why.is_by_peer()) {
+                pulse.is_closed = true;
+                let from = Desk::Cluster.of(self.shard.id());
+                let ask = Ask::Quorum(Box::new(QuorumAsk::Pulse(*pulse)));
+                out.mail.push_back((ShardId(0), Mail::Ask { from, ask }));
+            }
             let client = live.session.client_id.as_deref().unwrap_or("");
             if let Some((file, error)) = why.unreadable_file() {
                 self.shard.report_unreadable(file, error, out);

@@ -5,7 +5,7 @@ use crate::api;
 use crate::cluster::Proposal;
 use crate::io::{Completion, Outcome, Token};
 use crate::shard::{
-    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, StopStep,
+    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, ReturnTo, StopStep,
 };
 use crate::store::TaskOutcome;
 use crate::types::{Desk, Now, ShardId};
@@ -146,6 +146,7 @@ impl Worker {
             | Ask::NoteDirectory { .. }
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId) => true,
+            Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
             Ask::Admin(_) => !self.shard.has_controller(),
             _ => false,
         };
@@ -170,6 +171,9 @@ impl Worker {
             }
             Ask::NoteDirectory { id, directory } => {
                 cluster.note_directory(id, directory, shard, context)
+            }
+            Ask::Quorum(ask) if let QuorumAsk::Pulse(pulse) = *ask => {
+                cluster.on_pulse(context.now, pulse, shard)
             }
             ask => cluster.decide(from, ask, shard, context),
         });
