@@ -13,6 +13,7 @@ pub mod cli {
 
     /// Parses the arguments of the process and runs the command.
     pub fn main() -> std::process::ExitCode {
+        broker::internal::enable_key_choice();
         millstream_cli::main(env!("MILLSTREAM_VERSION"))
     }
 }

@@ -4,19 +4,20 @@
 //! principal cannot change.
 
 use super::error::{TlsError, reason};
+use super::host::Host;
+use super::key_choice;
 use super::mapping::PrincipalMapper;
 use super::session::TlsSession;
 use super::settings::{ClientAuth, TlsSettings};
 use super::store::{self, Identity};
+use super::verify::{self, Trusted};
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslAcceptor, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions,
     SslSessionCacheMode, SslVerifyMode, SslVersion,
 };
-use openssl::stack::Stack;
-use openssl::x509::store::X509StoreBuilder;
-use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags, X509VerifyParam};
-use openssl::x509::{X509, X509Ref, X509StoreContext, X509VerifyResult};
+use openssl::x509::verify::{X509CheckFlags, X509VerifyFlags};
+use openssl::x509::{X509, X509ExtendedKeyUsage};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -25,36 +26,44 @@ const NAMED_AUTHORITIES_MAX: usize = 100;
 
 /// The loaded stores of one [`TlsSettings`].
 pub(super) struct Stores {
-    pub identity: Option<Identity>,
-    /// `None` stands for the system's authorities.
-    trusted: Option<Vec<X509>>,
+    identities: Vec<Identity>,
+    pub trusted: Trusted,
 }
 
 impl Stores {
     pub(super) fn load(settings: &TlsSettings) -> Result<Stores, String> {
-        let load_identity = |source| store::load_identity(source, settings.key_password.as_deref());
+        let load_keys = |source| store::load_identities(source, settings.key_password.as_deref());
+        let identities = settings.keystore.as_ref().map(load_keys).transpose()?;
         Ok(Stores {
-            identity: settings.keystore.as_ref().map(load_identity).transpose()?,
-            trusted: settings
-                .truststore
-                .as_ref()
-                .map(store::load_trusted)
-                .transpose()?,
+            identities: identities.unwrap_or_default(),
+            trusted: settings.trusted_certificates()?.map(Arc::from),
         })
+    }
+
+    /// The key that a server presents.
+    pub(super) fn server_identity(&self) -> Option<Identity> {
+        key_choice::by_preference(&self.identities, X509ExtendedKeyUsage::SSL_SERVER)
+            .into_iter()
+            .next()
+    }
+
+    /// The keys that a client chooses from.
+    pub(super) fn client_identities(&self) -> Vec<Identity> {
+        key_choice::by_preference(&self.identities, X509ExtendedKeyUsage::SSL_CLIENT)
     }
 }
 
 /// What a client beside a listener trusts: the listener's trust store, and the chain that the listener presents.
 #[derive(Debug)]
 pub(super) struct ListenerTrust {
-    trusted: Option<Vec<X509>>,
+    trusted: Trusted,
     chain: Vec<X509>,
 }
 
 impl ListenerTrust {
     pub(super) fn of(stores: &Stores) -> ListenerTrust {
-        let chain = stores
-            .identity
+        let identity = stores.server_identity();
+        let chain = identity
             .iter()
             .flat_map(|identity| std::iter::once(&identity.certificate).chain(&identity.issuers));
         ListenerTrust {
@@ -66,11 +75,11 @@ impl ListenerTrust {
     /// A connector that presents no certificate.
     pub(super) fn connector(&self, settings: &TlsSettings) -> Result<TlsConnector, String> {
         let stores = Stores {
-            identity: None,
+            identities: Vec::new(),
             trusted: self.trusted.clone(),
         };
         let build = || {
-            let mut builder = client_builder(settings, &stores)?;
+            let mut builder = client_builder(settings, &stores, &[])?;
             let store = builder.cert_store_mut();
             store.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
             for certificate in &self.chain {
@@ -78,8 +87,11 @@ impl ListenerTrust {
             }
             Ok(builder.build())
         };
+        let entries = self.trusted.as_deref().unwrap_or_default();
         Ok(TlsConnector {
             context: build().map_err(setup_failure)?,
+            trusted: Some([entries, &self.chain].concat().into()),
+            keys: None,
             verifies_host: settings.verifies_host,
         })
     }
@@ -89,6 +101,7 @@ impl ListenerTrust {
 #[derive(Clone, Debug)]
 pub struct TlsAcceptor {
     context: SslContext,
+    trusted: Trusted,
     mapper: Arc<PrincipalMapper>,
 }
 
@@ -105,11 +118,12 @@ impl TlsAcceptor {
         settings: &TlsSettings,
         stores: &Stores,
     ) -> Result<TlsAcceptor, String> {
-        if stores.identity.is_none() {
-            return Err("a TLS listener needs ssl.keystore.location or ssl.keystore.key".into());
-        }
+        let identity = stores
+            .server_identity()
+            .ok_or("a TLS listener needs ssl.keystore.location or ssl.keystore.key")?;
         Ok(TlsAcceptor {
-            context: server_context(settings, stores).map_err(setup_failure)?,
+            context: server_context(settings, stores, &identity).map_err(setup_failure)?,
+            trusted: stores.trusted.clone(),
             mapper: Arc::new(PrincipalMapper::parse(&settings.mapping_rules)?),
         })
     }
@@ -121,7 +135,8 @@ impl TlsAcceptor {
     pub fn accept(&self) -> Result<TlsSession, TlsError> {
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_accept_state();
-        TlsSession::new(ssl, Some(self.mapper.clone()))
+        let rejection = verify::install(&mut ssl, self.trusted.clone(), None);
+        TlsSession::new(ssl, Some(self.mapper.clone()), rejection)
     }
 }
 
@@ -129,7 +144,10 @@ impl TlsAcceptor {
 #[derive(Clone, Debug)]
 pub struct TlsConnector {
     context: SslContext,
+    trusted: Trusted,
     verifies_host: bool,
+    /// Present if there are several. An only key is in the context, and is presented to every server.
+    keys: Option<Arc<[Identity]>>,
 }
 
 impl TlsConnector {
@@ -145,9 +163,14 @@ impl TlsConnector {
         settings: &TlsSettings,
         stores: &Stores,
     ) -> Result<TlsConnector, String> {
+        let keys = stores.client_identities();
         Ok(TlsConnector {
-            context: client_context(settings, stores).map_err(setup_failure)?,
+            context: client_builder(settings, stores, &keys)
+                .map_err(setup_failure)?
+                .build(),
+            trusted: stores.trusted.clone(),
             verifies_host: settings.verifies_host,
+            keys: (keys.len() > 1).then(|| keys.into()),
         })
     }
 
@@ -157,23 +180,29 @@ impl TlsConnector {
     /// The host name is invalid.
     pub fn connect(&self, host: &str) -> Result<TlsSession, TlsError> {
         let host = host.trim_matches(['[', ']']).trim_end_matches('.');
-        // To OpenSSL, an empty name disables the check and a leading dot matches every subdomain.
         if host.is_empty() || host.starts_with('.') || host.contains('\0') {
             return Err(TlsError::Protocol(format!("invalid host name {host:?}")));
         }
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_connect_state();
-        let address = host.parse::<IpAddr>();
-        if address.is_err() {
-            ssl.set_hostname(host)?;
-        }
-        if self.verifies_host {
-            match address {
-                Ok(address) => ssl.param_mut().set_ip(address)?,
-                Err(_) => expect_name(&mut ssl, host)?,
+        let expected = match host.parse::<IpAddr>() {
+            Ok(address) => Host::Address(address),
+            Err(_) => {
+                ssl.set_hostname(host)?;
+                Host::Name(host.to_owned())
             }
+        };
+        let expected = self.verifies_host.then_some(expected);
+        if matches!(expected, Some(Host::Name(_))) {
+            // The common name may identify the server, so name constraints must apply to it.
+            ssl.param_mut()
+                .set_hostflags(X509CheckFlags::ALWAYS_CHECK_SUBJECT);
         }
-        TlsSession::new(ssl, None)
+        if let Some(keys) = &self.keys {
+            key_choice::offer(&mut ssl, keys)?;
+        }
+        let rejection = verify::install(&mut ssl, self.trusted.clone(), expected);
+        TlsSession::new(ssl, None, rejection)
     }
 
     /// Performs a handshake with `acceptor` in memory, without a check of the host name.
@@ -194,49 +223,6 @@ impl TlsConnector {
     }
 }
 
-/// Checks the server's name as Java does: against the common name only if the certificate has no DNS name. Recent
-/// versions of OpenSSL consult the common name always or never, so DNS names are checked a second time on their own.
-fn expect_name(ssl: &mut Ssl, host: &str) -> Result<(), ErrorStack> {
-    ssl.param_mut()
-        .set_hostflags(X509CheckFlags::ALWAYS_CHECK_SUBJECT);
-    ssl.param_mut().set_host(host)?;
-    let host = host.to_owned();
-    ssl.set_verify_callback(SslVerifyMode::PEER, move |is_valid, chain| {
-        if !is_valid || chain.error_depth() > 0 {
-            return is_valid;
-        }
-        let result = chain
-            .current_cert()
-            .and_then(|leaf| check_dns_names(leaf, &host).ok());
-        chain.set_error(result.unwrap_or(X509VerifyResult::APPLICATION_VERIFICATION));
-        result == Some(X509VerifyResult::OK)
-    });
-    Ok(())
-}
-
-/// Has OpenSSL match `host` against the DNS names, if any, of a certificate whose chain is verified.
-fn check_dns_names(leaf: &X509Ref, host: &str) -> Result<X509VerifyResult, ErrorStack> {
-    if leaf
-        .subject_alt_names()
-        .iter()
-        .flatten()
-        .all(|name| name.dnsname().is_none())
-    {
-        return Ok(X509VerifyResult::OK);
-    }
-    let mut expected = X509VerifyParam::new()?;
-    expected.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
-    expected.set_hostflags(X509CheckFlags::NEVER_CHECK_SUBJECT);
-    expected.set_host(host)?;
-    let mut store = X509StoreBuilder::new()?;
-    store.set_param(&expected)?;
-    store.add_cert(leaf.to_owned())?;
-    let no_issuers = Stack::new()?;
-    X509StoreContext::new()?.init(&store.build(), leaf, &no_issuers, |chain| {
-        chain.verify_cert().map(|_| chain.error())
-    })
-}
-
 fn setup_failure(stack: ErrorStack) -> String {
     format!(
         "OpenSSL rejects the certificates or cipher suites: {}",
@@ -244,10 +230,15 @@ fn setup_failure(stack: ErrorStack) -> String {
     )
 }
 
-fn server_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext, ErrorStack> {
+fn server_context(
+    settings: &TlsSettings,
+    stores: &Stores,
+    identity: &Identity,
+) -> Result<SslContext, ErrorStack> {
     // The preset contributes its Diffie-Hellman group.
     let mut builder = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server())?;
-    configure(&mut builder, settings, stores)?;
+    configure(&mut builder, settings)?;
+    present(&mut builder, identity)?;
     builder.set_options(SslOptions::CIPHER_SERVER_PREFERENCE);
     builder.set_num_tickets(0)?;
     builder.set_verify(match settings.client_auth {
@@ -261,23 +252,23 @@ fn server_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext,
         .trusted
         .iter()
         .filter(|all| all.len() <= NAMED_AUTHORITIES_MAX)
-        .flatten()
+        .flat_map(|all| all.iter())
     {
         builder.add_client_ca(authority)?;
     }
     Ok(builder.build().into_context())
 }
 
-fn client_context(settings: &TlsSettings, stores: &Stores) -> Result<SslContext, ErrorStack> {
-    client_builder(settings, stores).map(SslContextBuilder::build)
-}
-
 fn client_builder(
     settings: &TlsSettings,
     stores: &Stores,
+    keys: &[Identity],
 ) -> Result<SslContextBuilder, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls_client())?;
-    configure(&mut builder, settings, stores)?;
+    configure(&mut builder, settings)?;
+    if let [only] = keys {
+        present(&mut builder, only)?;
+    }
     if settings.connects_with_tls12 {
         builder.set_max_proto_version(Some(SslVersion::TLS1_2))?;
     }
@@ -286,11 +277,7 @@ fn client_builder(
     Ok(builder)
 }
 
-fn configure(
-    builder: &mut SslContextBuilder,
-    settings: &TlsSettings,
-    stores: &Stores,
-) -> Result<(), ErrorStack> {
+fn configure(builder: &mut SslContextBuilder, settings: &TlsSettings) -> Result<(), ErrorStack> {
     // Java's minimum key sizes. The default level depends on who built OpenSSL.
     builder.set_security_level(1);
     builder.set_options(
@@ -308,15 +295,16 @@ fn configure(
         newest = SslVersion::TLS1_3;
     }
     builder.set_min_proto_version(Some(oldest))?;
-    builder.set_max_proto_version(Some(newest))?;
-    if let Some(identity) = &stores.identity {
-        builder.set_certificate(&identity.certificate)?;
-        builder.set_private_key(&identity.key)?;
-        for issuer in &identity.issuers {
-            builder.add_extra_chain_cert(issuer.clone())?;
-        }
-    }
-    Ok(())
+    builder.set_max_proto_version(Some(newest))
+}
+
+fn present(builder: &mut SslContextBuilder, identity: &Identity) -> Result<(), ErrorStack> {
+    builder.set_certificate(&identity.certificate)?;
+    builder.set_private_key(&identity.key)?;
+    identity
+        .issuers
+        .iter()
+        .try_for_each(|issuer| builder.add_extra_chain_cert(issuer.clone()))
 }
 
 fn trust(builder: &mut SslContextBuilder, stores: &Stores) -> Result<(), ErrorStack> {

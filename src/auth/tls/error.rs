@@ -9,7 +9,7 @@ use std::{fmt, io};
 pub enum TlsError {
     /// The peer's first bytes are not a TLS record.
     NotTls,
-    /// The peer's certificate failed verification, with OpenSSL's reason.
+    /// The peer's certificate failed verification, with the reason and its names.
     Certificate(String),
     /// No principal mapping rule matches this distinguished name.
     NoMappingRule(String),

@@ -9,7 +9,7 @@
 //!
 //! Names have a u16 length in front, keys and DER a u32 length. Numbers are big-endian.
 
-use super::store::{Entries, Wanted};
+use super::store::{Entries, WRONG_KEY_PASSWORD, Wanted, decrypt_keys};
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 
@@ -33,7 +33,7 @@ pub(super) fn parse(
     }
     let mut reader = Reader(content);
     let (_magic, version) = (reader.u32()?, reader.u32()?);
-    let mut entries = Entries::default();
+    let (mut entries, mut encrypted_keys) = (Entries::default(), Vec::new());
     for _ in 0..reader.u32()? {
         let tag = reader.u32()?;
         reader.skip_name()?;
@@ -52,14 +52,15 @@ pub(super) fn parse(
         }
         match (wanted, key) {
             (Wanted::Trusted, _) => entries.certificates.extend(chain.into_iter().take(1)),
-            (Wanted::Key { password }, Some(key)) => {
-                return Ok(Entries {
-                    key: Some(decrypt(key, password.unwrap_or(""))?),
-                    certificates: chain,
-                });
+            (Wanted::Key { .. }, Some(key)) => {
+                encrypted_keys.push(key);
+                entries.certificates.extend(chain);
             }
             (Wanted::Key { .. }, None) => {}
         }
+    }
+    if let Wanted::Key { password } = wanted {
+        entries.keys = decrypt_keys(&encrypted_keys, |key| decrypt(key, password.unwrap_or("")))?;
     }
     Ok(entries)
 }
@@ -81,7 +82,7 @@ fn decrypt(encrypted: &[u8], password: &str) -> Result<PKey<Private>, &'static s
         return Err(MALFORMED);
     }
     let der = jks::keyprotector::decrypt(encrypted, &utf16(password), <[u8]>::to_vec)
-        .map_err(|_| "failed to decrypt the private key: ssl.key.password is wrong or missing")?;
+        .map_err(|_| WRONG_KEY_PASSWORD)?;
     PKey::private_key_from_pkcs8(&der).map_err(|_| "the private key is malformed")
 }
 

@@ -6,24 +6,33 @@
 //!
 //! OpenSSL is used because Kafka deployments have X.509 v1 and CN-only certificates, which rustls rejects.
 
+mod certificate;
 mod context;
 mod distinguished_name;
 mod error;
+mod host;
 mod jks;
+mod key_choice;
 mod mapping;
 mod pem;
+mod pkcs12;
 mod reload;
 mod session;
 mod settings;
 mod store;
 mod stream;
+mod verify;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod verify_tests;
 
 pub use context::{TlsAcceptor, TlsConnector};
 pub use error::TlsError;
+pub use key_choice::{CertificateRequestHook, choose_key, set_certificate_request_hook};
 pub use mapping::PrincipalMapper;
+pub use openssl::ssl::SslRef;
 pub use reload::{ReloadableTls, TlsUse};
 pub use session::{KeyUpdates, RECORD_BYTES_MAX, RawSession, TlsSession};
 pub use settings::TlsSettings;

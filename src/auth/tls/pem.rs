@@ -1,14 +1,12 @@
 //! PEM text. OpenSSL's own reader needs line breaks, which a value in a properties file has lost.
 
-use super::store::{Entries, Wanted};
+use super::store::{Entries, WRONG_KEY_PASSWORD, Wanted};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use openssl::pkey::{PKey, Private};
 use openssl::x509::X509;
 
 const BEGIN: &str = "-----BEGIN ";
-const WRONG_PASSWORD: &str =
-    "failed to decrypt the private key: ssl.key.password is wrong or missing";
 
 /// Parses the certificates and, if wanted, the first private key. Text between the blocks is ignored.
 pub(super) fn parse(text: &str, wanted: Wanted<'_>) -> Result<Entries, String> {
@@ -27,9 +25,11 @@ pub(super) fn parse(text: &str, wanted: Wanted<'_>) -> Result<Entries, String> {
             entries.certificates.push(certificate);
         } else if let Wanted::Key { password } = wanted
             && label.ends_with("PRIVATE KEY")
-            && entries.key.is_none()
+            && entries.keys.is_empty()
         {
-            entries.key = Some(private_key(label, body, password.unwrap_or("").as_bytes())?);
+            entries
+                .keys
+                .push(private_key(label, body, password.unwrap_or("").as_bytes())?);
         }
     }
     Ok(entries)
@@ -38,12 +38,12 @@ pub(super) fn parse(text: &str, wanted: Wanted<'_>) -> Result<Entries, String> {
 fn private_key(label: &str, body: &str, password: &[u8]) -> Result<PKey<Private>, &'static str> {
     if label == "ENCRYPTED PRIVATE KEY" {
         PKey::private_key_from_pkcs8_passphrase(&decode(body)?, password)
-            .map_err(|_| WRONG_PASSWORD)
+            .map_err(|_| WRONG_KEY_PASSWORD)
     } else if body.contains("DEK-Info:") {
         // OpenSSL's traditional encryption keeps its parameters in header lines.
         let block = format!("{BEGIN}{label}-----{body}-----END {label}-----\n");
         PKey::private_key_from_pem_passphrase(block.as_bytes(), password)
-            .map_err(|_| WRONG_PASSWORD)
+            .map_err(|_| WRONG_KEY_PASSWORD)
     } else {
         PKey::private_key_from_der(&decode(body)?).map_err(|_| "the private key is malformed")
     }

@@ -6,7 +6,7 @@ use super::context::{ListenerTrust, Stores, TlsAcceptor, TlsConnector};
 use super::error::TlsError;
 use super::session::{KeyUpdates, TlsSession};
 use super::settings::{ClientAuth, TlsSettings};
-use super::{distinguished_name, store};
+use super::{distinguished_name, store, verify};
 use openssl::asn1::Asn1Time;
 use openssl::x509::{GeneralName, X509};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -44,6 +44,7 @@ type Digests = Vec<Option<[u8; 32]>>;
 struct Loaded {
     settings: TlsSettings,
     certificate: Option<X509>,
+    trust_store_warnings: Vec<String>,
     acceptor: Option<TlsAcceptor>,
     connector: Option<TlsConnector>,
     trust: ListenerTrust,
@@ -127,15 +128,15 @@ impl ReloadableTls {
     }
 
     /// What is probably a mistake in the stores in use, for the log.
-    pub fn warnings(&self) -> Vec<&'static str> {
-        let mut warnings = Vec::new();
+    pub fn warnings(&self) -> Vec<String> {
         let Some(loaded) = self.loaded() else {
-            return warnings;
+            return Vec::new();
         };
+        let mut warnings = loaded.trust_store_warnings.clone();
         if let (Some(certificate), Ok(now)) = (&loaded.certificate, Asn1Time::days_from_now(0))
             && certificate.not_after() < now
         {
-            warnings.push("its certificate has expired, so peers reject it");
+            warnings.push("its certificate has expired, so peers reject it".into());
         }
         if loaded.acceptor.is_some()
             && loaded.settings.client_auth != ClientAuth::None
@@ -143,7 +144,8 @@ impl ReloadableTls {
         {
             warnings.push(
                 "it accepts client certificates from every authority that the system trusts: \
-                 set ssl.truststore.location",
+                 set ssl.truststore.location"
+                    .into(),
             );
         }
         warnings
@@ -209,12 +211,19 @@ impl Loaded {
             (usage != TlsUse::Client).then(|| TlsAcceptor::with_stores(&settings, &stores));
         let connector =
             (usage != TlsUse::Server).then(|| TlsConnector::with_stores(&settings, &stores));
+        let identity = match usage {
+            TlsUse::Client => stores.client_identities().into_iter().next(),
+            TlsUse::Server | TlsUse::InterBroker => stores.server_identity(),
+        };
+        let verifies_peers = usage != TlsUse::Server || settings.client_auth != ClientAuth::None;
+        let trusted = stores.trusted.as_deref().filter(|_| verifies_peers);
         let loaded = Loaded {
             acceptor: acceptor.transpose()?,
             connector: connector.transpose()?,
             trust: ListenerTrust::of(&stores),
             anonymous: OnceLock::new(),
-            certificate: stores.identity.map(|identity| identity.certificate),
+            certificate: identity.map(|identity| identity.certificate),
+            trust_store_warnings: verify::trust_store_warnings(trusted.unwrap_or_default()),
             settings,
         };
         loaded.connect_to(&loaded).map_err(|error| {

@@ -3,6 +3,7 @@
 use super::distinguished_name;
 use super::error::{TlsError, reason};
 use super::mapping::PrincipalMapper;
+use super::verify::Rejection;
 use bytes::{Buf, Bytes, BytesMut};
 use openssl::ssl::{self, ErrorCode, Ssl, SslRef, SslStream, SslVersion};
 use openssl::x509::X509VerifyResult;
@@ -21,6 +22,7 @@ pub struct TlsSession {
     stream: RawSession,
     /// Present on the server side.
     mapper: Option<Arc<PrincipalMapper>>,
+    rejection: Rejection,
     first_byte: Option<u8>,
     is_established: bool,
     is_closed: bool,
@@ -74,10 +76,12 @@ impl TlsSession {
     pub(super) fn new(
         ssl: Ssl,
         mapper: Option<Arc<PrincipalMapper>>,
+        rejection: Rejection,
     ) -> Result<TlsSession, TlsError> {
         Ok(TlsSession {
             stream: SslStream::new(ssl, Buffers::default())?,
             mapper,
+            rejection,
             first_byte: None,
             is_established: false,
             is_closed: false,
@@ -247,6 +251,8 @@ impl TlsSession {
             .is_some_and(|byte| !FIRST_RECORD_TYPES.contains(&byte))
         {
             TlsError::NotTls
+        } else if let Some(rejection) = self.rejection.get() {
+            TlsError::Certificate(rejection.clone())
         } else if verification != X509VerifyResult::OK {
             TlsError::Certificate(verification.error_string().to_owned())
         } else {

@@ -1,20 +1,22 @@
 //! Key stores and trust stores in JKS, PKCS12 or PEM, recognized by their content.
 
-use super::error::reason;
 use super::settings::StoreSource;
-use super::{distinguished_name, jks, pem};
-use openssl::pkcs12::Pkcs12;
+use super::{certificate, distinguished_name, jks, pem, pkcs12};
 use openssl::pkey::{PKey, Private};
 use openssl::provider::Provider;
-use openssl::x509::{X509, X509VerifyResult};
+use openssl::x509::X509;
 use std::path::Path;
 use std::sync::OnceLock;
-use std::{fs, io};
+use std::{fmt, fs, io};
 
 /// Far above any real store: a bundle of all public authorities has 250 KiB.
 const STORE_BYTES_MAX: u64 = 16 << 20;
 
+pub(super) const WRONG_KEY_PASSWORD: &str =
+    "failed to decrypt the private key: ssl.key.password is wrong or missing";
+
 /// A private key and its certificates.
+#[derive(Clone)]
 pub(super) struct Identity {
     pub key: PKey<Private>,
     pub certificate: X509,
@@ -22,10 +24,16 @@ pub(super) struct Identity {
     pub issuers: Vec<X509>,
 }
 
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&certificate::quote(self.certificate.subject_name()))
+    }
+}
+
 /// What to take from a store.
 #[derive(Clone, Copy)]
 pub(super) enum Wanted<'a> {
-    /// The first key, and the certificates from which its chain is built.
+    /// The keys, and the certificates from which their chains are built.
     Key { password: Option<&'a str> },
     /// The certificates that Java would trust.
     Trusted,
@@ -34,22 +42,22 @@ pub(super) enum Wanted<'a> {
 /// The part of a store that was asked for.
 #[derive(Default)]
 pub(super) struct Entries {
-    pub key: Option<PKey<Private>>,
+    pub keys: Vec<PKey<Private>>,
     pub certificates: Vec<X509>,
 }
 
-/// Loads a key store.
-pub(super) fn load_identity(
+/// Loads a key store, which has at least one key.
+pub(super) fn load_identities(
     source: &StoreSource,
     key_password: Option<&str>,
-) -> Result<Identity, String> {
+) -> Result<Vec<Identity>, String> {
     load(
         source,
         Wanted::Key {
             password: key_password,
         },
     )
-    .and_then(identity)
+    .and_then(identities)
     .map_err(|cause| failure(source, "ssl.keystore", "key", &cause))
 }
 
@@ -64,13 +72,13 @@ pub(super) fn load_trusted(source: &StoreSource) -> Result<Vec<X509>, String> {
 }
 
 impl super::TlsSettings {
-    /// Loads the trust store, if one is configured, for an HTTPS client.
+    /// Loads the trust store, if one is configured.
     pub(crate) fn trusted_certificates(&self) -> Result<Option<Vec<X509>>, String> {
         self.truststore.as_ref().map(load_trusted).transpose()
     }
 }
 
-/// The subjects in the bytes of a store: of the key's chain if `key_password` is given, else of the trusted entries.
+/// The subjects in the bytes of a store: of the keys' chains if `key_password` is given, else of the trusted entries.
 /// For fuzzing.
 #[doc(hidden)]
 pub fn store_subjects(
@@ -79,14 +87,17 @@ pub fn store_subjects(
     key_password: Option<&str>,
 ) -> Result<Vec<String>, String> {
     let certificates = if key_password.is_some() {
-        let identity = identity(parse(
+        let identities = identities(parse(
             bytes,
             password,
             Wanted::Key {
                 password: key_password,
             },
         )?)?;
-        [vec![identity.certificate], identity.issuers].concat()
+        identities
+            .into_iter()
+            .flat_map(|identity| [identity.certificate].into_iter().chain(identity.issuers))
+            .collect()
     } else {
         parse(bytes, password, Wanted::Trusted)?.certificates
     };
@@ -153,60 +164,49 @@ fn parse<'a>(
     }
     match bytes {
         [0xFE, 0xED, 0xFE, 0xED, ..] => jks::parse(bytes, password, wanted),
-        [0x30, 0x80..=0x84, ..] => parse_pkcs12(bytes, password, wanted),
+        [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password.unwrap_or(""), wanted),
         _ => pem::parse(&String::from_utf8_lossy(bytes), wanted),
     }
 }
 
-fn parse_pkcs12(
-    bytes: &[u8],
-    password: Option<&str>,
-    wanted: Wanted<'_>,
-) -> Result<Entries, String> {
-    let store = Pkcs12::from_der(bytes).map_err(|_| "it is not a valid JKS, PKCS12 or PEM file")?;
-    let parsed = store
-        .parse2(password.unwrap_or(""))
-        // Java opens a store without a MAC with any password; OpenSSL 3.0 only with none.
-        .or_else(|stack| match reason(&stack) {
-            "mac absent" => store.parse2(""),
-            _ => Err(stack),
-        })
-        .map_err(|stack| match reason(&stack) {
-            "mac verify failure" => "the store password is wrong or missing".to_owned(),
-            other => format!("failed to decrypt the PKCS12 store: {other}"),
-        })?;
-    let mut others: Vec<X509> = parsed.ca.into_iter().flatten().collect();
-    if matches!(wanted, Wanted::Trusted) && parsed.pkey.is_some() {
-        // Java does not trust the issuers in a key's chain. They have no alias, or their subject as one.
-        others.retain(|certificate| {
-            let subject = distinguished_name::subject(certificate).unwrap_or_default();
-            certificate
-                .alias()
-                .is_some_and(|alias| alias != subject.as_bytes())
-        });
+/// The keys that the password opens. It must open one, unless there is none.
+pub(super) fn decrypt_keys<T>(
+    encrypted: &[T],
+    decrypt: impl Fn(&T) -> Result<PKey<Private>, &'static str>,
+) -> Result<Vec<PKey<Private>>, &'static str> {
+    let (mut keys, mut failure) = (Vec::new(), None);
+    for key in encrypted {
+        match decrypt(key) {
+            Ok(key) => keys.push(key),
+            Err(cause) => failure = failure.or(Some(cause)),
+        }
     }
-    Ok(Entries {
-        key: parsed.pkey,
-        certificates: parsed.cert.into_iter().chain(others).collect(),
-    })
+    failure.filter(|_| keys.is_empty()).map_or(Ok(keys), Err)
+}
+
+fn identities(Entries { keys, certificates }: Entries) -> Result<Vec<Identity>, String> {
+    if keys.is_empty() {
+        return Err("it contains no private key".into());
+    }
+    let identities: Vec<Identity> = keys
+        .into_iter()
+        .filter_map(|key| identity(key, certificates.clone()))
+        .collect();
+    if identities.is_empty() {
+        return Err("it contains no certificate for its private key".into());
+    }
+    Ok(identities)
 }
 
 /// Finds the key's certificate and orders its issuers. Stores also hold duplicates and unrelated certificates.
-fn identity(
-    Entries {
-        key,
-        mut certificates,
-    }: Entries,
-) -> Result<Identity, String> {
-    let key = key.ok_or("it contains no private key")?;
+fn identity(key: PKey<Private>, mut certificates: Vec<X509>) -> Option<Identity> {
     let certificate = certificates
         .iter()
         .find(|certificate| {
             certificate
                 .public_key()
                 .is_ok_and(|public| public.public_eq(&key))
-        })
-        .ok_or("it contains no certificate for its private key")?
+        })?
         .clone();
     let mut issuers: Vec<X509> = Vec::new();
     loop {
@@ -214,11 +214,11 @@ fn identity(
         certificates.retain(|other| other != last);
         match certificates
             .iter()
-            .find(|other| other.issued(last) == X509VerifyResult::OK)
+            .find(|other| certificate::is_issued_by(last, other))
         {
             Some(issuer) => issuers.push(issuer.clone()),
             None => {
-                return Ok(Identity {
+                return Some(Identity {
                     key,
                     certificate,
                     issuers,

@@ -8,7 +8,7 @@ fn fixture(name: &str) -> String {
 }
 
 /// Parses `name=value` pairs separated by `;`. Names lack `ssl.`, and locations name fixtures.
-fn settings(text: &str) -> Result<TlsSettings, String> {
+pub(super) fn settings(text: &str) -> Result<TlsSettings, String> {
     TlsSettings::from_properties(&|name| {
         let mut pairs = text.split(';').filter_map(|pair| pair.split_once('='));
         let (_, value) = pairs.rfind(|(key, _)| name.strip_prefix("ssl.") == Some(key))?;
@@ -24,7 +24,11 @@ const BROKER: &str = "keystore.location=broker.pem";
 const TRUST: &str = "truststore.location=root.crt";
 
 /// The client's and the server's session.
-fn connect(client: &str, server: &str, host: &str) -> Result<(TlsSession, TlsSession), TlsError> {
+pub(super) fn connect(
+    client: &str,
+    server: &str,
+    host: &str,
+) -> Result<(TlsSession, TlsSession), TlsError> {
     let mut client = TlsConnector::new(&settings(client).unwrap())
         .unwrap()
         .connect(host)?;
@@ -48,6 +52,9 @@ fn key_stores_of_every_format_yield_the_whole_chain() {
         "rc2.p12",
         "broker.p12",
         "both.p12",
+        "key-password.p12",
+        "two-keys.p12",
+        "two-keys.jks",
         "broker.jks",
     ] {
         let server = format!(
@@ -93,6 +100,8 @@ fn trust_stores_trust_their_entries_but_not_the_issuers_of_a_key() {
         ("trust.p12", true),
         ("passwordless.p12", true),
         ("both.p12", true),
+        ("key-password.p12", true),
+        ("two-keys.p12", false),
         ("broker.jks", false),
         ("broker.p12", false),
         ("rc2.p12", false),
@@ -223,6 +232,14 @@ fn errors_name_the_cause_and_no_secret() {
         (
             "keystore.location=broker.jks;keystore.password=store-secret",
             "ssl.key.password is wrong",
+        ),
+        (
+            "keystore.location=key-password.p12;keystore.password=store-secret",
+            "ssl.key.password is wrong",
+        ),
+        (
+            "keystore.location=key-password.p12;keystore.password=secret;key.password=key-secret",
+            "store password is wrong",
         ),
         ("keystore.location=pbes2.pem", "ssl.key.password is wrong"),
         (

@@ -44,7 +44,7 @@ pub mod signals;
 mod socket;
 mod socket_poll;
 mod tasks;
-mod tls;
+pub(crate) mod tls;
 pub(crate) mod topology;
 mod waker;
 

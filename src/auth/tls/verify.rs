@@ -1,0 +1,183 @@
+//! Verifies a peer's certificate. OpenSSL builds and checks the chain; this module overrules it where Java accepts more:
+//!
+//! - A certificate that is itself in the trust store needs no chain and no particular key usage.
+//! - The issuer is identified by its signature. Without key identifiers OpenSSL goes by names, so it takes a certificate
+//!   with its authority's subject for self-signed, and tries only one of several authorities with the same subject.
+//! - The extended key usage of an authority does not limit the certificates that it issues.
+//! - `anyExtendedKeyUsage` includes TLS.
+//!
+//! After an overruled error OpenSSL continues with its other checks.
+
+use super::certificate::{self, NAME_CONSTRAINTS, NETSCAPE_CERTIFICATE_TYPE, quote};
+use super::host::Host;
+use openssl::error::ErrorStack;
+use openssl::ssl::SslRef;
+use openssl::x509::{
+    X509, X509ExtendedKeyUsage, X509KeyUsage, X509Ref, X509StoreContextRef, X509VerifyResult,
+};
+use std::sync::{Arc, OnceLock};
+
+/// OpenSSL's `X509_V_ERR_*` codes.
+const SIGNATURE_FAILURE: i32 = 7;
+const SELF_SIGNED_LEAF: i32 = 18;
+const INVALID_PURPOSE: i32 = 26;
+
+/// The entries of a trust store. `None` stands for the system's authorities.
+pub(super) type Trusted = Option<Arc<[X509]>>;
+
+/// Why the peer's certificate was rejected, with its names.
+pub(super) type Rejection = Arc<OnceLock<String>>;
+
+/// Makes the session verify its peer, and that it is `host` if one is given.
+pub(super) fn install(ssl: &mut SslRef, trusted: Trusted, host: Option<Host>) -> Rejection {
+    let verifier = Verifier {
+        trusted,
+        host,
+        is_peer_client: ssl.is_server(),
+    };
+    let rejection = Rejection::default();
+    let reported = rejection.clone();
+    ssl.set_verify_callback(ssl.verify_mode(), move |is_valid, context| {
+        match verifier.check(is_valid, context) {
+            Ok(()) => {
+                if !is_valid {
+                    context.set_error(X509VerifyResult::OK);
+                    drop(ErrorStack::get());
+                }
+                true
+            }
+            Err(reason) => {
+                reported.get_or_init(|| describe(reason, context));
+                if is_valid {
+                    context.set_error(X509VerifyResult::APPLICATION_VERIFICATION);
+                }
+                false
+            }
+        }
+    });
+    rejection
+}
+
+struct Verifier {
+    trusted: Trusted,
+    host: Option<Host>,
+    is_peer_client: bool,
+}
+
+impl Verifier {
+    /// Called for each error, and for each certificate that has passed OpenSSL's checks.
+    fn check(&self, is_valid: bool, context: &X509StoreContextRef) -> Result<(), &'static str> {
+        let leaf = leaf(context).ok_or("the chain is empty")?;
+        if self.anchors().any(|anchor| anchor == leaf) {
+            certificate::check_validity_period(leaf)?;
+            if !certificate::has_strong_key(leaf) {
+                return Err("the key is too weak");
+            }
+        } else if !is_valid && !self.overrules(context) {
+            return Err(context.error().error_string());
+        } else if self.is_peer_client && !may_sign(leaf) {
+            return Err("the key usage does not allow digital signatures");
+        }
+        match &self.host {
+            Some(host) if context.error_depth() == 0 => host.check(leaf, self.trusted.is_none()),
+            _ => Ok(()),
+        }
+    }
+
+    fn overrules(&self, context: &X509StoreContextRef) -> bool {
+        let depth = context.error_depth();
+        let Some(current) = context.chain().and_then(|chain| chain.get(depth as usize)) else {
+            return false;
+        };
+        match context.error().as_raw() {
+            SIGNATURE_FAILURE | SELF_SIGNED_LEAF => {
+                (depth == 0 || certificate::is_authority(current))
+                    && !certificate::has_weak_signature(current)
+                    && self
+                        .anchors()
+                        .any(|anchor| completes_chain(anchor, current, depth))
+            }
+            INVALID_PURPOSE if depth > 0 => certificate::is_authority(current),
+            INVALID_PURPOSE => {
+                let usage = current.extended_key_usage();
+                usage.is_some_and(|usage| usage.contains(X509ExtendedKeyUsage::ANYEKU))
+                    && may_sign(current)
+                    && certificate::lacks_extension(current, NETSCAPE_CERTIFICATE_TYPE)
+            }
+            _ => false,
+        }
+    }
+
+    fn anchors(&self) -> impl Iterator<Item = &X509Ref> {
+        let anchors = self.trusted.as_deref().unwrap_or_default();
+        anchors.iter().map(|anchor| &**anchor)
+    }
+}
+
+/// Whether `anchor` has issued the certificate at this depth. OpenSSL does not see that anchor, so it is checked here.
+fn completes_chain(anchor: &X509Ref, issued: &X509Ref, depth: u32) -> bool {
+    certificate::is_issued_by(issued, anchor)
+        && (certificate::is_authority(anchor) || certificate::is_v1_root(anchor))
+        && certificate::check_validity_period(anchor).is_ok()
+        && certificate::has_strong_key(anchor)
+        && anchor.pathlen().is_none_or(|length| depth <= length)
+        && certificate::lacks_extension(anchor, NAME_CONSTRAINTS)
+}
+
+fn may_sign(certificate: &X509Ref) -> bool {
+    certificate
+        .key_usage()
+        .is_none_or(|usage| usage.contains(X509KeyUsage::DIGITAL_SIGNATURE))
+}
+
+fn leaf(context: &X509StoreContextRef) -> Option<&X509Ref> {
+    context.chain()?.get(0)
+}
+
+fn describe(reason: &str, context: &X509StoreContextRef) -> String {
+    let Some(leaf) = leaf(context) else {
+        return reason.to_owned();
+    };
+    let (subject, issuer) = (quote(leaf.subject_name()), quote(leaf.issuer_name()));
+    let authority = context
+        .current_cert()
+        .filter(|current| *current != leaf)
+        .map(|current| format!(", at the authority {}", quote(current.subject_name())));
+    format!(
+        "{reason} (subject {subject}, issuer {issuer}{})",
+        authority.unwrap_or_default()
+    )
+}
+
+/// The entries of a trust store that Java accepts certificates from, and OpenSSL does not.
+pub(super) fn trust_store_warnings(trusted: &[X509]) -> Vec<String> {
+    const NAMED_MAX: usize = 3;
+    let warning = |text: &str, applies: fn(&X509Ref) -> bool| {
+        let mut entries = trusted.iter().filter(|entry| applies(entry));
+        let named: Vec<String> = entries
+            .by_ref()
+            .take(NAMED_MAX)
+            .map(|entry| quote(entry.subject_name()))
+            .collect();
+        let more = match entries.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        (!named.is_empty()).then(|| format!("{text}: {}{more}", named.join(", ")))
+    };
+    [
+        warning(
+            "peers that rely on these entries of its trust store are rejected, because the entries have expired or \
+             are not yet valid",
+            |entry| certificate::check_validity_period(entry).is_err(),
+        ),
+        warning(
+            "certificates signed with SHA-1 or MD5 are rejected, and these entries of its trust store are signed that \
+             way, so their authorities may issue such certificates",
+            certificate::has_weak_signature,
+        ),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}

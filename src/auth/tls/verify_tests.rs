@@ -1,0 +1,329 @@
+//! Which chains and names are accepted. Every result is Java's, except in the test of the known differences.
+
+use super::tests::{connect, settings};
+use super::{ReloadableTls, TlsError, TlsUse};
+use openssl::asn1::Asn1Time;
+use openssl::bn::BigNum;
+use openssl::ec::{EcGroup, EcKey};
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::pkey::{PKey, Private};
+use openssl::x509::{X509, X509Extension, X509Name};
+
+const CA: &str = "basicConstraints=CA:true";
+
+struct Party {
+    key: PKey<Private>,
+    certificate: X509,
+}
+
+/// `options` are extensions in OpenSSL's syntax, `expired` and `sha1`. Without extensions it is X.509 v1.
+fn issue(common_names: &str, issuer: Option<&Party>, options: &[&str]) -> Party {
+    let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
+    let key = PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap();
+    let mut subject = X509Name::builder().unwrap();
+    for name in common_names.split(',') {
+        subject.append_entry_by_nid(Nid::COMMONNAME, name).unwrap();
+    }
+    let subject = subject.build();
+    let now = Asn1Time::days_from_now(0).unwrap();
+    let today = Asn1Time::from_unix(0).unwrap().diff(&now).unwrap().days;
+    let day = |days: i32| Asn1Time::from_unix(i64::from(today + days) * 86_400).unwrap();
+    let serial = BigNum::from_slice(&crate::sasl::random_bytes::<8>()).unwrap();
+    let mut builder = X509::builder().unwrap();
+    builder
+        .set_serial_number(&serial.to_asn1_integer().unwrap())
+        .unwrap();
+    builder.set_subject_name(&subject).unwrap();
+    builder
+        .set_issuer_name(issuer.map_or(&subject, |issuer| issuer.certificate.subject_name()))
+        .unwrap();
+    builder.set_pubkey(&key).unwrap();
+    builder.set_not_before(&day(-2)).unwrap();
+    builder
+        .set_not_after(&day(if options.contains(&"expired") { -1 } else { 2 }))
+        .unwrap();
+    for (name, value) in options.iter().filter_map(|option| option.split_once('=')) {
+        builder.set_version(2).unwrap();
+        #[expect(deprecated, reason = "its successors cover only some extensions")]
+        let extension =
+            X509Extension::new(None, Some(&builder.x509v3_context(None, None)), name, value);
+        builder.append_extension(extension.unwrap()).unwrap();
+    }
+    let digest = match options.contains(&"sha1") {
+        true => MessageDigest::sha1(),
+        false => MessageDigest::sha256(),
+    };
+    builder
+        .sign(issuer.map_or(&key, |issuer| &issuer.key), digest)
+        .unwrap();
+    Party {
+        key,
+        certificate: builder.build(),
+    }
+}
+
+fn pem(parties: &[&Party]) -> String {
+    let blocks = parties
+        .iter()
+        .flat_map(|party| party.certificate.to_pem().unwrap());
+    String::from_utf8(blocks.collect()).unwrap()
+}
+
+fn key_store(chain: &[&Party]) -> String {
+    let key = String::from_utf8(chain[0].key.private_key_to_pem_pkcs8().unwrap()).unwrap();
+    format!(
+        "keystore.key={key};keystore.certificate.chain={}",
+        pem(chain)
+    )
+}
+
+/// What a server that trusts `trusted` makes of a client's chain. TLS 1.2 and 1.3 must agree.
+fn verify_client(chain: &[&Party], trusted: &[&Party]) -> Result<(), TlsError> {
+    let [old, new] = ["TLSv1.2", "TLSv1.3"].map(|protocol| {
+        let client = format!(
+            "truststore.location=root.crt;enabled.protocols={protocol};{}",
+            key_store(chain)
+        );
+        let server = format!(
+            "keystore.location=broker.pem;client.auth=required;truststore.certificates={}",
+            pem(trusted)
+        );
+        connect(&client, &server, "broker.test").map(drop)
+    });
+    assert_eq!(old, new);
+    new
+}
+
+fn verify_server(chain: &[&Party], trusted: &[&Party], host: &str) -> Result<(), TlsError> {
+    let client = format!("truststore.certificates={}", pem(trusted));
+    connect(&client, &key_store(chain), host).map(drop)
+}
+
+#[track_caller]
+fn assert_rejected(result: Result<(), TlsError>) {
+    assert!(
+        matches!(result, Err(TlsError::Certificate(_))),
+        "{result:?}"
+    );
+}
+
+#[test]
+fn certificate_with_the_subject_of_its_authority_is_accepted() {
+    for options in [&[CA][..], &[]] {
+        let root = issue("kafka", None, options);
+        let leaf = issue("kafka", Some(&root), &[]);
+        assert_eq!(verify_client(&[&leaf], &[&root]), Ok(()));
+        assert_eq!(verify_client(&[&leaf, &root], &[&root]), Ok(()));
+        assert_eq!(verify_server(&[&leaf, &root], &[&root], "kafka"), Ok(()));
+        assert_rejected(verify_server(&[&leaf, &root], &[&root], "other"));
+        let intermediate = issue("clients", Some(&root), &[CA]);
+        let leaf = issue("clients", Some(&intermediate), &[]);
+        assert_eq!(
+            verify_client(&[&leaf, &intermediate], &[&root, &intermediate]),
+            Ok(())
+        );
+    }
+}
+
+#[test]
+fn subject_of_an_authority_replaces_no_other_check() {
+    let (root, impostor) = (issue("kafka", None, &[CA]), issue("kafka", None, &[CA]));
+    assert_rejected(verify_client(&[&impostor], &[&root]));
+    for subject in ["kafka", "alice"] {
+        let leaf = issue(subject, Some(&impostor), &[]);
+        assert_rejected(verify_client(&[&leaf], &[&root]));
+        assert_rejected(verify_client(&[&leaf, &impostor], &[&root]));
+    }
+    for option in [
+        "expired",
+        "extendedKeyUsage=serverAuth",
+        "keyUsage=keyAgreement",
+        "1.2.3.4=critical,DER:05:00",
+    ] {
+        let leaf = issue("kafka", Some(&root), &[option]);
+        assert_rejected(verify_client(&[&leaf], &[&root]));
+    }
+    for options in [
+        &["basicConstraints=CA:false"][..],
+        &["keyUsage=keyCertSign"],
+    ] {
+        let client = issue("kafka", Some(&root), options);
+        let leaf = issue("admin", Some(&client), &[]);
+        assert_rejected(verify_client(&[&leaf, &client], &[&root]));
+    }
+    for options in [
+        &["basicConstraints=CA:false"][..],
+        &[CA, "keyUsage=digitalSignature"],
+    ] {
+        let entry = issue("kafka", None, options);
+        let leaf = issue("kafka", Some(&entry), &[]);
+        assert_rejected(verify_client(&[&leaf], &[&entry]));
+    }
+}
+
+#[test]
+fn each_of_two_authorities_with_one_subject_is_trusted() {
+    let [old, new, impostor] = [(); 3].map(|()| issue("root", None, &[CA]));
+    for root in [&old, &new] {
+        let leaf = issue("alice", Some(root), &[]);
+        assert_eq!(verify_client(&[&leaf], &[&old, &new]), Ok(()));
+        assert_eq!(verify_server(&[&leaf], &[&old, &new], "alice"), Ok(()));
+        for (constraints, is_accepted) in [(CA, true), ("basicConstraints=CA:false", false)] {
+            let intermediate = issue("intermediate", Some(root), &[constraints]);
+            let leaf = issue("alice", Some(&intermediate), &[]);
+            let result = verify_client(&[&leaf, &intermediate], &[&old, &new]);
+            assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+        }
+    }
+    let leaf = issue("alice", Some(&impostor), &[]);
+    assert_rejected(verify_client(&[&leaf], &[&old, &new]));
+}
+
+#[test]
+fn entry_of_the_trust_store_needs_no_chain() {
+    let root = issue("root", None, &[CA]);
+    let namesake = issue("alice", None, &[]);
+    for options in [
+        &[][..],
+        &["extendedKeyUsage=serverAuth"],
+        &["basicConstraints=CA:false"],
+    ] {
+        for issuer in [Some(&root), None] {
+            let leaf = issue("alice", issuer, options);
+            assert_eq!(verify_client(&[&leaf], &[&namesake, &leaf]), Ok(()));
+            assert_eq!(verify_client(&[&leaf, &root], &[&leaf]), Ok(()));
+            assert_eq!(verify_server(&[&leaf, &root], &[&leaf], "alice"), Ok(()));
+            assert_rejected(verify_server(&[&leaf, &root], &[&leaf], "bob"));
+            assert_rejected(verify_server(&[&leaf, &root], &[&leaf], "127.0.0.1"));
+            let sibling = issue("alice", issuer, options);
+            assert_rejected(verify_client(&[&sibling, &root], &[&leaf]));
+        }
+    }
+    let entry = issue("alice", Some(&root), &["basicConstraints=CA:false"]);
+    let child = issue("admin", Some(&entry), &[]);
+    assert_rejected(verify_client(&[&child, &entry], &[&entry]));
+}
+
+#[test]
+fn extended_key_usage_limits_only_the_certificate_that_has_it() {
+    let root = issue("root", None, &[CA, "extendedKeyUsage=codeSigning"]);
+    let intermediate = issue("servers", Some(&root), &[CA, "extendedKeyUsage=serverAuth"]);
+    let verify = |options| {
+        let leaf = issue("alice", Some(&intermediate), options);
+        verify_client(&[&leaf, &intermediate], &[&root])
+    };
+    assert_eq!(verify(&[]), Ok(()));
+    assert_eq!(verify(&["extendedKeyUsage=clientAuth"]), Ok(()));
+    assert_eq!(verify(&["extendedKeyUsage=anyExtendedKeyUsage"]), Ok(()));
+    assert_rejected(verify(&["extendedKeyUsage=serverAuth"]));
+    assert_rejected(verify(&[
+        "extendedKeyUsage=anyExtendedKeyUsage",
+        "nsCertType=server",
+    ]));
+    assert_rejected(verify(&[
+        "extendedKeyUsage=anyExtendedKeyUsage",
+        "keyUsage=keyEncipherment",
+    ]));
+    for options in [
+        &["extendedKeyUsage=serverAuth"][..],
+        &[
+            CA,
+            "extendedKeyUsage=serverAuth",
+            "keyUsage=digitalSignature",
+        ],
+        &[CA, "extendedKeyUsage=serverAuth", "expired"],
+        &[
+            CA,
+            "extendedKeyUsage=serverAuth",
+            "nameConstraints=critical,permitted;DNS:example.test",
+        ],
+    ] {
+        let intermediate = issue("servers", Some(&root), options);
+        let leaf = issue(
+            "alice",
+            Some(&intermediate),
+            &["subjectAltName=DNS:other.test"],
+        );
+        assert_rejected(verify_client(&[&leaf, &intermediate], &[&root]));
+    }
+}
+
+#[test]
+fn server_names_are_matched_as_in_java() {
+    let root = issue("root", None, &[CA]);
+    for (subject, options, host, is_accepted) in [
+        (
+            "x",
+            &["subjectAltName=DNS:*.nodes"][..],
+            "node-0.nodes",
+            true,
+        ),
+        (
+            "x",
+            &["subjectAltName=DNS:*.nodes"],
+            "a.node-0.nodes",
+            false,
+        ),
+        ("x", &["subjectAltName=DNS:*.nodes"], "nodes", false),
+        ("x", &["subjectAltName=DNS:*"], "node", false),
+        ("x", &["subjectAltName=DNS:*.0.0.1"], "127.0.0.1", false),
+        ("x", &["subjectAltName=IP:::1"], "[::1]", true),
+        ("*.nodes", &[], "node-0.nodes", true),
+        ("first,last", &[], "last", true),
+        ("first,last", &[], "first", false),
+        ("node\0.test", &[], "node", false),
+    ] {
+        let result = verify_server(&[&issue(subject, Some(&root), options)], &[&root], host);
+        assert_eq!(
+            result.is_ok(),
+            is_accepted,
+            "{options:?} {host}: {result:?}"
+        );
+    }
+}
+
+#[test]
+fn known_differences_are_rejected_with_the_subject_and_announced() {
+    let expired = issue("expired", None, &[CA, "expired"]);
+    let legacy = issue("legacy", None, &[CA, "sha1"]);
+    let error = verify_client(&[&issue("alice\n", Some(&expired), &[])], &[&expired]).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "the peer's certificate was rejected: certificate has expired \
+         (subject \"CN=alice\\n\", issuer \"CN=expired\", at the authority \"CN=expired\")"
+    );
+    assert_rejected(verify_client(
+        &[&issue("expired", Some(&expired), &[])],
+        &[&expired],
+    ));
+    assert_rejected(verify_client(&[&expired], &[&expired]));
+    // OpenSSL presents a certificate with SHA-1 only if it takes it for self-signed.
+    assert_rejected(verify_client(
+        &[&issue("legacy", Some(&legacy), &["sha1"])],
+        &[&legacy],
+    ));
+
+    let warnings = |trusted: &[&Party]| {
+        let text = format!(
+            "keystore.location=broker.pem;client.auth=required;truststore.certificates={}",
+            pem(trusted)
+        );
+        let tls = ReloadableTls::new(settings(&text).unwrap(), TlsUse::Server);
+        tls.refresh().unwrap();
+        tls.warnings()
+    };
+    let valid = issue("valid", None, &[CA]);
+    assert!(warnings(&[&valid]).is_empty());
+    let [first, second] = &warnings(&[&valid, &legacy, &expired])[..] else {
+        panic!("two warnings are expected");
+    };
+    assert!(
+        first.contains("expired") && first.ends_with(": \"CN=expired\""),
+        "{first}"
+    );
+    assert!(
+        second.contains("SHA-1") && second.ends_with(": \"CN=legacy\""),
+        "{second}"
+    );
+}
