@@ -1,8 +1,6 @@
-//! Lets `jsonwebtoken` verify signatures with OpenSSL. Only public-key algorithms are provided.
+//! Verifies the signatures of JWTs with OpenSSL. Only public-key algorithms are supported.
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
-use jsonwebtoken::errors::{Error, ErrorKind};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, signature};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use openssl::bn::{BigNum, BigNumContext};
 use openssl::ec::{EcGroup, EcKey, EcPoint};
 use openssl::ecdsa::EcdsaSig;
@@ -16,85 +14,113 @@ use openssl::sign::{RsaPssSaltlen, Verifier};
 /// Required by RFC 7518, section 3.3.
 const RSA_BITS_MIN: u32 = 2048;
 
-static PROVIDER: CryptoProvider = CryptoProvider {
-    signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
-    verifier_factory: |algorithm, key| Ok(Box::new(PublicKey::new(*algorithm, key)?)),
-    key_utils: KeyUtils::new_unimplemented(),
-};
-
-pub(super) fn install_provider() {
-    // Fails only if a provider is already installed.
-    let _ = PROVIDER.install_default();
+/// A JWS algorithm (RFC 7518, section 3.1).
+#[derive(Clone, Copy)]
+pub(super) struct Algorithm {
+    pub(super) name: &'static str,
+    scheme: Scheme,
+    digest: Nid,
 }
 
-struct PublicKey {
-    algorithm: Algorithm,
-    key: PKey<Public>,
+#[derive(Clone, Copy, PartialEq)]
+enum Scheme {
+    Rsa,
+    RsaPss,
+    Ecdsa(Nid),
+    Ed25519,
+    /// Recognized for the log. No key has it.
+    Hmac,
 }
 
-impl PublicKey {
-    fn new(algorithm: Algorithm, key: &DecodingKey) -> Result<PublicKey, Error> {
-        use DecodingKeyKind::{RsaModulusExponent, SecretOrDer};
-        let key = match (algorithm, key.kind()) {
-            _ if algorithm.family() != key.family() => {
-                return Err(ErrorKind::InvalidAlgorithm.into());
-            }
-            (_, RsaModulusExponent { n, e }) => {
-                rsa_key(n, e).ok().filter(|key| key.bits() >= RSA_BITS_MIN)
-            }
-            (Algorithm::ES256, SecretOrDer(point)) => ec_key(Nid::X9_62_PRIME256V1, point).ok(),
-            (Algorithm::ES384, SecretOrDer(point)) => ec_key(Nid::SECP384R1, point).ok(),
-            (Algorithm::EdDSA, SecretOrDer(bytes)) => {
-                PKey::public_key_from_raw_bytes(bytes, Id::ED25519).ok()
-            }
-            _ => return Err(ErrorKind::InvalidAlgorithm.into()),
-        };
-        let key = key.ok_or(ErrorKind::InvalidKeyFormat)?;
-        Ok(PublicKey { algorithm, key })
+/// The key is malformed, too short or on another curve.
+pub(super) struct InvalidKey;
+
+impl Algorithm {
+    pub(super) fn parse(name: &str) -> Option<Algorithm> {
+        let algorithms = [
+            ("RS256", Scheme::Rsa, Nid::SHA256),
+            ("RS384", Scheme::Rsa, Nid::SHA384),
+            ("RS512", Scheme::Rsa, Nid::SHA512),
+            ("PS256", Scheme::RsaPss, Nid::SHA256),
+            ("PS384", Scheme::RsaPss, Nid::SHA384),
+            ("PS512", Scheme::RsaPss, Nid::SHA512),
+            ("ES256", Scheme::Ecdsa(Nid::X9_62_PRIME256V1), Nid::SHA256),
+            ("ES384", Scheme::Ecdsa(Nid::SECP384R1), Nid::SHA384),
+            ("ES512", Scheme::Ecdsa(Nid::SECP521R1), Nid::SHA512),
+            ("EdDSA", Scheme::Ed25519, Nid::UNDEF),
+            ("HS256", Scheme::Hmac, Nid::SHA256),
+            ("HS384", Scheme::Hmac, Nid::SHA384),
+            ("HS512", Scheme::Hmac, Nid::SHA512),
+        ];
+        let (name, scheme, digest) = algorithms.into_iter().find(|row| row.0 == name)?;
+        Some(Algorithm {
+            name,
+            scheme,
+            digest,
+        })
     }
 
-    fn is_valid(&self, message: &[u8], signature: &[u8]) -> Result<bool, ErrorStack> {
-        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
-        let digest = match self.algorithm {
-            RS256 | PS256 | ES256 => MessageDigest::sha256(),
-            RS384 | PS384 | ES384 => MessageDigest::sha384(),
-            RS512 | PS512 => MessageDigest::sha512(),
-            EdDSA => {
-                return Verifier::new_without_digest(&self.key)?.verify_oneshot(signature, message);
+    /// Whether the key is of this algorithm's type.
+    pub(super) fn accepts(self, key: &DecodingKey) -> bool {
+        matches!(
+            (self.scheme, key.family()),
+            (Scheme::Rsa | Scheme::RsaPss, AlgorithmFamily::Rsa)
+                | (Scheme::Ecdsa(_), AlgorithmFamily::Ec)
+                | (Scheme::Ed25519, AlgorithmFamily::Ed)
+        )
+    }
+
+    /// Whether the signature is valid, for a key that it [accepts](Self::accepts).
+    pub(super) fn verify(
+        self,
+        key: &DecodingKey,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<bool, InvalidKey> {
+        use DecodingKeyKind::{RsaModulusExponent, SecretOrDer};
+        let key = match (self.scheme, key.kind()) {
+            (Scheme::Rsa | Scheme::RsaPss, RsaModulusExponent { n, e }) => {
+                rsa_key(n, e).ok().filter(|key| key.bits() >= RSA_BITS_MIN)
             }
-            _ => return Ok(false),
+            (Scheme::Ecdsa(curve), SecretOrDer(point)) => ec_key(curve, point).ok(),
+            (Scheme::Ed25519, SecretOrDer(bytes)) => {
+                PKey::public_key_from_raw_bytes(bytes, Id::ED25519).ok()
+            }
+            _ => None,
         };
-        let mut verifier = Verifier::new(digest, &self.key)?;
-        if self.algorithm.family() == AlgorithmFamily::Ec {
+        let is_valid = self.is_valid(&key.ok_or(InvalidKey)?, message, signature);
+        Ok(is_valid.unwrap_or(false))
+    }
+
+    fn is_valid(
+        self,
+        key: &PKey<Public>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<bool, ErrorStack> {
+        if self.scheme == Scheme::Ed25519 {
+            return Verifier::new_without_digest(key)?.verify_oneshot(signature, message);
+        }
+        let Some(digest) = MessageDigest::from_nid(self.digest) else {
+            return Ok(false);
+        };
+        let mut verifier = Verifier::new(digest, key)?;
+        if let Scheme::Ecdsa(_) = self.scheme {
             // JWS concatenates r and s; OpenSSL expects DER.
-            if signature.len() != 2 * digest.size() {
+            let half = key.bits().div_ceil(8) as usize;
+            if signature.len() != 2 * half {
                 return Ok(false);
             }
-            let (r, s) = signature.split_at(digest.size());
+            let (r, s) = signature.split_at(half);
             let signature =
                 EcdsaSig::from_private_components(BigNum::from_slice(r)?, BigNum::from_slice(s)?)?;
             return verifier.verify_oneshot(&signature.to_der()?, message);
         }
-        if matches!(self.algorithm, PS256 | PS384 | PS512) {
+        if self.scheme == Scheme::RsaPss {
             verifier.set_rsa_padding(Padding::PKCS1_PSS)?;
             verifier.set_rsa_pss_saltlen(RsaPssSaltlen::DIGEST_LENGTH)?;
         }
         verifier.verify_oneshot(signature, message)
-    }
-}
-
-impl signature::Verifier<Vec<u8>> for PublicKey {
-    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        match self.is_valid(message, signature) {
-            Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(signature::Error::new()),
-        }
-    }
-}
-
-impl JwtVerifier for PublicKey {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
     }
 }
 

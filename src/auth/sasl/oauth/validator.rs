@@ -1,13 +1,15 @@
 //! Validates a JWT against the identity provider's key set (JWKS) and the configured claims.
 
 use super::endpoint::{Endpoint, FILE_POLL_INTERVAL};
+use super::jaas_options;
 use super::refresh::Refreshed;
-use super::{jaas_options, signature};
+use super::signature::{Algorithm, InvalidKey};
 use crate::sasl::server::quote;
 use crate::sasl::settings::Settings;
 use crate::sasl::{Authenticated, ConfigError};
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 use serde_json::Value;
 use std::collections::HashSet;
 
@@ -15,8 +17,9 @@ const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 pub(in crate::sasl) struct Validator {
     keys: Refreshed<Vec<Key>>,
-    /// Checks the audience and the issuer. Times are checked here, against the caller's clock.
-    validation: Validation,
+    /// Empty if any is accepted.
+    audience: Vec<String>,
+    issuer: Option<String>,
     clock_skew_ms: i64,
     subject_claim: String,
     scope_claim: String,
@@ -40,25 +43,17 @@ impl Validator {
         let endpoint = Endpoint::load(JWKS_URL, settings, &jaas_options(settings)?)?;
         let audience = settings.list("sasl.oauthbearer.expected.audience");
         let issuer = settings.get("sasl.oauthbearer.expected.issuer");
-        let mut validation = Validation::new(Algorithm::RS256);
-        for (claim, name, is_set) in [
-            ("aud", "audience", !audience.is_empty()),
-            ("iss", "issuer", issuer.is_some()),
+        for (name, is_set) in [
+            ("audience", !audience.is_empty()),
+            ("issuer", issuer.is_some()),
         ] {
             let waiver = format!("sasl.oauthbearer.allow.unverified.{name}");
-            if is_set {
-                validation.required_spec_claims.insert(claim.to_owned());
-            } else if !settings.parse(&waiver, false)? {
+            if !is_set && !settings.parse(&waiver, false)? {
                 return Err(ConfigError(format!(
                     "OAUTHBEARER needs sasl.oauthbearer.expected.{name}, or {waiver}=true to accept any {name}"
                 )));
             }
         }
-        validation.validate_exp = false;
-        validation.validate_nbf = false;
-        validation.validate_aud = !audience.is_empty();
-        validation.set_audience(&audience);
-        validation.iss = issuer.map(|issuer| [issuer].into());
 
         let interval = match endpoint {
             Endpoint::File(_) => FILE_POLL_INTERVAL,
@@ -72,10 +67,9 @@ impl Validator {
         })?;
         if keys.get().is_empty() {
             return Err(ConfigError(format!(
-                "{JWKS_URL} has no RSA, P-256, P-384 or Ed25519 signing key"
+                "{JWKS_URL} has no RSA, P-256, P-384, P-521 or Ed25519 signing key"
             )));
         }
-        signature::install_provider();
         let claim_name = |claim: &str| {
             settings
                 .get(&format!("sasl.oauthbearer.{claim}.claim.name"))
@@ -83,7 +77,8 @@ impl Validator {
         };
         Ok(Validator {
             keys,
-            validation,
+            audience,
+            issuer,
             clock_skew_ms: i64::from(settings.parse("sasl.oauthbearer.clock.skew.seconds", 30u32)?)
                 * 1000,
             subject_claim: claim_name("sub"),
@@ -98,6 +93,13 @@ impl Validator {
         now_ms: i64,
     ) -> Result<Authenticated, String> {
         let claims = self.verify(jwt)?;
+        require_one_of(
+            &claims,
+            "iss",
+            self.issuer.as_slice(),
+            "from another issuer",
+        )?;
+        require_one_of(&claims, "aud", &self.audience, "for another audience")?;
         let user = claims[&self.subject_claim]
             .as_str()
             .map(str::trim)
@@ -140,49 +142,72 @@ impl Validator {
         })
     }
 
-    /// Checks the signature, the audience and the issuer, and returns the claims.
+    /// Checks the signature and returns the claims. `jsonwebtoken` cannot, because it rejects the header of ES512.
     fn verify(&self, jwt: &str) -> Result<Value, String> {
+        const UNSUPPORTED: &str = "the token is not a JWT with a supported algorithm";
+        const MALFORMED: &str = "the token is malformed";
         if jwt.ends_with('.') {
             return Err("the token is unsigned".to_owned());
         }
-        let header = jsonwebtoken::decode_header(jwt)
-            .map_err(|_| "the token is not a JWT with a supported algorithm")?;
-        let mut validation = self.validation.clone();
-        validation.algorithms = vec![header.alg];
+        let (message, signature) = jwt.rsplit_once('.').ok_or(UNSUPPORTED)?;
+        let (header, claims) = message.split_once('.').ok_or(UNSUPPORTED)?;
+        let header = decode_object(header).ok_or(UNSUPPORTED)?;
+        let algorithm = header["alg"].as_str().and_then(Algorithm::parse);
+        let algorithm = algorithm.ok_or(UNSUPPORTED)?;
+        // No extension is understood, so none may be critical (RFC 7515, section 4.1.11).
+        if !header["crit"].is_null() || header["b64"] == false {
+            return Err("the token's header requires an unsupported extension".to_owned());
+        }
+        let signature = BASE64.decode(signature).map_err(|_| MALFORMED)?;
         let keys = self.keys.get();
         let candidates = keys.iter().filter(|key| {
-            (header.kid.is_none() || key.id == header.kid)
-                && key.key.family() == header.alg.family()
-                && key
-                    .algorithm
-                    .is_none_or(|algorithm| algorithm == header.alg)
+            (header["kid"].is_null() || key.id.as_deref().is_some_and(|id| header["kid"] == id))
+                && algorithm.accepts(&key.key)
+                && key.algorithm.is_none_or(|own| own.name == algorithm.name)
         });
-        let key_id = quote(header.kid.as_deref().unwrap_or_default());
-        let mut cause = format!("the JWKS has no {:?} key with the id {key_id}", header.alg);
+        let key_id = quote(header["kid"].as_str().unwrap_or_default());
+        let mut cause = format!(
+            "the JWKS has no {} key with the id {key_id}",
+            algorithm.name
+        );
         for candidate in candidates {
-            let error = match jsonwebtoken::decode(jwt, &candidate.key, &validation) {
-                Ok(token) => return Ok(token.claims),
-                Err(error) => error,
-            };
-            cause = match error.kind() {
-                ErrorKind::InvalidSignature => "the token's signature is invalid".to_owned(),
-                ErrorKind::InvalidKeyFormat => {
-                    format!("the JWKS key {key_id} is malformed or too short")
-                }
-                ErrorKind::InvalidAudience => {
-                    return Err("the token is for another audience".to_owned());
-                }
-                ErrorKind::InvalidIssuer => {
-                    return Err("the token is from another issuer".to_owned());
-                }
-                ErrorKind::MissingRequiredClaim(claim) => return Err(invalid_claim(claim)),
-                _ => return Err("the token is malformed".to_owned()),
+            cause = match algorithm.verify(&candidate.key, message.as_bytes(), &signature) {
+                Ok(true) => return Ok(decode_object(claims).ok_or(MALFORMED)?),
+                Ok(false) => "the token's signature is invalid".to_owned(),
+                Err(InvalidKey) => format!("the JWKS key {key_id} is malformed or too short"),
             };
         }
         // The provider may have rotated its keys.
         self.keys.refresh_soon();
         Err(cause)
     }
+}
+
+fn decode_object(part: &str) -> Option<Value> {
+    let value: Value = serde_json::from_slice(&BASE64.decode(part).ok()?).ok()?;
+    value.is_object().then_some(value)
+}
+
+/// The claim, a string or an array of strings, must name one of the expected values, unless there is none.
+fn require_one_of(
+    claims: &Value,
+    claim: &str,
+    expected: &[String],
+    otherwise: &str,
+) -> Result<(), String> {
+    let values = match &claims[claim] {
+        _ if expected.is_empty() => return Ok(()),
+        Value::Array(values) if values.iter().all(Value::is_string) => values,
+        value @ Value::String(_) => std::slice::from_ref(value),
+        _ => return Err(invalid_claim(claim)),
+    };
+    if !values
+        .iter()
+        .any(|value| expected.iter().any(|name| value == name))
+    {
+        return Err(format!("the token is {otherwise}"));
+    }
+    Ok(())
 }
 
 fn invalid_claim(claim: &str) -> String {
@@ -203,7 +228,10 @@ fn parse_key_set(document: &str) -> Result<Vec<Key>, String> {
             && jwk["key_ops"]
                 .as_array()
                 .is_none_or(|operations| operations.contains(&"verify".into()));
-        let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
+        let algorithm = match jwk["alg"].as_str() {
+            Some(name) => Some(Algorithm::parse(name)?),
+            None => None,
+        };
         verifies.then(|| Key {
             id: jwk["kid"].as_str().map(str::to_owned),
             algorithm,
