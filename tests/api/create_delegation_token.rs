@@ -142,3 +142,37 @@ fn credentials_are_forwarded_to_the_controller_and_work_on_every_broker() {
         second.log_in(&token_login(&token)).is_err()
     });
 }
+
+#[test]
+fn tokens_are_limited_per_owner_and_in_total() {
+    let secured = Secured::start(&[
+        TOKEN_KEY,
+        "millstream.delegation.token.max.per.user=2",
+        "millstream.delegation.token.max.total=3",
+    ]);
+    let (mut alice, mut bob) = (secured.client("alice"), secured.client("bob"));
+    let create = |client: &mut crate::client::Client| client.create_token(&[], -1).error_code;
+    // Its renewers make it count as three.
+    let large = alice.create_token(&["renewer"; 25], -1);
+    assert_eq!(large.error_code, ErrorCode::POLICY_VIOLATION);
+    let first = alice.create_token(&[], -1);
+    assert_eq!(create(&mut alice), ErrorCode::NONE);
+    assert_eq!(create(&mut alice), ErrorCode::POLICY_VIOLATION);
+    secured.expect_log("would exceed millstream.delegation.token.max.per.user=2");
+    assert_eq!(create(&mut bob), ErrorCode::NONE);
+    assert_eq!(create(&mut bob), ErrorCode::POLICY_VIOLATION);
+    secured.expect_log("would exceed millstream.delegation.token.max.total=3");
+
+    assert_eq!(
+        alice.renew_token(&first.hmac, -1).error_code,
+        ErrorCode::NONE
+    );
+    assert_eq!(
+        alice.expire_token(&first.hmac, 0).error_code,
+        ErrorCode::NONE
+    );
+    crate::sasl::wait_until("the expired token to make room", || {
+        create(&mut bob) == ErrorCode::NONE
+    });
+    assert_eq!(alice.describe_tokens(None).tokens.len(), 3);
+}

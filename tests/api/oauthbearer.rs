@@ -43,7 +43,10 @@ impl Key {
                 json!({"kid": id, "kty": "RSA", "e": "AQAB", "n": BASE64.encode(key.rsa().unwrap().n().to_vec())})
             }
             Id::EC => {
-                let (der, size) = (key.public_key_to_der().unwrap(), key.bits() as usize / 8);
+                let (der, size) = (
+                    key.public_key_to_der().unwrap(),
+                    key.bits().div_ceil(8) as usize,
+                );
                 let (x, y) = der[der.len() - 2 * size..].split_at(size);
                 json!({"kid": id, "kty": "EC", "crv": format!("P-{}", key.bits()), "x": BASE64.encode(x), "y": BASE64.encode(y)})
             }
@@ -84,7 +87,10 @@ impl Key {
         if algorithm.starts_with("ES") {
             let pair = EcdsaSig::from_der(&signature).unwrap();
             signature = [pair.r(), pair.s()]
-                .map(|half| half.to_vec_padded(self.1.bits() as i32 / 8).unwrap())
+                .map(|half| {
+                    half.to_vec_padded(self.1.bits().div_ceil(8) as i32)
+                        .unwrap()
+                })
                 .concat();
         }
         format!("{message}.{}", BASE64.encode(signature))
@@ -145,6 +151,7 @@ fn every_algorithm_accepts_its_signature_and_rejects_altered_claims() {
         Key::rsa("rsa", 2048),
         Key::ec("p256", Nid::X9_62_PRIME256V1),
         Key::ec("p384", Nid::SECP384R1),
+        Key::ec("p521", Nid::SECP521R1),
         Key::ed25519("ed"),
     ];
     let (_directory, secured) = start(&keys.each_ref(), &[]);
@@ -152,6 +159,7 @@ fn every_algorithm_accepts_its_signature_and_rejects_altered_claims() {
         "RS256 RS384 RS512 PS256 PS384 PS512",
         "ES256",
         "ES384",
+        "ES512",
         "EdDSA",
     ]) {
         for algorithm in algorithms.split(' ') {
@@ -168,6 +176,7 @@ fn every_algorithm_accepts_its_signature_and_rejects_altered_claims() {
             assert!(log_in(&secured, &spliced).is_none(), "{algorithm}");
         }
     }
+    assert!(log_in(&secured, &keys[1].sign("ES512", json!({}))).is_none());
     // The refresh thread must not take the signal.
     secured.broker.stop();
 }
@@ -197,6 +206,8 @@ fn invalid_tokens_are_rejected_with_the_cause_in_the_log() {
         (with(json!({"nbf": now + 200})), "not valid yet"),
         (with(json!({"aud": "other"})), "another audience"),
         (with(json!({"iss": "other"})), "another issuer"),
+        (with(json!({"aud": []})), "another audience"),
+        (with(json!({"aud": 7})), "claim aud is missing or invalid"),
         (with(json!({"aud": null})), "claim aud is missing"),
         (with(json!({"iss": null})), "claim iss is missing"),
         (with(json!({"exp": null})), "claim exp is missing"),
@@ -243,4 +254,26 @@ fn rotated_keys_replace_the_old_ones_and_a_broken_key_set_does_not() {
     publish(&directory, &[&new]);
     wait_until("the new key", || accepts(&new));
     assert!(!accepts(&old));
+}
+
+#[test]
+fn other_mechanisms_change_at_run_time_and_oauth_does_not() {
+    let key = Key::ed25519("ed");
+    let (_directory, secured) = start(&[&key], &["node.id=1"]);
+    for (name, value) in [
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        (
+            "listener.name.sasl_plaintext.sasl.oauthbearer.expected.issuer",
+            "other",
+        ),
+    ] {
+        let error = secured.alter(name, Some(value)).unwrap_err();
+        assert!(error.contains("restart"), "{error}");
+    }
+    secured
+        .alter("sasl.enabled.mechanisms", Some("OAUTHBEARER,PLAIN"))
+        .unwrap();
+    secured.expect_log("reloaded the SASL settings");
+    assert!(secured.client("alice").is_served());
+    assert!(log_in(&secured, &key.sign("EdDSA", json!({}))).is_some());
 }

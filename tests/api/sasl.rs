@@ -1,6 +1,6 @@
 //! A broker with a SASL listener beside its plaintext one, and the requests that the SASL tests share.
 
-use crate::broker::{Broker, Directory, free_port};
+use crate::broker::{BINARY, Broker, Directory, free_port};
 use crate::client::Client;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,6 +9,7 @@ use millstream_auth::sasl::{ClientConfig, ScramMechanism};
 use millstream_client::handshake::{Established, Handshake, HandshakeError, Step};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The password of the PLAIN users `alice`, `bob` and `carol`.
@@ -70,6 +71,20 @@ impl Secured {
         let mut client = self.connect();
         let established = drive(&mut client, Handshake::start("tests", Some(config))?)?;
         Ok((client, established))
+    }
+
+    /// Sets or deletes a dynamic setting of broker 1. The error is the broker's message.
+    pub fn alter(&self, name: &str, value: Option<&str>) -> Result<(), String> {
+        let mut command = Command::new(BINARY);
+        command.args(["configs", "alter", "broker", "1", "--bootstrap-server"]);
+        command.arg(format!("127.0.0.1:{}", self.broker.port()));
+        match value {
+            Some(value) => command.args(["--set", &format!("{name}={value}")]),
+            None => command.args(["--delete", name]),
+        };
+        let output = command.output().unwrap();
+        let error = || String::from_utf8_lossy(&output.stderr).into_owned();
+        output.status.success().then_some(()).ok_or_else(error)
     }
 
     pub fn expect_log(&self, text: &str) {

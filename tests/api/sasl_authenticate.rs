@@ -1,15 +1,16 @@
 //! SaslAuthenticate: failed logins, sessions that expire, and re-authentication (KIP-368).
 
-use crate::broker::BINARY;
 use crate::client::versions;
-use crate::sasl::{PASSWORD, Secured, TOKEN_KEY, drive, password, wait_until};
+use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, TOKEN_KEY, drive, password, wait_until};
 use millstream::wire::{
-    ApiKey, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, DescribeConfigsRequest,
+    DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
 };
 use millstream_auth::sasl::ScramMechanism;
 use millstream_client::handshake::Handshake;
-use std::process::Command;
 use std::time::{Duration, Instant};
+
+const JAAS: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config";
 
 #[test]
 fn every_version_logs_in_and_later_ones_get_the_session_lifetime() {
@@ -70,6 +71,18 @@ fn requests_out_of_order_are_disconnected() {
         ErrorCode::ILLEGAL_SASL_STATE
     );
     twice.expect_end();
+}
+
+#[test]
+fn api_versions_during_an_exchange_is_answered_with_illegal_sasl_state() {
+    let secured = Secured::start(&[]);
+    for version in versions(ApiKey::API_VERSIONS) {
+        let mut client = secured.connect();
+        client.sasl_handshake(1, "PLAIN");
+        let response: ApiVersionsResponse = client.call(version, &ApiVersionsRequest::default());
+        assert_eq!(response.error_code, ErrorCode::ILLEGAL_SASL_STATE);
+        client.expect_end();
+    }
 }
 
 #[test]
@@ -134,6 +147,19 @@ fn reauthentication_must_keep_principal_and_mechanism_and_be_completed() {
 #[test]
 fn secrets_reach_neither_the_log_nor_describe_configs() {
     let secured = Secured::start(&["node.id=1", TOKEN_KEY]);
+    let accounts = format!("{PLAIN_MODULE} user_alice='{PASSWORD}';");
+    for malformed in [
+        format!("{PASSWORD} required;"),
+        format!("{accounts} {PASSWORD}"),
+    ] {
+        let error = secured.alter(JAAS, Some(&malformed)).unwrap_err();
+        assert!(
+            error.contains("Invalid SASL settings") && !error.contains(PASSWORD),
+            "{error}"
+        );
+    }
+    secured.alter(JAAS, Some(&accounts)).unwrap();
+    secured.expect_log("reloaded the SASL settings");
     let resource = DescribeConfigsResource {
         resource_type: 4,
         resource_name: "1".into(),
@@ -147,33 +173,53 @@ fn secrets_reach_neither_the_log_nor_describe_configs() {
     let response: DescribeConfigsResponse = secured.client("alice").call(4, &request);
     let (property, key) = TOKEN_KEY.split_once('=').unwrap();
     let described = format!("{response:?}");
-    assert!(described.contains(property));
+    assert!(described.contains(property) && described.contains(JAAS));
     for text in [described, secured.broker.said()] {
         assert!(!text.contains(PASSWORD) && !text.contains(key));
     }
 }
 
 #[test]
-fn accounts_cannot_be_changed_dynamically() {
+fn altered_accounts_apply_to_logins_and_reauthentications_and_survive_a_restart() {
+    let settings = ["node.id=1", "connections.max.reauth.ms=3600000"];
+    let secured = Secured::start(&settings);
+    let accepts =
+        |secured: &Secured, user| secured.log_in(&password("PLAIN", user, PASSWORD)).is_ok();
+    let bob = password("PLAIN", "bob", PASSWORD);
+    let (mut open, established) = secured.log_in(&bob).unwrap();
+
+    let accounts = format!("{PLAIN_MODULE} user_dave='{PASSWORD}';");
+    secured.alter(JAAS, Some(&accounts)).unwrap();
+    wait_until("the new account", || accepts(&secured, "dave"));
+    assert!(!accepts(&secured, "bob") && open.is_served());
+    let again = Handshake::reauthenticate("tests", &bob, established.versions).unwrap();
+    assert!(drive(&mut open, again).is_err());
+
+    let secured = secured.restart(&settings);
+    assert!(accepts(&secured, "dave") && !accepts(&secured, "bob"));
+    secured.alter(JAAS, None).unwrap();
+    wait_until("the accounts of the file", || accepts(&secured, "bob"));
+    assert!(!accepts(&secured, "dave"));
+}
+
+#[test]
+fn sasl_settings_are_refused_only_if_they_cannot_be_loaded() {
     let secured = Secured::start(&["node.id=1"]);
-    let output = Command::new(BINARY)
-        .args([
-            "configs",
-            "alter",
-            "broker",
-            "1",
-            "--set",
-            "listener.name.sasl_plaintext.plain.sasl.jaas.config=x",
-        ])
-        .args([
-            "--bootstrap-server",
-            &format!("127.0.0.1:{}", secured.broker.port()),
-        ])
-        .output()
+    for (name, value, cause) in [
+        (JAAS, "x", "line 1: expected"),
+        ("sasl.enabled.mechanisms", "GSSAPI", "not supported"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER", "needs a restart"),
+        (
+            "listener.name.sasl_plaintext.plain.sasl.login.class",
+            "a.Login",
+            "not supported",
+        ),
+    ] {
+        let error = secured.alter(name, Some(value)).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    secured
+        .alter("sasl.kerberos.min.time.before.relogin", Some("58000"))
         .unwrap();
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        error.contains("cannot be changed while the broker runs"),
-        "{error}"
-    );
+    assert!(secured.client("alice").is_served());
 }

@@ -114,7 +114,7 @@ impl Voters {
         ids.iter().for_each(|id| self.wait_until_ready(*id));
     }
 
-    fn wait_until_ready(&mut self, id: usize) {
+    pub fn wait_until_ready(&mut self, id: usize) {
         self.nodes[id - 1]
             .as_mut()
             .expect("it runs")

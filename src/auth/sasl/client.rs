@@ -3,7 +3,9 @@
 use super::oauth::{self, TokenSource};
 use super::scram::{self, Challenge, ClientFirst};
 use super::settings::Settings;
-use super::{ConfigError, Mechanism, ScramMechanism, constant_time_eq};
+use super::{
+    ConfigError, Mechanism, ScramCredential, ScramMechanism, constant_time_eq, random_bytes,
+};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -110,6 +112,20 @@ impl ClientConfig {
             Credentials::Plain(_) => Mechanism::Plain,
             Credentials::Scram(scram, _) => Mechanism::Scram(scram),
             Credentials::OAuthBearer(_) => Mechanism::OAuthBearer,
+        }
+    }
+
+    /// The user and a credential with which a server accepts this login, if it is a SCRAM password.
+    pub fn scram_credential(&self) -> Option<(String, ScramMechanism, ScramCredential)> {
+        match &self.0 {
+            Credentials::Scram(scram, login) if !login.is_token => {
+                let (salt, iterations) =
+                    (random_bytes::<32>(), *ScramMechanism::ITERATIONS.start());
+                let salted = scram.salted_password(&login.password, &salt, iterations);
+                let credential = scram.credential(&salted, &salt, iterations);
+                Some((login.user.clone(), *scram, credential))
+            }
+            _ => None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! SASL as Kafka uses it: PLAIN, SCRAM with delegation tokens, and OAUTHBEARER.
 //!
-//! [`ServerConfig`] and [`ClientConfig`] are loaded once from Kafka's properties, which may read files and contact an
+//! [`ServerConfig`] and [`ClientConfig`] are loaded from Kafka's properties, which may read files and contact an
 //! identity provider. The exchanges that they start do no I/O and read no clock. Each step consumes its exchange, so a
 //! failed one cannot be resumed. No error and no `Debug` output contains a secret.
 
@@ -17,7 +17,7 @@ mod settings;
 mod tests;
 
 pub use client::{ClientConfig, ClientExchange, ClientStep};
-pub use delegation::TokenKey;
+pub use delegation::{TokenHmac, TokenHmacs, TokenKey};
 pub use scram::{ScramCredential, ScramMechanism};
 pub use server::{
     Authenticated, CredentialStore, Rejection, ServerConfig, ServerExchange, ServerStep, TokenOwner,

@@ -5,9 +5,11 @@ use super::oauth::{self, Validator};
 use super::plain::Accounts;
 use super::scram::{self, Challenge, ClientFirst};
 use super::settings::Settings;
-use super::{ConfigError, Mechanism, ScramCredential, ScramMechanism, TokenKey, random_bytes};
+use super::{
+    ClientConfig, ConfigError, Mechanism, ScramCredential, ScramMechanism, TokenKey, random_bytes,
+};
 use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 /// The credentials in the cluster's metadata.
 pub trait CredentialStore {
@@ -89,9 +91,9 @@ pub(super) fn quote(text: &str) -> String {
     format!("{:?}", &text[..text.floor_char_boundary(128)])
 }
 
-/// The SASL configuration of one listener.
+/// The SASL configuration of one listener. Clones share it, so a replacement also applies to re-authentications.
 #[derive(Clone)]
-pub struct ServerConfig(Vec<Arc<Enabled>>);
+pub struct ServerConfig(Arc<Mutex<Vec<Arc<Enabled>>>>);
 
 struct Enabled {
     mechanism: Mechanism,
@@ -102,7 +104,7 @@ struct Enabled {
 enum Verifier {
     Plain(Accounts),
     Scram(Arc<ScramVerifier>),
-    OAuthBearer(Box<Validator>),
+    OAuthBearer(Arc<Validator>),
 }
 
 impl ServerConfig {
@@ -114,41 +116,101 @@ impl ServerConfig {
         listener: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ServerConfig, ConfigError> {
+        ServerConfig::load_with(listener, lookup, &|settings| {
+            Validator::load(settings).map(Arc::new)
+        })
+    }
+
+    /// Loads the changed properties of a running listener. OAUTHBEARER keeps its validator, so the identity provider is
+    /// not contacted.
+    ///
+    /// # Errors
+    /// As [`ServerConfig::load`], or if OAUTHBEARER would be enabled or disabled.
+    pub fn successor(
+        &self,
+        listener: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ServerConfig, ConfigError> {
+        let fixed = || ConfigError("enabling or disabling OAUTHBEARER needs a restart".into());
+        let validator = self.validator();
+        let next =
+            ServerConfig::load_with(listener, lookup, &|_| validator.clone().ok_or_else(fixed))?;
+        if validator.is_some() && next.validator().is_none() {
+            return Err(fixed());
+        }
+        Ok(next)
+    }
+
+    /// Makes this configuration and its clones start their exchanges as `next` does.
+    pub fn replace(&self, next: &ServerConfig) {
+        let enabled = next.enabled();
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = enabled;
+    }
+
+    fn load_with(
+        listener: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+        validator: LoadValidator<'_>,
+    ) -> Result<ServerConfig, ConfigError> {
         const PROPERTY: &str = "sasl.enabled.mechanisms";
         let names = Settings::listener(lookup, listener, None).list(PROPERTY);
         if names.is_empty() {
             return Err(ConfigError(format!("{PROPERTY} names no mechanism")));
         }
-        let mut config = ServerConfig(Vec::new());
+        let mut enabled: Vec<Arc<Enabled>> = Vec::new();
         for name in names {
             let mechanism = Mechanism::parse(PROPERTY, &name)?;
-            if config.mechanisms().all(|other| other != mechanism) {
+            if enabled.iter().all(|other| other.mechanism != mechanism) {
                 let settings = Settings::listener(lookup, listener, Some(mechanism));
-                config
-                    .0
-                    .push(Arc::new(Enabled::load(mechanism, &settings)?));
+                enabled.push(Arc::new(Enabled::load(mechanism, &settings, validator)?));
             }
         }
-        Ok(config)
+        Ok(ServerConfig(Arc::new(Mutex::new(enabled))))
     }
 
     /// The enabled mechanisms.
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
-        self.0.iter().map(|enabled| enabled.mechanism)
+        self.enabled().into_iter().map(|enabled| enabled.mechanism)
+    }
+
+    /// Whether the client is known to be rejected: its mechanism is disabled, or PLAIN lacks its account.
+    pub fn rejects(&self, client: &ClientConfig) -> bool {
+        let Some(exchange) = self.start(client.mechanism().name()) else {
+            return true;
+        };
+        match &exchange.enabled.verifier {
+            Verifier::Plain(accounts) => accounts.authenticate(&client.start().0).is_err(),
+            Verifier::Scram(_) | Verifier::OAuthBearer(_) => false,
+        }
     }
 
     /// Starts an exchange, if the mechanism is enabled.
     pub fn start(&self, mechanism: &str) -> Option<ServerExchange> {
-        let enabled = self
-            .0
-            .iter()
-            .find(|enabled| enabled.mechanism.name() == mechanism)?;
+        let mut all = self.enabled().into_iter();
         Some(ServerExchange {
-            enabled: Arc::clone(enabled),
+            enabled: all.find(|enabled| enabled.mechanism.name() == mechanism)?,
             state: State::First,
         })
     }
+
+    fn enabled(&self) -> Vec<Arc<Enabled>> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn validator(&self) -> Option<Arc<Validator>> {
+        self.enabled()
+            .iter()
+            .find_map(|enabled| match &enabled.verifier {
+                Verifier::OAuthBearer(validator) => Some(validator.clone()),
+                Verifier::Plain(_) | Verifier::Scram(_) => None,
+            })
+    }
 }
+
+type LoadValidator<'a> = &'a dyn Fn(&Settings<'_>) -> Result<Arc<Validator>, ConfigError>;
 
 impl fmt::Debug for ServerConfig {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -157,7 +219,11 @@ impl fmt::Debug for ServerConfig {
 }
 
 impl Enabled {
-    fn load(mechanism: Mechanism, settings: &Settings<'_>) -> Result<Enabled, ConfigError> {
+    fn load(
+        mechanism: Mechanism,
+        settings: &Settings<'_>,
+        validator: LoadValidator<'_>,
+    ) -> Result<Enabled, ConfigError> {
         const HANDLER: &str = "sasl.server.callback.handler.class";
         settings.require_built_in(
             "sasl.login.class",
@@ -183,7 +249,7 @@ impl Enabled {
             }
             Mechanism::OAuthBearer => {
                 settings.require_built_in(HANDLER, oauth::SERVER_HANDLERS)?;
-                Verifier::OAuthBearer(Box::new(Validator::load(settings)?))
+                Verifier::OAuthBearer(validator(settings)?)
             }
         };
         let lifetime_ms = settings.parse("connections.max.reauth.ms", 0)?;

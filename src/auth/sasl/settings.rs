@@ -115,9 +115,11 @@ impl<'a> Settings<'a> {
                 .iter()
                 .any(|mechanism| module.implements(*mechanism));
             if !known && module.class != KERBEROS_MODULE {
+                // Any other first word may be a secret.
+                let is_class = module.class.contains('.') && module.class.ends_with("Module");
+                let class = if is_class { &module.class } else { "class" };
                 return Err(ConfigError(format!(
-                    "the JAAS login module {} is not supported",
-                    module.class
+                    "the JAAS login module {class} is not supported"
                 )));
             }
         }

@@ -84,6 +84,8 @@ fn prepare(
     owner: &Principal,
 ) -> Result<(CredentialChange, CreateDelegationTokenResponse<'static>), ErrorCode> {
     let config = credentials::token_config(context)?;
+    // Keeps the HMACs current on a controller, so that the first renewal does not compute them all.
+    credentials::token_hmacs(context)?;
     let issued = context.now.wall.0;
     let lifetime_ms =
         credentials::limited_period_ms(request.max_lifetime_ms, config.lifetime_ms_max);

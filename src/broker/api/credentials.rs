@@ -3,9 +3,11 @@
 use super::{Context, Head, Pending, Progress};
 use crate::config::TokenConfig;
 use crate::metadata::{CredentialChange, DelegationToken, Refusal};
-use crate::security::Principal;
+use crate::security::{AUDIT, Principal};
 use crate::shard::{AdminAsk, Alteration, Answer, Ask};
 use crate::wire::ErrorCode;
+use millstream_auth::sasl::TokenHmac;
+use std::sync::Arc;
 
 /// Submits changes to the local controller; `respond` gets one result for each.
 pub(super) fn submit(
@@ -27,10 +29,18 @@ pub(super) fn submit_token_change<T: Send + 'static>(
     prepared: Result<(CredentialChange, T), ErrorCode>,
     respond: impl FnOnce(Result<T, ErrorCode>) -> Progress + Send + 'static,
 ) -> Progress {
+    let (caller, address) = (context.session.principal().clone(), context.session.peer);
     match prepared {
         Err(code) => respond(Err(code)),
         Ok((change, value)) => submit(context, vec![change], move |results| {
             let refusal = results.into_iter().find_map(Result::err);
+            // The responses have no field for a message.
+            if let Some(refusal) = &refusal
+                && refusal.code == ErrorCode::POLICY_VIOLATION
+            {
+                let (caller, address) = (caller.as_str(), address.to_canonical());
+                tracing::info!(target: AUDIT, "audit: {caller:?} from {address} was refused a delegation token: {}", refusal.message);
+            }
             respond(refusal.map_or(Ok(value), |refusal| Err(refusal.code)))
         }),
     }
@@ -56,15 +66,23 @@ pub(super) fn token_config(context: &Context<'_>) -> Result<TokenConfig, ErrorCo
         .ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
+/// The HMACs of all tokens, in the order of the image.
+pub(super) fn token_hmacs(context: &Context<'_>) -> Result<Arc<[Arc<TokenHmac>]>, ErrorCode> {
+    context
+        .config
+        .token_hmacs(context.image.tokens())
+        .ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+}
+
 /// The id and the token that have this HMAC.
 pub(super) fn find_token<'a>(
     context: &'a Context<'_>,
     hmac: &[u8],
 ) -> Result<(&'a String, &'a DelegationToken), ErrorCode> {
-    let key = token_config(context)?.key;
-    let mut tokens = context.image.tokens().iter();
+    let hmacs = token_hmacs(context)?;
+    let mut tokens = context.image.tokens().iter().zip(&*hmacs);
     tokens
-        .find(|(id, _)| key.verify(id, hmac))
+        .find_map(|(token, own)| own.matches(hmac).then_some(token))
         .ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
 }
 

@@ -33,7 +33,7 @@ fn visible_tokens<'a>(
     request: &DescribeDelegationTokenRequest<'_>,
 ) -> Result<Vec<DescribedDelegationToken<'a>>, ErrorCode> {
     credentials::allow_token_request(context, head)?;
-    let key = credentials::token_config(context)?.key;
+    let hmacs = credentials::token_hmacs(context)?;
     let caller = context.session.principal().as_str();
     let wanted: Option<BTreeSet<String>> = request.owners.as_ref().map(|owners| {
         owners
@@ -41,7 +41,8 @@ fn visible_tokens<'a>(
             .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
             .collect()
     });
-    let visible = context.image.tokens().iter().filter(|(id, token)| {
+    let tokens = context.image.tokens().iter().zip(&*hmacs);
+    let visible = tokens.filter(|((id, token), _)| {
         let principals = || {
             token
                 .renewers
@@ -56,7 +57,7 @@ fn visible_tokens<'a>(
                 || context.may(Operation::DescribeTokens, ResourceType::User, &token.owner))
     });
     Ok(visible
-        .map(|(id, token)| describe(id, token, key.hmac(id)))
+        .map(|((id, token), hmac)| describe(id, token, hmac.bytes().to_vec()))
         .collect())
 }
 

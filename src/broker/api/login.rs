@@ -9,12 +9,13 @@
 //! the fast paths and the other handlers only while [`Login::is_valid`]; otherwise [`intercept`] gets them.
 
 use super::{Context, Head, Pending, Progress, Session, api_versions, table};
+use crate::config::{InitialUsers, ListenerRole};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::net::Reply;
 use crate::security::{AUDIT, Principal};
 use crate::types::Now;
-use crate::wire::{ApiKey, ErrorCode};
+use crate::wire::{ApiKey, ApiVersionsResponse, ErrorCode};
 use bytes::Bytes;
 use millstream_auth::sasl::{
     CredentialStore, Mechanism, ScramCredential, ScramMechanism, ServerConfig, ServerExchange,
@@ -178,10 +179,21 @@ pub(super) fn intercept(context: &mut Context<'_>, frame: Pieces) -> Progress {
             "the SASL session of {principal:?} expired without re-authentication"
         ));
     }
-    let api = table::find(context, head.key).filter(|api| {
-        api.allowed_before_login && (is_connected || api.key != ApiKey::API_VERSIONS)
-    });
+    let api = table::find(context, head.key).filter(|api| api.allowed_before_login);
     match api {
+        Some(api) if api.key == ApiKey::API_VERSIONS && !is_connected => {
+            let is_known = (api.parsed_from..=api.advertised.1).contains(&head.version);
+            let version = if is_known { head.version } else { 0 };
+            let error = LoginError::fatal(
+                ErrorCode::ILLEGAL_SASL_STATE,
+                "ApiVersions during an exchange".into(),
+            );
+            let response = Head { version, ..head }.reply(&ApiVersionsResponse {
+                error_code: error.code,
+                ..Default::default()
+            });
+            error.respond(context, response)
+        }
         Some(api) if (api.parsed_from..=api.advertised.1).contains(&head.version) => {
             api.take(context, &head, frame)
         }
@@ -214,6 +226,14 @@ fn bare_token(context: &mut Context<'_>, token: &[u8]) -> Progress {
 pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round, LoginError> {
     let rejected = |cause| LoginError::fatal(ErrorCode::SASL_AUTHENTICATION_FAILED, cause);
     let previous = context.session.principal().clone();
+    let credentials = Credentials {
+        image: context.image,
+        initial_users: context.config.initial_users().filter(|_| {
+            let listener = context.config.listener(context.session.listener);
+            listener.role == ListenerRole::Controller
+                && (context.image.is_stale || context.image.metadata_version() == 0)
+        }),
+    };
     let login = &mut context.session.login;
     let Some(sasl) = login
         .sasl
@@ -237,7 +257,7 @@ pub(super) fn evaluate(context: &mut Context<'_>, token: &[u8]) -> Result<Round,
             "Cannot change the mechanism during re-authentication from {established} to {mechanism}"
         )));
     }
-    let step = exchange.step(token, &Credentials(context.image), context.now.wall.0).map_err(|rejection| {
+    let step = exchange.step(token, &credentials, context.now.wall.0).map_err(|rejection| {
         let stage = if sasl.established.is_some() { "re-authentication" } else { "authentication" };
         let message = rejection.message.unwrap_or_else(|| {
             format!("Authentication failed during {stage} due to invalid credentials with SASL mechanism {mechanism}")
@@ -371,15 +391,23 @@ fn report_failure(context: &mut Context<'_>, cause: &str) {
     tracing::info!(target: AUDIT, "audit: failed {stage} from {address}: {cause}");
 }
 
-struct Credentials<'a>(&'a Image);
+struct Credentials<'a> {
+    image: &'a Image,
+    /// Present until a voter has caught up, which it does only from voters that have logged in.
+    initial_users: Option<&'a InitialUsers>,
+}
 
 impl CredentialStore for Credentials<'_> {
     fn scram_credential(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
-        let stored = self
-            .0
-            .scram()
-            .get(&(mechanism.id(), user.to_owned()))?
-            .clone();
+        let key = (mechanism.id(), user.to_owned());
+        if let Some(users) = self.initial_users {
+            let has_metadata = self.image.metadata_version() > 0;
+            let formatted = users.formatted.get(&key).filter(|_| !has_metadata);
+            if let Some(credential) = users.own.get(&key).or(formatted) {
+                return Some(credential.clone());
+            }
+        }
+        let stored = self.image.scram().get(&key)?.clone();
         Some(ScramCredential {
             salt: stored.salt,
             stored_key: stored.stored_key,
@@ -389,7 +417,7 @@ impl CredentialStore for Credentials<'_> {
     }
 
     fn token_owner(&self, token_id: &str) -> Option<TokenOwner> {
-        let token = self.0.tokens().get(token_id)?;
+        let token = self.image.tokens().get(token_id)?;
         let user = token.owner.strip_prefix("User:")?.to_owned();
         Some(TokenOwner {
             user,

@@ -560,7 +560,8 @@ impl Peers {
                     .as_ref()
                     .and_then(|listener| listener.credentials().ok());
                 match credentials
-                    .and_then(|credentials| credentials.sasl_client.as_ref())
+                    .and_then(|credentials| credentials.sasl_client())
+                    .as_ref()
                     .map(Login::start)
                 {
                     None => self.on_ready(id, from),

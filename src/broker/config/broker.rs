@@ -178,6 +178,8 @@ pub struct BrokerConfig {
 
     /// The security of each listener, shared by all clones.
     pub(super) listener_specs: Vec<Arc<ListenerSpec>>,
+    /// Shared by all clones.
+    pub(super) shared_security: Arc<security::Shared>,
     /// Where config providers find the secrets that dynamic settings refer to.
     pub(super) outside: Outside,
     /// What was set in the file or by `--override`, in normal form, unknown names included: the static
@@ -298,6 +300,7 @@ impl BrokerConfig {
         let shard_cpus = ShardCpus::new(&settings)?;
         Ok(BrokerConfig {
             listener_specs: security::resolve(&settings, &listeners, &controllers, notes)?,
+            shared_security: Arc::default(),
             outside: machine.outside,
             node_id,
             rack: settings.get("broker.rack").map(str::to_owned),

@@ -272,7 +272,7 @@ fn check_together(now: &BrokerConfig, then: &BrokerConfig) -> Result<(), String>
         }
     }
     check_requirements(now, then)?;
-    now.refuse_login_change(then)?;
+    now.validate_login_change(then)?;
     now.validate_tls_change(then)?;
     let cordoned = then.value(CORDONED_LOG_DIRS).unwrap_or("");
     cordoned_log_dirs(cordoned, &then.log_dirs)

@@ -62,6 +62,7 @@ pub(crate) use quorum::IGNORE_UNSUPPORTED;
 pub(crate) use quorum::VoterConfig;
 pub use replication::Replication;
 pub(crate) use sasl::TokenConfig;
+pub(crate) use sasl::{InitialUsers, ScramUsers};
 pub use security::{ListenerRole, ListenerSpec};
 pub(crate) use shard_cpus::ShardCpus;
 pub use throttled::ThrottledPartitions;

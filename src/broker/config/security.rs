@@ -1,7 +1,7 @@
 //! The security of each listener: its protocol, its `listener.name.NAME.*` settings, and its keys and logins.
 //!
-//! Files are read by [`BrokerConfig::load_security`], and afterwards when a dynamic change names other stores. Until it
-//! is loaded, a secured listener starts no connection in either direction.
+//! Files are read by [`BrokerConfig::load_security`], and afterwards when dynamic settings change. Until it is
+//! loaded, a secured listener starts no connection in either direction.
 
 use super::broker::BrokerConfig;
 use super::dynamic::{LISTENER_PREFIX, listener_property};
@@ -9,11 +9,13 @@ use super::listeners::{Listeners, is_loopback};
 use super::load::{ConfigError, Note, Settings};
 use super::providers;
 use super::quorum::Controllers;
+use super::sasl::{InitialUsers, LoginSettings};
 use millstream_auth::tls::{ReloadableTls, TlsSettings, TlsUse};
 use millstream_auth::{SecurityProtocol, sasl};
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The name under which the metrics listener has its `listener.name.*` settings.
 const METRICS: &str = "METRICS";
@@ -42,7 +44,7 @@ pub struct ListenerSpec {
     pub protocol: SecurityProtocol,
     /// Who connects to it.
     pub role: ListenerRole,
-    usage: TlsUse,
+    pub(super) usage: TlsUse,
     credentials: OnceLock<Credentials>,
     /// A bootstrap name and its addresses, whose certificates are checked against that name.
     resolved: OnceLock<(String, Vec<IpAddr>)>,
@@ -53,7 +55,32 @@ pub struct ListenerSpec {
 pub(crate) struct Credentials {
     pub tls: Option<ReloadableTls>,
     pub sasl_server: Option<sasl::ServerConfig>,
-    pub sasl_client: Option<sasl::ClientConfig>,
+    sasl_client: Mutex<Option<sasl::ClientConfig>>,
+}
+
+impl Credentials {
+    /// This node's own login.
+    pub(crate) fn sasl_client(&self) -> Option<sasl::ClientConfig> {
+        let client = self.sasl_client.lock();
+        client.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_sasl_client(&self, client: Option<sasl::ClientConfig>) {
+        *self
+            .sasl_client
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = client;
+    }
+}
+
+/// The security state of the node as a whole.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// The dynamic settings from which the logins were last loaded, successfully or not.
+    pub(super) login_settings: Mutex<LoginSettings>,
+    pub(super) initial_users: OnceLock<InitialUsers>,
+    pub(super) token_hmacs: sasl::TokenHmacs,
+    reloader: OnceLock<SyncSender<()>>,
 }
 
 impl ListenerSpec {
@@ -335,6 +362,7 @@ impl BrokerConfig {
             && for_clients
                 .iter()
                 .all(|spec| spec.protocol == SecurityProtocol::Plaintext);
+        self.note_login_settings();
         for spec in self
             .listener_specs
             .iter()
@@ -372,35 +400,18 @@ impl BrokerConfig {
                 .insert(ReloadableTls::new(self.tls_settings(spec)?, spec.usage))
                 .refresh()?;
         }
-        let resolved = self.resolve_dynamic_secrets(spec)?;
-        let lookup = |name: &str| resolved.value(name).map(str::to_owned);
-        if spec.protocol.uses_sasl() && spec.usage != TlsUse::Client {
-            let server = sasl::ServerConfig::load(&spec.name, &lookup);
-            credentials.sasl_server = Some(server.map_err(|error| error.to_string())?);
-        }
-        if spec.protocol.uses_sasl() && spec.usage != TlsUse::Server {
-            let property = match spec.role {
-                ListenerRole::Controller => "sasl.mechanism.controller.protocol",
-                _ => "sasl.mechanism.inter.broker.protocol",
-            };
-            let mechanism = self.value(property).unwrap_or_default().trim();
-            let client = sasl::ClientConfig::for_broker(&spec.name, mechanism, &lookup)
-                .map_err(|error| format!("{property}={mechanism}: {error}"))?;
-            if let Some(server) = &credentials.sasl_server
-                && server.mechanisms().all(|other| other != client.mechanism())
-            {
-                return Err(format!(
-                    "{property}={mechanism} must be included in sasl.enabled.mechanisms"
-                ));
-            }
-            credentials.sasl_client = Some(client);
-        }
+        let logins = self.load_logins(spec, None)?;
+        credentials.sasl_server = logins.server;
+        credentials.set_sasl_client(logins.client);
         Ok(credentials)
     }
 
     /// This configuration with the references in a listener's dynamic secrets resolved (KIP-421). Other values stay as
     /// they are: error messages quote them, which would reveal any file to the client that sets them.
-    fn resolve_dynamic_secrets(&self, spec: &ListenerSpec) -> Result<Cow<'_, Self>, String> {
+    pub(super) fn resolve_dynamic_secrets(
+        &self,
+        spec: &ListenerSpec,
+    ) -> Result<Cow<'_, Self>, String> {
         let prefix = prefixed(&spec.name, "");
         let mut resolved = Cow::Borrowed(self);
         for (name, value) in &self.own {
@@ -448,27 +459,17 @@ impl BrokerConfig {
         self.number("millstream.ssl.key.update.records")
     }
 
-    /// Login settings are read at start only. A dynamic one would seem to apply, and could prevent the next start.
-    pub(super) fn refuse_login_change(&self, next: &BrokerConfig) -> Result<(), String> {
-        if self
-            .listener_specs
-            .iter()
-            .all(|spec| spec.protocol == SecurityProtocol::Plaintext)
-        {
-            return Ok(());
+    /// Sets where [`wake_security_reloader`](Self::wake_security_reloader) sends to.
+    pub(crate) fn set_security_reloader(&self, wake: SyncSender<()>) {
+        self.shared_security.reloader.get_or_init(|| wake);
+    }
+
+    /// Has changed dynamic settings applied to the listeners, off the shard.
+    pub(crate) fn wake_security_reloader(&self) {
+        if let Some(reloader) = self.shared_security.reloader.get() {
+            // A full channel means that a reload is already due.
+            let _ = reloader.try_send(());
         }
-        for (name, value) in &next.own {
-            let base = listener_property(name).map_or(name.as_str(), |property| property.name);
-            if self.own.get(name) != Some(value)
-                && is_security_property(base)
-                && !base.starts_with("ssl.")
-            {
-                return Err(format!(
-                    "{name} cannot be changed while the broker runs: set it in server.properties and restart"
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Checks that the running TLS listeners can change to the settings of `next`.

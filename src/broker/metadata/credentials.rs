@@ -12,6 +12,41 @@ const SCRAM_SINCE: i16 = 11;
 /// metadata.version 3.6-IV2.
 const TOKENS_SINCE: i16 = 14;
 
+/// What a principal of a token is taken to cost in memory, besides its name.
+const PRINCIPAL_OVERHEAD_BYTES: usize = 32;
+/// A token counts towards the limits once for this many bytes of its principals.
+const TOKEN_BYTES: usize = 512;
+
+/// The most delegation tokens. Any user may create them, every node keeps them, and a change copies them all.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenLimits {
+    pub(crate) per_user: usize,
+    pub(crate) total: usize,
+}
+
+impl TokenLimits {
+    /// Checks that there is room for `new` beside the tokens that have not expired.
+    fn admit(self, image: &Image, new: &DelegationToken) -> Result<(), Refusal> {
+        let (mut owned, mut total) = (new.weight(), new.weight());
+        let tokens = image.tokens().values();
+        for token in tokens.filter(|token| !token.has_expired(Timestamp(new.issued))) {
+            total += token.weight();
+            if token.owner == new.owner {
+                owned += token.weight();
+            }
+        }
+        let (property, limit) = if owned > self.per_user {
+            ("millstream.delegation.token.max.per.user", self.per_user)
+        } else if total > self.total {
+            ("millstream.delegation.token.max.total", self.total)
+        } else {
+            return Ok(());
+        };
+        let message = format!("the token would exceed {property}={limit}");
+        Err(Refusal::new(ErrorCode::POLICY_VIOLATION, message))
+    }
+}
+
 /// A validated and authorized change. The changes of one request concern different users.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -39,6 +74,15 @@ impl DelegationToken {
         self.expires.min(self.expires_max) < now.0
     }
 
+    /// How many tokens it counts as: 1, unless it has many renewers or long names.
+    fn weight(&self) -> usize {
+        let principals = self.renewers.iter().chain([&self.owner, &self.requester]);
+        let bytes: usize = principals
+            .map(|principal| principal.len() + PRINCIPAL_OVERHEAD_BYTES)
+            .sum();
+        bytes.div_ceil(TOKEN_BYTES)
+    }
+
     pub(super) fn to_record(&self, id: &str) -> MetadataRecord<'static> {
         MetadataRecord::DelegationToken(DelegationTokenRecord {
             owner: self.owner.clone().into(),
@@ -56,11 +100,22 @@ impl DelegationToken {
 pub(crate) fn alter_credentials(
     image: &Image,
     changes: Vec<CredentialChange>,
+    limits: TokenLimits,
 ) -> Decision<Vec<Result<(), Refusal>>> {
     let mut records = Vec::new();
     let outcome = changes
         .into_iter()
-        .map(|change| decide(image, change).map(|record| records.push(record)))
+        .map(|change| {
+            if let CredentialChange::CreateToken(_, token) = &change {
+                limits.admit(image, token)?;
+                // Expired tokens do not count, so they must not pile up until the next sweep.
+                let stored: usize = image.tokens().values().map(DelegationToken::weight).sum();
+                if stored + token.weight() > limits.total {
+                    records.extend(remove_expired_tokens(image, Timestamp(token.issued)));
+                }
+            }
+            decide(image, change).map(|record| records.push(record))
+        })
         .collect();
     Decision { records, outcome }
 }

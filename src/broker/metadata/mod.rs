@@ -49,7 +49,7 @@ pub use configs::{
 };
 pub use coordination::coordinating_partition;
 pub use credentials::CredentialChange;
-pub(crate) use credentials::{alter_credentials, remove_expired_tokens};
+pub(crate) use credentials::{TokenLimits, alter_credentials, remove_expired_tokens};
 pub use features::{FeatureUpdate, UpgradeType, update_features};
 pub(crate) use features::{check_controller_support, update_features_for};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};

@@ -110,6 +110,7 @@ fn agree(
             .filter(|pair| pair[0].node == pair[1].node);
         failures.extend(duplicates.map(|pair| duplicate_id(pair[0].node)));
         if failures.is_empty() {
+            super::initial_users::check_unformatted_founding(listener)?;
             match waiting.first() {
                 Some(first) if *first == own => {
                     return Ok(Uuid::from_random(sys::random_bytes()).to_string());

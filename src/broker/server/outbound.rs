@@ -48,7 +48,7 @@ impl Outbound {
             )?)),
             None => Outbound(Box::new(socket)),
         };
-        if let Some(sasl) = &credentials.sasl_client {
+        if let Some(sasl) = &credentials.sasl_client() {
             outbound.log_in(client_id, sasl)?;
         }
         Ok(outbound)

@@ -1,6 +1,6 @@
-//! Loads the listeners' keys and logins at start-up, and reloads their TLS stores while the node runs.
+//! Loads the listeners' keys and logins at start-up, and reloads them while the node runs.
 
-use super::StartError;
+use super::{StartError, initial_users};
 use crate::cluster::StoredMetadata;
 use crate::config::{BrokerConfig, ListenerSpec};
 use crate::metadata::{Acl, Image};
@@ -9,11 +9,11 @@ use crate::shard::effective;
 use crate::sys::{self, Files};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::tls::{KeyUpdates, ReloadableTls};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-/// How often store files and dynamic settings are checked for changes.
+/// How often store files are checked for changes. A change of dynamic settings is applied at once.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Loads what the secured listeners need, and warns of unsecured ones. It writes nothing.
@@ -23,12 +23,13 @@ pub(super) fn load(config: &BrokerConfig) -> Result<(), StartError> {
         .iter()
         .any(|spec| spec.protocol != SecurityProtocol::Plaintext)
     {
+        sys::tls::enable_key_choice();
+        let stored = StoredMetadata::read(config, &Files);
         // After a rotation with `kafka-configs`, the stores in the properties file may be gone or expired.
-        let current = effective(
-            &Arc::new(config.clone()),
-            StoredMetadata::read(config, &Files).image(),
-        );
+        let current = effective(&Arc::new(config.clone()), stored.image());
         current.load_security().map_err(StartError)?;
+        initial_users::load(config, stored.image(), &Files)?;
+        config.token_hmacs(stored.image().tokens());
     }
     for (spec, tls) in tls_listeners(config) {
         tls.set_key_updates(KeyUpdates {
@@ -77,21 +78,25 @@ fn warn_of_denied_listeners(config: &BrokerConfig) {
     }
 }
 
-/// Starts the thread that applies changed stores, if any listener uses TLS.
+/// Starts the thread that applies changed stores and logins. It also computes the HMACs of new delegation tokens, so
+/// that a shard rarely has to.
 pub(super) fn start_reloading(
     config: &BrokerConfig,
     image: impl Fn() -> Option<Arc<Image>> + Send + 'static,
 ) -> Result<(), StartError> {
-    if tls_listeners(config).next().is_none() {
+    let mut specs = config.listener_specs().iter();
+    if specs.all(|spec| spec.protocol == SecurityProtocol::Plaintext) {
         return Ok(());
     }
+    let (wake, woken) = mpsc::sync_channel(1);
+    config.set_security_reloader(wake);
     let from_file = Arc::new(config.clone());
     let spawned = thread::Builder::new()
-        .name("tls-reload".into())
+        .name("security-reload".into())
         .spawn(move || {
             let mut applied: Option<Arc<BrokerConfig>> = None;
             loop {
-                thread::sleep(RELOAD_INTERVAL);
+                let _ = woken.recv_timeout(RELOAD_INTERVAL);
                 // A broker's image is empty until it has caught up with its controller.
                 if let Some(image) = image().filter(|image| image.metadata_version() > 0) {
                     let current = effective(applied.as_ref().unwrap_or(&from_file), &image);
@@ -101,6 +106,7 @@ pub(super) fn start_reloading(
                     {
                         reconfigure(applied.insert(current));
                     }
+                    from_file.token_hmacs(image.tokens());
                 }
                 refresh(&from_file);
             }
@@ -111,6 +117,7 @@ pub(super) fn start_reloading(
 }
 
 fn reconfigure(config: &BrokerConfig) {
+    config.reload_logins();
     for (spec, tls) in tls_listeners(config) {
         match config.tls_settings(spec) {
             Ok(settings) => tls.reconfigure(settings),

@@ -263,7 +263,11 @@ impl ActiveController {
                 return (decision.records, decision.outcome);
             }
             Alteration::Credentials(changes) => {
-                let decision = metadata::alter_credentials(&self.state.image, changes);
+                let limits = metadata::TokenLimits {
+                    per_user: config.tokens_per_user_max(),
+                    total: config.tokens_max(),
+                };
+                let decision = metadata::alter_credentials(&self.state.image, changes, limits);
                 return (decision.records, decision.outcome);
             }
             Alteration::Unregister(broker) => {

@@ -134,6 +134,7 @@ impl Shard {
         if config.cleaner != self.partitions.config.cleaner {
             self.cleaner.hurry_compaction();
         }
+        config.wake_security_reloader();
         self.partitions.config = config;
         let mut by_topic = SortedMap::new();
         for slot in 0..self.partitions.slots.len() as u32 {

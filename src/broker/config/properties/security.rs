@@ -193,6 +193,10 @@ pub(super) const TABLE: &[Property] = &[
         .doc("The maximum lifetime of a delegation token, including renewals."),
     password("delegation.token.secret.key")
         .doc("The secret key that signs delegation tokens; it must be the same on every node."),
+    int("millstream.delegation.token.max.per.user").default("1000").at_least(1).low()
+        .doc("Millstream: the most delegation tokens that one user may own."),
+    int("millstream.delegation.token.max.total").default("10000").at_least(1).low()
+        .doc("Millstream: the most delegation tokens in the cluster."),
     list("early.start.listeners").high().later(SECURITY)
         .doc("The listeners that open before authorization is ready."),
     class("principal.builder.class").default("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder").per_broker()

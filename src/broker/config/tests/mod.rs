@@ -947,6 +947,8 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.console.listener.name",
             "millstream.console.mode",
             "millstream.console.password",
+            "millstream.delegation.token.max.per.user",
+            "millstream.delegation.token.max.total",
             "millstream.ignore.unsupported",
             "millstream.login.timeout.ms",
             "millstream.metrics.listener",
