@@ -994,6 +994,23 @@ impl Voter {
         self.release(released);
     }
 
+    /// Whether the write in flight is a periodic checkpoint, which a full disk only defers.
+    pub(crate) fn is_write_optional(&self) -> bool {
+        self.writer.is_optional()
+    }
+
+    /// The optional checkpoint has failed for lack of space, and has left the journal unchanged.
+    pub(crate) fn on_checkpoint_deferred(&mut self, now: Now, why: &str) {
+        let released = self.writer.defer_checkpoint(now, why);
+        self.release(released);
+    }
+
+    /// The journal is written, but the segment or `quorum-state` has failed for lack of space.
+    pub(crate) fn on_export_deferred(&mut self, now: Now, why: &str) {
+        let released = self.writer.defer_export(now, why);
+        self.release(released);
+    }
+
     /// The write has failed for lack of space. The voter takes no part in the quorum until a retry succeeds.
     pub fn on_write_failed(&mut self, now: Now, why: &str) {
         if !self.writer.is_failing() {

@@ -1,6 +1,9 @@
 //! Orders a voter's writes, and holds Raft's messages back until what they promise is synced.
 //!
 //! One write is in flight at a time. What Raft hands over meanwhile is staged, and shares the next sync.
+//!
+//! The quorum waits only for the journal. A periodic checkpoint that finds no room is withdrawn, and the journal grows
+//! instead. The export, which is the segment and `quorum-state`, catches up when there is room.
 
 use super::journal;
 use super::members::Member;
@@ -12,6 +15,8 @@ use raft::eraftpb::{Entry, HardState, Message};
 
 /// The pause before a write is retried on a full disk, in microseconds.
 const RETRY_US: u64 = 500_000;
+/// The pause before a deferred checkpoint or export is retried, in microseconds.
+const DEFER_US: u64 = 5_000_000;
 /// How long `quorum-state` may lag behind the journal, in microseconds, which keeps its syncs out of elections.
 const QUORUM_STATE_DELAY_US: u64 = 1_000_000;
 
@@ -64,6 +69,20 @@ struct InFlight {
     /// Set after a failure, until the write is submitted again.
     retry_us: Option<u64>,
     has_failed: bool,
+    /// Set while the write is a checkpoint that may be withdrawn.
+    superseded: Option<Superseded>,
+}
+
+/// The writer's state before a periodic checkpoint.
+struct Superseded {
+    need: Need,
+    entries: Vec<Entry>,
+    batches: Vec<u8>,
+    checkpoint: (u64, LogPosition),
+    checkpoint_us: u64,
+    journal_bytes: u64,
+    segment_bytes: u64,
+    is_segment_new: bool,
 }
 
 /// When a checkpoint is due.
@@ -94,6 +113,12 @@ pub(super) struct Writer {
     checkpoint_us: u64,
     journal_bytes: u64,
     segment_bytes: u64,
+    /// Whether the other segments and snapshots are still to be deleted.
+    is_segment_new: bool,
+    /// Set while a checkpoint is deferred: when it is retried.
+    checkpoint_retry_us: Option<u64>,
+    /// The same for the export.
+    export_retry_us: Option<u64>,
     /// The term in the synced journal; `None` before the first write of this member in this process.
     durable_term: Option<u64>,
     quorum_state: Option<QuorumState>,
@@ -123,6 +148,9 @@ impl Writer {
             checkpoint_us: now.monotonic_us,
             journal_bytes: journal_bytes.unwrap_or(0),
             segment_bytes: 0,
+            is_segment_new: false,
+            checkpoint_retry_us: None,
+            export_retry_us: None,
             durable_term: None,
             quorum_state: None,
             quorum_state_due_us: None,
@@ -156,6 +184,13 @@ impl Writer {
         self.in_flight
             .as_ref()
             .is_some_and(|write| write.has_failed)
+    }
+
+    /// Whether the write in flight is a checkpoint that the journal can do without.
+    pub(super) fn is_optional(&self) -> bool {
+        self.in_flight
+            .as_ref()
+            .is_some_and(|write| write.superseded.is_some())
     }
 
     /// For how long the write in flight has been under way, in microseconds.
@@ -215,13 +250,26 @@ impl Writer {
         }
         let is_old = self.rules.interval_us > 0
             && now_us >= self.checkpoint_us.saturating_add(self.rules.interval_us);
+        let is_due = |retry_us: Option<u64>| retry_us.is_none_or(|due_us| due_us <= now_us);
+        let mut need = std::mem::replace(&mut self.need, Need::Nothing);
+        let mut superseded = None;
         if log.applied.index > self.checkpoint.0
             && self.durable_term.is_some()
+            && need != Need::Checkpoint
             && (is_old || self.journal_bytes >= self.rules.journal_bytes)
+            && is_due(self.checkpoint_retry_us)
         {
-            self.need = Need::Checkpoint;
+            superseded = Some(Superseded {
+                need: std::mem::replace(&mut need, Need::Checkpoint),
+                entries: std::mem::take(&mut self.entries),
+                batches: std::mem::take(&mut self.batches),
+                checkpoint: self.checkpoint,
+                checkpoint_us: self.checkpoint_us,
+                journal_bytes: self.journal_bytes,
+                segment_bytes: self.segment_bytes,
+                is_segment_new: self.is_segment_new,
+            });
         }
-        let need = std::mem::replace(&mut self.need, Need::Nothing);
         let mut write = DiskWrite::default();
         let mut released = Released::default();
         match need {
@@ -254,16 +302,17 @@ impl Writer {
             self.entries.clear();
             released = std::mem::take(&mut self.staged);
         }
-        if log.applied.index > 0 {
-            let is_new = matches!(need, Need::Recover | Need::Checkpoint);
+        let is_new = matches!(need, Need::Recover | Need::Checkpoint);
+        if log.applied.index > 0 && (is_new || is_due(self.export_retry_us)) {
+            self.is_segment_new |= is_new;
             write.segment =
-                (is_new || !self.batches.is_empty()).then(|| self.segment_write(is_new));
+                (self.is_segment_new || !self.batches.is_empty()).then(|| self.segment_write());
             let current = quorum_state(hard_state.term, log);
             if self.quorum_state.as_ref() != Some(&current) && need != Need::Recover {
                 let due_us = *self
                     .quorum_state_due_us
                     .get_or_insert(now_us + QUORUM_STATE_DELAY_US);
-                if is_new || due_us <= now_us {
+                if is_new || due_us <= now_us || self.export_retry_us.is_some() {
                     self.quorum_state_due_us = None;
                     self.quorum_state = Some(current.clone());
                     write.quorum_state = Some(current);
@@ -281,6 +330,7 @@ impl Writer {
             since_us: now_us,
             retry_us: None,
             has_failed: false,
+            superseded,
         });
         Some(write)
     }
@@ -297,25 +347,80 @@ impl Writer {
             quorum_state: Some(quorum_state(term, log)),
             segment: Some(SegmentWrite {
                 sync: true,
-                ..self.segment_write(false)
+                ..self.segment_write()
             }),
             ..DiskWrite::default()
         })
     }
 
-    fn segment_write(&mut self, is_new: bool) -> SegmentWrite {
+    fn segment_write(&mut self) -> SegmentWrite {
         let (position, batches) = (self.segment_bytes, std::mem::take(&mut self.batches));
         self.segment_bytes += batches.len() as u64;
         SegmentWrite {
             snapshot: self.checkpoint.1,
             position,
             batches: batches.into(),
-            is_new,
+            is_new: std::mem::take(&mut self.is_segment_new),
             sync: false,
         }
     }
 
     pub(super) fn on_written(&mut self) -> Released {
+        let done = self.finish();
+        let has_exported = done.write.segment.is_some() || done.write.quorum_state.is_some();
+        if has_exported && self.export_retry_us.take().is_some() {
+            tracing::info!("the metadata segment is up to date again");
+        }
+        done.released
+    }
+
+    /// The journal is durable, but the export has found no room.
+    pub(super) fn defer_export(&mut self, now: Now, why: &str) -> Released {
+        let done = self.finish();
+        if let Some(segment) = done.write.segment {
+            self.batches.splice(0..0, segment.batches);
+            self.segment_bytes = segment.position;
+            self.is_segment_new |= segment.is_new;
+        }
+        if done.write.quorum_state.is_some() {
+            self.quorum_state = None;
+        }
+        let retry_us = now.monotonic_us + DEFER_US;
+        if self.export_retry_us.replace(retry_us).is_none() {
+            tracing::warn!(
+                "the metadata segment lags behind the journal until there is room: {why}"
+            );
+        }
+        done.released
+    }
+
+    /// Withdraws a checkpoint for which [`Writer::is_optional`] holds. What it was to sync is appended instead.
+    pub(super) fn defer_checkpoint(&mut self, now: Now, why: &str) -> Released {
+        let done = self.in_flight.take().expect("a write is in flight");
+        let before = done.superseded.expect("the checkpoint is optional");
+        self.entries.splice(0..0, before.entries);
+        self.batches.splice(0..0, before.batches);
+        (self.checkpoint, self.checkpoint_us) = (before.checkpoint, before.checkpoint_us);
+        (self.journal_bytes, self.segment_bytes) = (before.journal_bytes, before.segment_bytes);
+        self.is_segment_new = before.is_segment_new;
+        if done.write.quorum_state.is_some() {
+            self.quorum_state = None;
+        }
+        let retry_us = now.monotonic_us + DEFER_US;
+        if self.checkpoint_retry_us.replace(retry_us).is_none() {
+            tracing::warn!("the metadata snapshot is deferred until there is room: {why}");
+        }
+        if before.need == Need::Nothing {
+            return done.released;
+        }
+        self.stage(&[]);
+        self.staged.messages.splice(0..0, done.released.messages);
+        self.staged.ready = self.staged.ready.or(done.released.ready);
+        Released::default()
+    }
+
+    /// Ends the write in flight, whose journal is durable.
+    fn finish(&mut self) -> InFlight {
         let done = self.in_flight.take().expect("a write is in flight");
         if matches!(
             done.write.journal,
@@ -323,12 +428,17 @@ impl Writer {
         ) {
             self.durable_term = Some(done.term);
         }
-        done.released
+        if done.write.snapshot.is_some() && self.checkpoint_retry_us.take().is_some() {
+            tracing::info!("the deferred metadata snapshot is written");
+        }
+        done
     }
 
     pub(super) fn on_failed(&mut self, now: Now) {
         let write = self.in_flight.as_mut().expect("a write is in flight");
         (write.retry_us, write.has_failed) = (Some(now.monotonic_us + RETRY_US), true);
+        // The new journal may have its name already.
+        write.superseded = None;
     }
 }
 

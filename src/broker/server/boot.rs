@@ -15,7 +15,7 @@ use crate::metadata::{self, CleanShutdown, MetaProperties, Refused};
 use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS, Random};
 use crate::sorted::SortedMap;
-use crate::store::{Remembered, files};
+use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -398,7 +398,15 @@ pub(super) fn make_directories(
 fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()> {
     let is_there = disk.list(path)?.iter().any(|entry| entry.name == LOCK);
     let file = path.join(LOCK);
-    std::mem::forget(disk.lock(&file)?);
+    let locked = match disk.lock(&file) {
+        // A full disk may refuse even an empty file. Without this checkpoint, logs are only compacted once more.
+        Err(error) if !is_there && store::is_disk_full(&error) => {
+            let renamed = disk.rename(&path.join(CLEANED), &file);
+            renamed.map_err(|_| error).and_then(|()| disk.lock(&file))
+        }
+        locked => locked,
+    };
+    std::mem::forget(locked?);
     if !is_there {
         made.push(file);
     }

@@ -17,7 +17,7 @@ use crate::metadata::{
 };
 use crate::shard::{Controller, ControllerSeed, Reserve, log_config};
 use crate::sorted::SortedSet;
-use crate::store::{self, Store, files};
+use crate::store::{self, OpenedLog, Store, files, reserve};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{MetadataRecord, UnregisterBrokerRecord};
 use std::fmt;
@@ -183,7 +183,6 @@ impl MetadataLog {
         let fault = |error: &dyn fmt::Display| StartError(format!("{}: {error}", path.display()));
         make_directories(disk, root, &mut Vec::new()).map_err(|error| at(root, &error))?;
         make_partition(disk, &path).map_err(|error| fault(&error))?;
-        let reserve = Reserve::release(disk, &path);
         let settings = metadata_log_config(config);
         let open = |recovery_point: Offset, start: Offset| {
             store::open_partition(
@@ -209,24 +208,31 @@ impl MetadataLog {
                 "its records end at {end}, its files say {found}: restore the directory from a copy"
             )));
         }
-        let quorum_path = path.join(QuorumState::NAME);
-        files::replace(disk, &quorum_path, self.quorum_state.format().as_bytes())
-            .map_err(|error| fault(&error))?;
+        let reserve = path.join(reserve::NAME);
+        let replace = |name: &str, text: &str| {
+            let write = || store::replace_checkpoint(disk, &path.join(name), text.as_bytes());
+            match write() {
+                // A copy-on-write file system cannot reuse the blocks of the old file.
+                Err(error) if store::is_disk_full(&error) && disk.unlink(&reserve).is_ok() => {
+                    write()
+                }
+                result => result,
+            }
+            .map_err(|error| fault(&error))
+        };
+        replace(QuorumState::NAME, &self.quorum_state.format())?;
         if found.log.lead(self.epoch) {
-            let epochs = found.log.epochs().text();
-            files::replace(disk, &path.join(files::LEADER_EPOCHS), epochs.as_bytes())
-                .map_err(|error| fault(&error))?;
+            replace(files::LEADER_EPOCHS, &found.log.epochs().text())?;
         }
-        let size = found.log.active_segment().size;
-        // What was there may be the work of a process whose sync failed.
-        let length = size + self.opening.len() as u64;
-        if let Err(error) = files::write_all_at(disk, &found.active, size, &self.opening)
-            .and_then(|()| files::write_again(disk, &found.active, 0..length))
+        let mut appended = append_durably(disk, &found, &self.opening);
+        let next_segment = path.join(log::file_name(self.end, FileKind::Log));
+        if appended.as_ref().is_err_and(store::is_disk_full)
+            && disk.rename(&reserve, &next_segment).is_ok()
         {
-            // The disk is full, as a rule: what was written of it goes, the log is as it was.
-            let _ = disk.truncate(&found.active, size);
-            return Err(fault(&error));
+            found = open(self.snapshots.end(), Offset(0))?;
+            appended = append_durably(disk, &found, &self.opening);
         }
+        appended.map_err(|error| fault(&error))?;
         let known = found.log.active_segment().base;
         drop(found);
         let opened = open(known, Offset(0))?;
@@ -237,6 +243,7 @@ impl MetadataLog {
             self.state.position.end,
             "the log is what was replayed"
         );
+        let reserve = Reserve::new(path.clone());
         // All of it was written again and synced above.
         let store = Store::new(
             Controller::TOKEN_SLOT,
@@ -267,6 +274,15 @@ impl MetadataLog {
         controller.keep_reserve(reserve);
         Ok(controller.with_recent_batches(recent))
     }
+}
+
+/// Appends to the active segment and syncs all of it. After a failure the log is as it was.
+fn append_durably(disk: &dyn Disk, opened: &OpenedLog, batches: &[u8]) -> io::Result<()> {
+    let (file, size) = (&opened.active, opened.log.active_segment().size);
+    files::write_all_at(disk, file, size, batches)
+        // What was there may be the work of a process whose sync failed.
+        .and_then(|()| files::write_again(disk, file, 0..size + batches.len() as u64))
+        .inspect_err(|_| drop(disk.truncate(file, size)))
 }
 
 /// Makes the directory and its first segment where they are missing, and removes what a snapshot or a

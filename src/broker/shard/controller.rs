@@ -4,8 +4,8 @@
 //! (Kafka's quorum syncs every append), replayed and published. Brokers get their response at the commit. A client's
 //! response is held until this node's shards have applied the change, so that the client finds it on any connection.
 //!
-//! A failed append changes nothing, sessions included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync
-//! every request does, because what the disk holds is unknown until the next start.
+//! A failed append is repeated in the [`Reserve`]. Without one it changes nothing, sessions included, and its request
+//! gets KAFKA_STORAGE_ERROR. After a failed sync every request does, because what the disk holds is unknown until the next start.
 
 use super::active::{ActiveController, all_refused, refused, unclean_election};
 use super::admin::{AdminAnswer, AdminAsk};
@@ -150,7 +150,7 @@ impl Controller {
         }
     }
 
-    /// Keeps disk space for the next start.
+    /// Keeps disk space for changes and starts on a full disk.
     pub(crate) fn keep_reserve(&mut self, reserve: Reserve) {
         self.reserve = reserve;
     }
@@ -289,10 +289,8 @@ impl ControlPlane {
     }
 
     pub(super) fn reserve_allocated(&mut self, now: Now, outcome: &TaskOutcome) {
-        if matches!(outcome, TaskOutcome::Finished(Err(error)) if super::is_for_want_of_room(error))
-        {
-            self.controller().reserve.allocation_failed(now);
-        }
+        let lacks_space = matches!(outcome, TaskOutcome::Finished(Err(error)) if super::is_for_want_of_room(error));
+        self.controller().reserve.on_allocated(now, lacks_space);
     }
 
     /// Takes up the next change if none is under way.
@@ -365,19 +363,27 @@ impl ControlPlane {
         controller.active.note_settings(&records);
         let log_end = controller.store.log().log_end();
         let batch = metadata::encode_batch(&records, log_end, epoch, now.wall, version);
-        let mut unplaced = batch.clone();
-        unplaced[..size_of::<Offset>()].fill(0);
-        let pieces = Pieces::from(&unplaced[..]);
-        // What is written is checked like anything else: a broken metadata log would be fatal.
-        let checked = batch::check(pieces.chunks(), pieces.len(), &OWN_BATCH)
-            .expect("a batch of our own is sound");
         controller.current = Some(Current {
             records,
             batch: batch.into(),
             then,
             unclean,
         });
-        let appended = controller.store.append(&checked, pieces, epoch, now);
+        self.append_change(partitions, now, out);
+    }
+
+    fn append_change(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        let controller = self.controller();
+        let current = controller.current.as_ref().expect("a change is under way");
+        let mut unplaced = current.batch.to_vec();
+        unplaced[..size_of::<Offset>()].fill(0);
+        let pieces = Pieces::from(&unplaced[..]);
+        // What is written is checked like anything else: a broken metadata log would be fatal.
+        let checked = batch::check(pieces.chunks(), pieces.len(), &OWN_BATCH)
+            .expect("a batch of our own is sound");
+        let appended = controller
+            .store
+            .append(&checked, pieces, controller.epoch, now);
         controller.store.drive(now, &mut out.operations);
         if appended.is_err() {
             self.change_failed(partitions, now, out);
@@ -418,7 +424,14 @@ impl ControlPlane {
             Some(Event::SegmentsDeleted { segments }) => {
                 self.metadata_segments_deleted(partitions, segments, out);
             }
-            Some(Event::AppendsFailed { .. }) => self.change_failed(partitions, now, out),
+            Some(Event::AppendsFailed { .. }) => {
+                if controller.current.is_none() || !controller.reserve.take(now) {
+                    return self.change_failed(partitions, now, out);
+                }
+                tracing::warn!("the metadata log continues in its reserve: free space on its disk");
+                controller.store.continue_in_reserve();
+                self.append_change(partitions, now, out);
+            }
             Some(Event::Offline { why, .. }) => self.metadata_failed(partitions, now, &why, out),
             _ => {}
         }

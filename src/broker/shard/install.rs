@@ -621,6 +621,7 @@ impl Shard {
         self.partitions.free_slots.push(slot);
         self.cleaner.forget_store(partition.id);
         self.moves.forget_store(partition.id);
+        self.handovers.forget(partition.id);
         partition
     }
 }

@@ -226,6 +226,7 @@ pub struct Shard {
     retention: retention::Retention,
     cleaner: compaction::Cleaner,
     moves: moves::Moves,
+    handovers: directories::Handovers,
     deletions: delete_records::Deletions,
     installs: SortedMap<u64, install::Install>,
     missing: missing::Missing,
@@ -273,6 +274,7 @@ impl Shard {
             retention: retention::Retention::default(),
             cleaner: compaction::Cleaner::default(),
             moves: moves::Moves::default(),
+            handovers: directories::Handovers::default(),
             deletions: delete_records::Deletions::default(),
             installs: SortedMap::new(),
             missing: missing::Missing::default(),
@@ -585,7 +587,8 @@ impl Shard {
                 QuarantineEvent::WriteFailed.send(out);
                 self.appends_failed(slot, &why, out);
                 self.partitions.follower_failed(slot);
-                self.partitions.hand_over(slot);
+                self.handovers
+                    .appends_failed(&mut self.partitions, now, slot);
             }
             store::Event::Offline { why, disk } => self.partition_failed(slot, &why, disk, out),
             store::Event::Segment { base, failed } => {

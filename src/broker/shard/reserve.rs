@@ -1,42 +1,66 @@
-//! Disk space set aside for the controller's next start, which has to write a new epoch, a registration and leader
-//! changes before retention can free anything. The start releases the reserve, and the controller renews it once it
-//! serves.
+//! The size of the metadata's [reserve](crate::store::reserve), and when a single controller renews its own.
+//!
+//! That reserve is an empty file. It becomes the next segment when an append fails, also at a start. Snapshots wait
+//! while it is missing, because each ends the segment, which then loses its allocated space.
 
-use crate::io::{Disk, File, OpenMode};
 use crate::metadata::Image;
-use crate::store::Task;
+use crate::store::{Task, VoterWrite};
 use crate::types::Now;
-use std::path::Path;
+use std::path::PathBuf;
 
-/// An empty file with blocks allocated beyond its end, in the metadata log's directory.
-const NAME: &str = "millstream.reserve";
-const BASE_BYTES: u64 = 256 << 10;
-/// Two leader changes and a line in each checkpoint file.
-const PARTITION_BYTES: u64 = 512;
+const BASE_BYTES: u64 = 4 << 20;
+/// The leader and ISR changes of some restarts and handovers.
+const REPLICA_BYTES: u64 = 2048;
 /// The delay before the reserve follows a metadata change, and before a failed allocation is retried.
 const DELAY_US: u64 = 10_000_000;
 
 #[derive(Default)]
 pub(crate) struct Reserve {
-    file: Option<File>,
+    /// The metadata log's directory; `None` if the controller keeps no reserve.
+    directory: Option<PathBuf>,
+    may_exist: bool,
     allocated_bytes: u64,
+    /// The size of the allocation in flight.
+    allocating_bytes: Option<u64>,
     due_us: Option<u64>,
 }
 
 impl Reserve {
-    /// Frees the reserve in that directory. A node that cannot have one still starts.
-    pub(crate) fn release(disk: &dyn Disk, directory: &Path) -> Reserve {
-        let file = disk.open(&directory.join(NAME), OpenMode::Create);
-        let file = file.and_then(|file| disk.truncate(&file, 0).map(|()| file));
+    /// The size of the reserve for this cluster, on a large disk.
+    pub(crate) fn bytes_for(image: &Image) -> u64 {
+        let loads = image.brokers().map(|broker| image.broker_load(broker.id));
+        BASE_BYTES + REPLICA_BYTES * loads.map(|load| u64::from(load.replicas)).sum::<u64>()
+    }
+
+    /// The reserve that the last process may have left in that directory.
+    pub(crate) fn new(directory: PathBuf) -> Reserve {
         Reserve {
-            file: file.ok(),
-            allocated_bytes: 0,
+            directory: Some(directory),
+            may_exist: true,
             due_us: Some(0),
+            ..Reserve::default()
         }
     }
 
+    /// Whether this process has yet to allocate it, or has used it.
+    pub(super) fn is_missing(&self) -> bool {
+        self.directory.is_some() && self.allocated_bytes == 0
+    }
+
+    /// Gives the reserve to the metadata log. Returns whether there may have been one.
+    pub(super) fn take(&mut self, now: Now) -> bool {
+        if !std::mem::take(&mut self.may_exist) {
+            return false;
+        }
+        self.allocated_bytes = 0;
+        // An allocation in flight may end before or after the file is renamed, so it does not count.
+        self.allocating_bytes = self.allocating_bytes.and(Some(0));
+        self.due_us = Some(now.monotonic_us + DELAY_US);
+        true
+    }
+
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.due_us
+        self.due_us.filter(|_| self.allocating_bytes.is_none())
     }
 
     pub(super) fn review_later(&mut self, now: Now) {
@@ -45,18 +69,30 @@ impl Reserve {
 
     /// The allocation that is due for a cluster of this size, if any.
     pub(super) fn poll_task(&mut self, now: Now, image: &Image) -> Option<Task> {
-        self.due_us.take_if(|due_us| *due_us <= now.monotonic_us)?;
-        let length = BASE_BYTES + PARTITION_BYTES * image.partitions().count() as u64;
-        let file = self
-            .file
+        self.poll_timeout()
+            .filter(|due_us| *due_us <= now.monotonic_us)?;
+        self.due_us = None;
+        let bytes = Reserve::bytes_for(image);
+        let directory = self
+            .directory
             .clone()
-            .filter(|_| length > self.allocated_bytes)?;
-        self.allocated_bytes = length;
-        Some(Task::Allocate { file, length })
+            .filter(|_| bytes > self.allocated_bytes)?;
+        self.allocating_bytes = Some(bytes);
+        Some(Task::WriteVoterFiles(Box::new(VoterWrite {
+            directory,
+            reserve_bytes: bytes,
+            renews_reserve_file: true,
+            ..VoterWrite::default()
+        })))
     }
 
-    pub(super) fn allocation_failed(&mut self, now: Now) {
-        self.allocated_bytes = 0;
-        self.review_later(now);
+    /// The allocation has ended. Only a lack of space is retried.
+    pub(super) fn on_allocated(&mut self, now: Now, lacks_space: bool) {
+        match self.allocating_bytes.take() {
+            Some(bytes @ 1..) if !lacks_space => {
+                (self.allocated_bytes, self.may_exist) = (bytes, true)
+            }
+            _ => self.review_later(now),
+        }
     }
 }

@@ -6,7 +6,8 @@
 //! next round.
 //!
 //! A deleted segment's files are renamed at once and unlinked after `file.delete.delay.ms`, off the shard;
-//! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait.
+//! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait, and
+//! rounds follow each other more closely.
 
 use super::{ControlMessage, Outbox, Partition, Partitions, Waiting};
 use crate::config::{RetentionClock, TopicConfig};
@@ -18,6 +19,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Task, TaskOutcome};
 use crate::types::{Now, Offset};
 use std::path::PathBuf;
+
+/// The longest time between two rounds while appends fail, in microseconds.
+const FULL_DISK_ROUND_US: u64 = 5_000_000;
 
 /// How far a shard's look at its partitions has come.
 #[derive(Default)]
@@ -44,6 +48,10 @@ impl Retention {
     /// A log has no room: what is deleted is unlinked at once.
     pub(super) fn make_room(&mut self, now: Now) {
         self.in_need_until_us = now.monotonic_us + RETENTION_NEED_US;
+        if self.is_begun {
+            let round_us = self.begun_us + FULL_DISK_ROUND_US;
+            self.due_us = self.due_us.map(|due_us| due_us.min(round_us));
+        }
         for ((_, number), segments) in std::mem::take(&mut self.deleted) {
             self.deleted.insert((now.monotonic_us, number), segments);
         }

@@ -22,7 +22,11 @@ impl ControlPlane {
     /// When the next snapshot is to be begun.
     pub(super) fn metadata_snapshot_due_us(&self, partitions: &Partitions) -> Option<u64> {
         let controller = self.controller.as_ref()?;
-        if controller.is_snapshotting || controller.failed || self.is_closing() {
+        if controller.is_snapshotting
+            || controller.failed
+            || controller.reserve.is_missing()
+            || self.is_closing()
+        {
             return None;
         }
         controller.snapshots.due_us(&partitions.snapshot_rules())

@@ -6,7 +6,7 @@ use super::leadership::{Leadership, not_controller};
 use super::published::Published;
 use super::{
     AdminAsk, Answer, ControlPlane, ControlTask, LogAsk, LogReader, Outbox, Partitions, Random,
-    ReaderProgress, ReplicaNews, ReturnTo, Shard, Waiting,
+    ReaderProgress, ReplicaNews, Reserve, ReturnTo, Shard, Waiting,
 };
 use crate::config::BrokerConfig;
 use crate::controller::Rules;
@@ -18,7 +18,7 @@ use crate::quorum::{
 };
 use crate::security::{CLUSTER_NAME, Operation, ResourceType};
 use crate::sorted::SortedMap;
-use crate::store::{Content, Task, TaskOutcome, VoterAppend, VoterWrite, files};
+use crate::store::{Content, Task, TaskOutcome, VoterAppend, VoterWrite, WriteStage, files};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
 use crate::wire::QuorumRequest;
 use std::path::Path;
@@ -320,10 +320,11 @@ impl VoterHost {
             (self.phase, write) = (Phase::Closed, self.voter.last_write());
         }
         if let Some(write) = write {
-            let task = Task::WriteVoterFiles(Box::new(file_operations(
-                &partitions.config.metadata_log_dir,
-                write,
-            )));
+            let task = Task::WriteVoterFiles(Box::new(VoterWrite {
+                reserve_bytes: Reserve::bytes_for(&self.image),
+                requires_reserve: self.voter.is_write_optional(),
+                ..file_operations(&partitions.config.metadata_log_dir, write)
+            }));
             partitions.submit_task(Waiting::Control(ControlTask::VoterWrite), task, out);
         }
         if self.voter.has_messages() || self.has_new_peer || self.phase != phase {
@@ -488,12 +489,14 @@ fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
     match write.journal {
         Some(JournalWrite::Replace(frame)) => operations.replace = Some((JOURNAL_NAME, frame)),
         Some(JournalWrite::Recover(length)) => operations.recover = Some((JOURNAL_NAME, length)),
-        Some(JournalWrite::Append(position, bytes)) => operations.appends.push(VoterAppend {
-            name: JOURNAL_NAME.into(),
-            position,
-            bytes,
-            sync: true,
-        }),
+        Some(JournalWrite::Append(position, bytes)) => {
+            operations.journal = Some(VoterAppend {
+                name: JOURNAL_NAME.into(),
+                position,
+                bytes,
+                sync: true,
+            })
+        }
         None => {}
     }
     if let Some(segment) = write.segment {
@@ -506,7 +509,7 @@ fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
             ]
             .concat()
         });
-        operations.appends.push(VoterAppend {
+        operations.segment = Some(VoterAppend {
             name,
             position: segment.position,
             bytes: segment.batches,
@@ -563,13 +566,26 @@ impl ControlPlane {
             unreachable!("the voter has submitted a write")
         };
         host.write_errors += u64::from(result.is_err());
-        match result {
+        match result.map_err(WriteStage::of) {
             Ok(()) if host.phase == Phase::Closed => return,
             Ok(()) => host.voter.on_written(),
-            Err(error) if super::is_for_want_of_room(&error) && host.phase != Phase::Closed => {
-                host.voter.on_write_failed(now, &error.to_string())
+            Err((stage, error)) if super::is_for_want_of_room(&error) => {
+                let why = error.to_string();
+                match stage {
+                    _ if host.phase == Phase::Closed => {
+                        return tracing::warn!(
+                            "failed to complete the metadata segment, so only a Millstream voter can start on this \
+                             directory: {why}"
+                        );
+                    }
+                    WriteStage::Checkpoint if host.voter.is_write_optional() => {
+                        host.voter.on_checkpoint_deferred(now, &why)
+                    }
+                    WriteStage::Export => host.voter.on_export_deferred(now, &why),
+                    _ => host.voter.on_write_failed(now, &why),
+                }
             }
-            Err(error) => {
+            Err((_, error)) => {
                 (host.phase, host.due_us) = (Phase::Closed, None);
                 host.resign(out);
                 partitions.metadata_disk_failed(&error.to_string(), out);

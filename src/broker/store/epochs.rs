@@ -1,7 +1,7 @@
 //! Keeps `leader-epoch-checkpoint` as the log has it. One write is under way at a time: tasks run on several threads,
 //! and an older text must not land on a newer one. The file is not synced; opening the log checks it.
 
-use super::{Background, Store, Submissions, Task, files};
+use super::{Background, Lane, Store, Submissions, Task, files};
 use crate::io::Operation;
 use crate::types::LeaderEpoch;
 use std::io;
@@ -17,7 +17,8 @@ impl Store {
     /// Writes the file now, or after the write that is under way.
     pub(super) fn write_epochs(&mut self, out: &mut Submissions) {
         let mut others = self.background.values();
-        self.owes_epochs = others.any(|it| matches!(it, Background::Epochs));
+        self.owes_epochs = others.any(|it| matches!(it, Background::Epochs))
+            || matches!(self.lane, Lane::RenamingSpare { .. });
         if self.owes_epochs {
             return;
         }

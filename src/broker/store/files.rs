@@ -69,7 +69,10 @@ pub fn open_next(disk: &dyn Disk, directory: &Path, base: Offset) -> Result<File
         &directory.join(log::file_name(base, FileKind::Log)),
         OpenMode::Create,
     )?;
-    disk.truncate(&file, 0)?;
+    // Truncating an empty file would free the space that it has allocated.
+    if disk.info(&file)?.length > 0 {
+        disk.truncate(&file, 0)?;
+    }
     Ok(file)
 }
 

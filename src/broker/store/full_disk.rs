@@ -5,7 +5,7 @@ use crate::io::{Disk, OpenMode};
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-pub(super) fn is_disk_full(error: &Error) -> bool {
+pub(crate) fn is_disk_full(error: &Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded
@@ -32,7 +32,7 @@ pub(super) fn written_or_removed(
 
 /// Replaces a checkpoint file. On a full disk it reuses the blocks of the old file, which has another name meanwhile:
 /// a crash then leaves no checkpoint, never a torn one.
-pub(super) fn replace_checkpoint(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
+pub(crate) fn replace_checkpoint(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
     let full = match files::replace(disk, path, content) {
         Err(error) if is_disk_full(&error) => error,
         result => return result,

@@ -38,6 +38,8 @@ pub mod quarantine;
 mod read_faults;
 mod relocation;
 mod replica;
+pub(crate) mod reserve;
+mod spare;
 mod task;
 mod topic_id;
 mod trim;
@@ -49,13 +51,14 @@ pub use compaction::{
     Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped, swap_segments,
 };
 pub use fetched::{FetchFault, Fetched};
+pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};
 pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
 pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;
-pub(crate) use voter_files::{VoterAppend, VoterWrite};
+pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
 
 use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};
@@ -257,6 +260,9 @@ enum Lane {
     Rolling {
         base: Offset,
     },
+    RenamingSpare {
+        base: Offset,
+    },
     Cutting,
     /// Nothing is written until the log's checkpoints are lowered to its end.
     Suspended,
@@ -326,6 +332,9 @@ pub struct Store {
     touched: bool,
     /// The active segment's base while it has no file: `active` is that of the segment before.
     unopened: Option<Offset>,
+    /// A full disk has refused that file.
+    lacks_space: bool,
+    spare: Option<spare::Spare>,
     /// Seals that have failed and are to be tried again, each with the offset up to which it counts.
     unsealed: Vec<(Arc<Seal>, Offset)>,
     /// A flush has failed and is to be tried again.
@@ -393,6 +402,8 @@ impl Store {
             reserve_step: ALLOCATE_BYTES_MIN,
             appended_since_open: 0,
             unopened: None,
+            lacks_space: false,
+            spare: None,
             unsealed: Vec::new(),
             unflushed: false,
             is_failing: false,
@@ -815,6 +826,10 @@ impl Store {
     /// Makes the file of the segment that the log has rolled to.
     fn open_next(&mut self, base: Offset, out: &mut Submissions) {
         self.unopened = Some(base);
+        self.lacks_space = false;
+        if let Some(spare) = self.spare.take() {
+            return self.rename_spare(spare, base, out);
+        }
         self.lane = Lane::Rolling { base };
         let task = Task::OpenNext {
             directory: self.directory.clone(),
@@ -880,8 +895,22 @@ impl Store {
                 Err(error) if is_of_the_disk(&error) => {
                     Some(self.fail_for_good("opening the next segment", &error, true))
                 }
-                Err(error) => Some(self.appends_failed(&error.to_string())),
+                Err(error) => {
+                    self.lacks_space = is_disk_full(&error);
+                    Some(self.appends_failed(&error.to_string()))
+                }
             },
+            (Lane::RenamingSpare { base }, Outcome::Done(TaskOutcome::Finished(result))) => {
+                match result {
+                    Err(error) if is_of_the_disk(&error) => {
+                        Some(self.fail_for_good("opening the next segment", &error, true))
+                    }
+                    _ => {
+                        self.open_next(base, out);
+                        None
+                    }
+                }
+            }
             (Lane::SyncingTopicId, Outcome::Done(TaskOutcome::Finished(result))) => {
                 self.topic_id_synced(result)
             }

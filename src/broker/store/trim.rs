@@ -34,6 +34,11 @@ impl Store {
         let is_at_rest = matches!(self.lane, Lane::Idle) && self.log.staged() == 0;
         if is_due && is_at_rest && self.log.active_segment().size > 0 {
             self.roll(self.log.log_end(), now, out);
+        } else if let Some(base) = self.unopened
+            && is_all_deleted
+            && is_at_rest
+        {
+            self.retry_next_segment(base, out);
         }
         self.remove_before_start(out);
         moved

@@ -2,16 +2,19 @@
 //!
 //! The order makes every crash recoverable: a snapshot is durable before the journal names it, and older files go only
 //! after that. Apache Kafka adds indexes and leader epochs when it opens the directory.
+//!
+//! Only the journal has to be written for the quorum to go on, and it has a [`reserve`] for a full disk. An error
+//! says which [`WriteStage`] it is from, so that the voter can defer the others.
 
-use super::{Content, files};
-use crate::io::{Disk, OpenMode};
+use super::{Content, files, reserve};
+use crate::io::{Disk, File, OpenMode};
 use bytes::Bytes;
-use std::io::Result;
+use std::fmt;
+use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 
-/// Space that stays allocated beyond the end of the journal and the segment, so that a full disk does not stop the
-/// quorum at once.
-const RESERVE_BYTES: u64 = 1 << 20;
+/// The least space that is allocated beyond the end of the segment, if the disk has plenty.
+const SEGMENT_AHEAD_BYTES: u64 = 1 << 20;
 
 /// One write, in the order of the fields. Files are named within the directory.
 #[derive(Debug, Default)]
@@ -20,11 +23,18 @@ pub struct VoterWrite {
     pub(crate) snapshot: Option<(String, Box<dyn Content>)>,
     /// Whether `quorum_state` comes here instead of last.
     pub(crate) is_quorum_state_early: bool,
-    /// A file that is replaced atomically.
+    /// The journal's reserve.
+    pub(crate) reserve_bytes: u64,
+    /// Whether the journal is replaced only by one with a whole reserve.
+    pub(crate) requires_reserve: bool,
+    /// Allocates the reserve file of a single controller, which has no journal, and writes nothing else.
+    pub(crate) renews_reserve_file: bool,
+    /// A journal that is replaced atomically.
     pub(crate) replace: Option<(&'static str, Bytes)>,
-    /// A file that is truncated to that length and synced.
+    /// A journal that is truncated to that length and synced.
     pub(crate) recover: Option<(&'static str, u64)>,
-    pub(crate) appends: Vec<VoterAppend>,
+    pub(crate) journal: Option<VoterAppend>,
+    pub(crate) segment: Option<VoterAppend>,
     /// If set, all other files are deleted.
     pub(crate) keep: Option<Vec<String>>,
     /// A file that is replaced last.
@@ -39,46 +49,113 @@ pub(crate) struct VoterAppend {
     pub(crate) sync: bool,
 }
 
+/// The part of a write that has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WriteStage {
+    /// A new snapshot and journal. The old journal is unchanged.
+    Checkpoint,
+    Journal,
+    /// The segment and `quorum-state`. The journal is durable.
+    Export,
+}
+
+#[derive(Debug)]
+struct StageError(WriteStage, Error);
+
+impl fmt::Display for StageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.1.fmt(f)
+    }
+}
+
+impl std::error::Error for StageError {}
+
+impl WriteStage {
+    /// Splits the error of a write into its stage and its cause.
+    pub(crate) fn of(error: Error) -> (WriteStage, Error) {
+        match error.downcast() {
+            Ok(StageError(stage, cause)) => (stage, cause),
+            Err(error) => (WriteStage::Journal, error),
+        }
+    }
+
+    fn failed(self, cause: Error) -> Error {
+        Error::new(cause.kind(), StageError(self, cause))
+    }
+}
+
 impl VoterWrite {
     pub(super) fn run(mut self, disk: &dyn Disk) -> Result<()> {
-        let directory = &self.directory;
-        if self.replace.is_some() {
-            files::make_directory(disk, directory)?;
-            directory
-                .parent()
-                .map_or(Ok(()), |parent| disk.sync_directory(parent))?;
+        if self.renews_reserve_file {
+            let file = disk.open(&self.directory.join(reserve::NAME), OpenMode::Create)?;
+            return reserve::allocate(disk, &self.directory, &file, 0, self.reserve_bytes);
         }
-        if let Some((name, content)) = self.snapshot {
+        if let Some((name, content)) = self.replace.clone() {
+            let temporary = self.directory.join(format!("{name}.tmp"));
+            let written = self.write_checkpoint(disk, &temporary, &content);
+            if let Err(error) =
+                written.and_then(|()| disk.rename(&temporary, &self.directory.join(name)))
+            {
+                let _ = disk.unlink(&temporary);
+                return Err(WriteStage::Checkpoint.failed(error));
+            }
+        }
+        self.write_journal(disk)?;
+        self.export(disk)
+            .map_err(|error| WriteStage::Export.failed(error))
+    }
+
+    /// Writes the next journal under a temporary name, and all that has to be durable before it gets its own.
+    fn write_checkpoint(
+        &mut self,
+        disk: &dyn Disk,
+        temporary: &Path,
+        journal: &[u8],
+    ) -> Result<()> {
+        let directory = &self.directory;
+        files::make_directory(disk, directory)?;
+        files::sync_parent(disk, directory)?;
+        files::write_whole(disk, temporary, journal)?;
+        if self.requires_reserve {
+            let (file, end) = (disk.open(temporary, OpenMode::Write)?, journal.len() as u64);
+            reserve::allocate(disk, directory, &file, end, self.reserve_bytes)?;
+        }
+        if let Some((name, content)) = self.snapshot.take() {
             files::write_beside(disk, &directory.join(name), ".part", &content.bytes())?;
         }
-        update(
-            disk,
-            directory,
-            self.quorum_state.take_if(|_| self.is_quorum_state_early),
-        )?;
-        if let Some((name, content)) = &self.replace {
-            files::replace(disk, &directory.join(name), content)?;
-        }
-        if let Some((name, length)) = self.recover {
+        let quorum_state = self.quorum_state.take_if(|_| self.is_quorum_state_early);
+        update(disk, directory, quorum_state)
+    }
+
+    fn write_journal(&self, disk: &dyn Disk) -> Result<()> {
+        let directory = &self.directory;
+        let (file, end) = if let Some((name, content)) = &self.replace {
+            disk.sync_directory(directory)?;
+            let file = disk.open(&directory.join(name), OpenMode::Write)?;
+            (file, content.len() as u64)
+        } else if let Some((name, length)) = self.recover {
             let file = disk.open(&directory.join(name), OpenMode::Write)?;
             if disk.info(&file)?.length > length {
                 disk.truncate(&file, length)?;
             }
             files::write_again(disk, &file, 0..length)?;
             disk.sync_directory(directory)?;
-        }
-        for append in &self.appends {
-            let file = disk.open(&directory.join(&append.name), OpenMode::Create)?;
-            let end = append.position + append.bytes.len() as u64;
-            files::write_all_at(disk, &file, append.position, &append.bytes)?;
-            if append.position == 0 && disk.info(&file)?.length > end {
-                disk.truncate(&file, end)?;
-            }
-            if append.sync {
-                files::write_again(disk, &file, 0..0)?;
-            }
-            // Best effort: without the reserve, the next write reports the full disk.
-            let _ = disk.allocate(&file, (end / RESERVE_BYTES + 2) * RESERVE_BYTES);
+            (file, length)
+        } else if let Some(append) = &self.journal {
+            append.run(disk, directory)?
+        } else {
+            return Ok(());
+        };
+        reserve::top_up(disk, directory, &file, end, self.reserve_bytes);
+        Ok(())
+    }
+
+    fn export(self, disk: &dyn Disk) -> Result<()> {
+        let directory = &self.directory;
+        if let Some(append) = &self.segment {
+            let (file, end) = append.run(disk, directory)?;
+            // It lets a clean shutdown on a full disk complete the segment, and may fail.
+            let _ = disk.allocate(&file, (end / SEGMENT_AHEAD_BYTES + 2) * SEGMENT_AHEAD_BYTES);
         }
         if let Some(keep) = self.keep {
             for entry in disk.list(directory)? {
@@ -89,6 +166,22 @@ impl VoterWrite {
             disk.sync_directory(directory)?;
         }
         update(disk, directory, self.quorum_state)
+    }
+}
+
+impl VoterAppend {
+    /// Returns the file and its length.
+    fn run(&self, disk: &dyn Disk, directory: &Path) -> Result<(File, u64)> {
+        let file = disk.open(&directory.join(&self.name), OpenMode::Create)?;
+        let end = self.position + self.bytes.len() as u64;
+        files::write_all_at(disk, &file, self.position, &self.bytes)?;
+        if self.position == 0 && disk.info(&file)?.length > end {
+            disk.truncate(&file, end)?;
+        }
+        if self.sync {
+            files::write_again(disk, &file, 0..0)?;
+        }
+        Ok((file, end))
     }
 }
 

@@ -75,11 +75,14 @@ impl Disk for Files {
     }
 
     fn allocate(&self, file: &File, length: u64) -> Result<()> {
-        if !is_worth_reserving(file, length)? {
+        // XFS wants free space for the whole range, also for the part that is written.
+        let end = self.info(file)?.length;
+        if length <= end || !is_worth_reserving(file, length)? {
             return Ok(());
         }
+        let (start, count) = (end as i64, (length - end) as i64);
         let keep = FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        match uninterrupted(|| fallocate(borrow(file), keep, 0, length as i64)) {
+        match uninterrupted(|| fallocate(borrow(file), keep, start, count)) {
             // This file system reserves nothing: appends are slower there, not wrong.
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             other => other,
