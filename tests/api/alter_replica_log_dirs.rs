@@ -210,6 +210,73 @@ fn a_move_is_slow_if_it_is_to_be_and_can_be_called_off() {
 }
 
 #[test]
+fn small_partition_is_throttled_and_moves_once_the_throttle_is_lifted() {
+    const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+    let two = Two::with_ten_records();
+    let broker = two.start(&[]);
+    let (slow, fast) = (format!("{RATE}=1"), format!("{RATE}=1000000"));
+    let configure = |change: [&str; 2]| {
+        let arguments = [&["configs", "alter", "broker", "1"], &change[..]].concat();
+        run_at(&broker, &arguments, b"").ok();
+    };
+    for lift in [["--set", &fast], ["--delete", RATE]] {
+        let from = until(|| two.place("t-0"), Option::is_some).unwrap();
+        configure(["--set", &slow]);
+        assert_eq!(two.move_to(&broker, 0, 1 - from), ErrorCode::NONE);
+        let copied = || {
+            let all = DescribeLogDirsRequest { topics: None };
+            let response: DescribeLogDirsResponse = broker.client().call(4, &all);
+            let topics = response.results[1 - from].topics.iter();
+            let partitions = topics.flat_map(|topic| &topic.partitions);
+            partitions.map(|it| it.partition_size).sum::<i64>()
+        };
+        let bytes = until(copied, |bytes| *bytes > 0);
+        assert!(bytes < 1000, "{bytes} bytes at one a second");
+        configure(lift);
+        until(|| two.place("t-0"), |place| *place == Some(1 - from));
+        until(|| two.remains(), |count| *count == 0);
+    }
+    assert_eq!(consume(&broker), lines(0..10));
+}
+
+#[test]
+fn replica_is_created_in_the_directory_that_was_named_before_it_existed() {
+    let two = Two::new();
+    let broker = two.start(&[]);
+    for (topic, log_dir) in [("first", 0), ("second", 1)] {
+        // The later request counts.
+        for to in [1 - log_dir, log_dir] {
+            let path = two.dirs[to].to_str().unwrap();
+            for partition in 0..8 {
+                let error = alter(&mut broker.client(), NEWEST, path, topic, partition);
+                assert_eq!(error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            }
+        }
+        broker.topic(topic, 8);
+        for partition in 0..8 {
+            assert_eq!(two.place(&format!("{topic}-{partition}")), Some(log_dir));
+        }
+    }
+}
+
+#[test]
+fn index_cache_of_tiered_storage_is_left_alone() {
+    let two = Two::with_ten_records();
+    let caches = two
+        .dirs
+        .each_ref()
+        .map(|it| it.join("remote-log-index-cache"));
+    for cache in &caches {
+        std::fs::create_dir(cache).unwrap();
+        std::fs::write(cache.join("0_segment.index"), "").unwrap();
+    }
+    let broker = two.start(&[]);
+    assert_eq!(consume(&broker), lines(0..10));
+    broker.stop();
+    assert!(caches.iter().all(|it| it.join("0_segment.index").exists()));
+}
+
+#[test]
 fn a_broker_that_is_killed_while_a_partition_moves_has_all_of_it() {
     let two = Two::new();
     let mut broker = two.start(&[]);

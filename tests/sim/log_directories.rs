@@ -177,7 +177,7 @@ fn config(name: &'static str, value: &'static str) -> MetadataRecord<'static> {
 }
 
 /// Begins a move of [`PARTITION`] with six more records, and stops after that many steps. The first makes the directory,
-/// and the second copies the records; a smaller log is copied only in the last step.
+/// and the second copies the records; an unthrottled smaller log is copied only in the last step.
 fn copy_large_log(alone: &mut Alone, steps: usize) {
     for _ in 0..6 {
         alone.produce_value(1, &vec![0; 900_000]);

@@ -1,13 +1,16 @@
 //! AlterReplicaLogDirs: replicas of this broker move to other log directories of it. The response says that the moves
 //! have begun and survive a restart; DescribeLogDirs shows their progress.
+//!
+//! A replica that this broker does not have yet gets an error. As in Kafka, its log directory is remembered, and the
+//! replica is created there.
 
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, partition_of};
+use super::{Context, Head, Pending, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
-use crate::shard::{Answer, Ask, MovePart};
+use crate::shard::{Answer, Ask, MovePart, PreferredDirs};
 use crate::sorted::SortedMap;
-use crate::types::{Few, PartitionId};
+use crate::types::{Few, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, DecodeError, ErrorCode,
@@ -23,6 +26,7 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: AlterReplicaLogDirsRequest<'_> = head.decode(&frame)?;
     let mut scatter = ScatterGather::new();
+    let mut absent = Vec::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             context.audit_change(format_args!(
@@ -30,7 +34,20 @@ pub(super) fn begin(
                 topic.partitions, topic.name, dir.path
             ));
             for index in &topic.partitions {
-                match target(context, &dir.path, &topic.name, *index) {
+                let log_dir = destination(context, &dir.path, &topic.name, *index);
+                let partition = find(context, &topic.name, *index);
+                if let Ok(log_dir) = log_dir
+                    && !partition
+                        .is_ok_and(|id| context.image.has_replica(id, context.config.node_id))
+                    && absent.len() < PreferredDirs::ENTRIES_MAX
+                {
+                    absent.push(MovePart {
+                        index: 0,
+                        partition: PreferredDirs::key(&topic.name, PartitionIndex(*index)),
+                        log_dir,
+                    });
+                }
+                match log_dir.and_then(|log_dir| Ok((partition?, log_dir))) {
                     Err(error) => scatter.refuse(*index, error),
                     Ok((partition, log_dir)) => scatter.ask(partition, |index| MovePart {
                         index,
@@ -42,34 +59,59 @@ pub(super) fn begin(
             scatter.end_topic(&topic.name);
         }
     }
+    let mut asked = 0;
+    if !absent.is_empty() {
+        asked = context.shards;
+        for shard in 0..asked {
+            let ask = Ask::MoveReplicas(absent.clone());
+            context.asks.asks.push((ShardId(shard), ask));
+        }
+    }
+    Ok(move_replicas(context, *head, scatter, asked))
+}
+
+/// Begins the moves once that many shards have confirmed the directories of the absent replicas.
+fn move_replicas(
+    context: &mut Context<'_>,
+    head: Head,
+    scatter: ScatterGather<MovePart, ErrorCode>,
+    unconfirmed: u16,
+) -> Progress {
+    if unconfirmed > 0 {
+        return Progress::Wait(Pending::boxed(move |context, _| {
+            move_replicas(context, head, scatter, unconfirmed - 1)
+        }));
+    }
     let message = |parts: Few<_>| Ask::MoveReplicas(parts.into_vec());
     let unpack = |answer| match answer {
         Answer::ReplicasMove(outcomes) => Some(outcomes),
         _ => None,
     };
-    let head = *head;
-    Ok(scatter.run(context, message, unpack, move |topics| {
+    scatter.run(context, message, unpack, move |topics| {
         respond(&head, topics)
-    }))
+    })
 }
 
-/// Which partition is meant, and the index of the log directory; errors in Kafka's order.
-fn target(
+/// The index of the log directory; errors in Kafka's order.
+fn destination(
     context: &Context<'_>,
     path: &str,
     topic: &str,
     index: i32,
-) -> Result<(PartitionId, usize), ErrorCode> {
+) -> Result<usize, ErrorCode> {
     let name_bytes = format!("{topic}-{index}").len() + FUTURE_SUFFIX_BYTES;
     if name_bytes > limits::FILE_NAME_BYTES_MAX {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let mut log_dirs = context.config.log_dirs.iter();
     let log_dir = log_dirs.position(|dir| super::absolute(dir).as_os_str() == path);
-    let log_dir = log_dir.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
+    log_dir.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)
+}
+
+fn find(context: &Context<'_>, topic: &str, index: i32) -> Result<PartitionId, ErrorCode> {
     let topic = context.image.topic(topic);
     let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    Ok((partition_of(topic, index)?, log_dir))
+    partition_of(topic, index)
 }
 
 fn respond(head: &Head, gathered: Gathered<ErrorCode>) -> Progress {

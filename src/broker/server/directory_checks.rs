@@ -179,12 +179,14 @@ pub(super) fn list_partitions(
 }
 
 /// Whether a broker has set the directory aside, or a file system keeps it at a volume's root: `lost+found`,
-/// `.snapshot`, `.Trash-0`.
+/// `.snapshot`, `.Trash-0`. Kafka's tiered storage caches indexes in `remote-log-index-cache`.
 fn is_expected(name: &str) -> bool {
     let is_set_aside = ["-delete", "-stray", "-future"]
         .iter()
         .any(|suffix| name.ends_with(suffix));
-    is_set_aside || name == "lost+found" || name.starts_with('.')
+    is_set_aside
+        || ["lost+found", "remote-log-index-cache"].contains(&name)
+        || name.starts_with('.')
 }
 
 /// The first of the partitions that has segments and is not in the image.

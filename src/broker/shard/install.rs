@@ -303,10 +303,14 @@ impl Shard {
                 topic: topic.id,
                 index: *index,
             };
+            let is_ours = assigned.replicas.contains(&self.partitions.config.node_id);
+            let preferred = is_ours
+                .then(|| self.preferred_dirs.take(&topic.name, *index))
+                .flatten();
             if self.partitions.owner(id) != self.partitions.id {
                 continue;
             }
-            if !assigned.replicas.contains(&self.partitions.config.node_id) {
+            if !is_ours {
                 missing += self.remove_partition(install, id, out);
                 continue;
             }
@@ -346,6 +350,10 @@ impl Shard {
                 .map(|it| it.log_dir)
                 // The assignment lags behind a move, and an only replica cannot be fetched again.
                 .or(unreadable.filter(|_| assigned.replicas.len() == 1))
+                .or(preferred.filter(|log_dir| {
+                    !self.partitions.failed_dirs.contains(log_dir)
+                        && !self.partitions.config.cordoned_log_dirs.contains(log_dir)
+                }))
                 .or_else(|| self.partitions.placement.find(assigned_to))
                 .or(unreadable)
                 .unwrap_or_else(|| {

@@ -37,6 +37,7 @@ mod moves;
 mod offsets;
 mod opening;
 mod partitions;
+mod preferred_dirs;
 mod produce;
 mod published;
 mod quarantine;
@@ -87,6 +88,7 @@ pub use markers::MarkerPart;
 pub use missing::{EMFILE, MissingPartition, advice, is_for_want_of_room};
 pub use moves::MovePart;
 pub(crate) use opening::LogCounts;
+pub(crate) use preferred_dirs::PreferredDirs;
 pub(crate) use published::HISTORY_REJECTED;
 pub use published::{LogAnswer, LogAsk, LogReader, ReaderProgress, SnapshotPart};
 pub use quarantine::QuarantineEvent;
@@ -226,6 +228,7 @@ pub struct Shard {
     retention: retention::Retention,
     cleaner: compaction::Cleaner,
     moves: moves::Moves,
+    preferred_dirs: PreferredDirs,
     handovers: directories::Handovers,
     deletions: delete_records::Deletions,
     installs: SortedMap<u64, install::Install>,
@@ -274,6 +277,7 @@ impl Shard {
             retention: retention::Retention::default(),
             cleaner: compaction::Cleaner::default(),
             moves: moves::Moves::default(),
+            preferred_dirs: PreferredDirs::default(),
             handovers: directories::Handovers::default(),
             deletions: delete_records::Deletions::default(),
             installs: SortedMap::new(),

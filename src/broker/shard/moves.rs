@@ -12,7 +12,9 @@
 use super::inspect::LogSize;
 use super::install::{deleted_name, is_candidate};
 use super::mail::{ClosedLog, Produced};
-use super::{Answer, ControlMessage, Life, Outbox, Partitions, ReturnTo, Shard, Waiting};
+use super::{
+    Answer, ControlMessage, Life, Outbox, Partitions, PreferredDirs, ReturnTo, Shard, Waiting,
+};
 use crate::metadata::Partition as Assigned;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{
@@ -23,8 +25,8 @@ use crate::wire::ErrorCode;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Bytes of one step at most and at least.
-const STEP_BYTES: (u64, u64) = (64 * 1024, 8 * 1024 * 1024);
+/// Bytes of one step at most. Under a throttle a step takes what a quarter of a second allows.
+const STEP_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Bytes that may be missing when the log is closed: some ten milliseconds.
 const LAST_BYTES: u64 = 4 * 1024 * 1024;
 /// After so long a replica that could not go on is looked at again, microseconds.
@@ -94,8 +96,7 @@ pub(super) struct Moves {
     /// When to go on, if there is something to do.
     due_us: Option<u64>,
     copying: Copying,
-    /// When the last step began.
-    begun_us: u64,
+    throttle: Throttle,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
     /// Cancelled or failed moves that still have a `-future` directory, or a copy step that may create one.
@@ -103,6 +104,27 @@ pub(super) struct Moves {
     /// Future logs that could not be removed. The partition's next request tries again, unless their disk is offline.
     leftovers: SortedMap<PartitionId, PathBuf>,
     responses: Vec<PendingResponse>,
+}
+
+/// The bytes that were copied ahead of the rate. The next step waits until time has paid for them.
+#[derive(Default)]
+struct Throttle {
+    owed_bytes: f64,
+    settled_us: u64,
+    /// The rate at that time.
+    bytes_per_second: f64,
+}
+
+impl Throttle {
+    /// Credits the time since the last call at the higher of its rate and this one. Returns the wait that remains, in
+    /// microseconds.
+    fn settle(&mut self, now: Now, bytes_per_second: f64) -> u64 {
+        let elapsed_us = now.monotonic_us.saturating_sub(self.settled_us);
+        let paid_bytes = elapsed_us as f64 / 1e6 * self.bytes_per_second.max(bytes_per_second);
+        (self.settled_us, self.bytes_per_second) = (now.monotonic_us, bytes_per_second);
+        self.owed_bytes = (self.owed_bytes - paid_bytes).max(0.0);
+        (self.owed_bytes / bytes_per_second * 1e6) as u64
+    }
 }
 
 /// The step that is under way.
@@ -317,10 +339,8 @@ impl Moves {
                 // A redirected move waits until its old future log is gone, so that startup never finds two.
                 continue;
             } else if may_copy || self.unrecorded.contains(&id) {
-                let relocation = self.all[&id].relocation.as_ref();
-                let is_made = relocation.is_some_and(Relocation::is_made);
                 // First each gets its directory, so that a start knows of all.
-                if !is_made || self.unrecorded.contains(&id) {
+                if !self.has_future_log(id) {
                     next = Some((slot, id));
                     break;
                 }
@@ -328,8 +348,16 @@ impl Moves {
             }
         }
         self.respond_if_recorded(out);
+        let wait_us = self
+            .throttle
+            .settle(now, partitions.move_bytes_per_second());
+        // The throttle does not delay a pending response, and is read again soon because it may change.
+        if wait_us > 0 && next.is_some_and(|(_, id)| self.has_future_log(id)) {
+            self.due_us = Some(now.monotonic_us + wait_us.min(AGAIN_US));
+            return None;
+        }
         if let Some((slot, id)) = next
-            && !self.copy_on(partitions, now, slot, id, out)
+            && !self.copy_on(partitions, slot, id, out)
         {
             return None;
         }
@@ -339,11 +367,15 @@ impl Moves {
         next.map(|(slot, _)| slot)
     }
 
+    fn has_future_log(&self, id: PartitionId) -> bool {
+        let relocation = self.all[&id].relocation.as_ref();
+        relocation.is_some_and(Relocation::is_made) && !self.unrecorded.contains(&id)
+    }
+
     /// Returns whether the copy is ready to replace the log.
     fn copy_on(
         &mut self,
         partitions: &mut Partitions,
-        now: Now,
         slot: u32,
         id: PartitionId,
         out: &mut Outbox,
@@ -364,16 +396,22 @@ impl Moves {
                 Relocation::new(partitions.slot(slot).store.directory().to_owned(), to)
             }
         };
+        let bytes_max =
+            ((partitions.move_bytes_per_second() / 4.0) as u64).clamp(1, STEP_BYTES_MAX);
+        let missing_bytes = relocation.missing_bytes(&parts);
         let is_close = relocation.is_made()
             && relocation.is_close(&parts)
-            && relocation.missing_bytes(&parts) <= LAST_BYTES;
+            && missing_bytes <= LAST_BYTES.min(bytes_max);
         let moving = self.all.get_mut(&id).expect("it moves");
         match is_close {
             true => {
                 moving.relocation = Some(relocation);
                 match moving.checkpoints {
                     // A DeleteRecords request that came meanwhile is durable only in the source.
-                    Checkpointed::Written(start) if start == log_start => return true,
+                    Checkpointed::Written(start) if start == log_start => {
+                        self.throttle.owed_bytes += missing_bytes as f64;
+                        return true;
+                    }
                     Checkpointed::Writing(_) => {}
                     Checkpointed::Nothing | Checkpointed::Written(_) => {
                         moving.checkpoints = Checkpointed::Writing(log_start);
@@ -382,14 +420,11 @@ impl Moves {
                 }
             }
             false => {
-                self.begun_us = now.monotonic_us;
                 self.copying = Copying::Of(id);
-                let (least, most) = STEP_BYTES;
                 let step = CopyStep {
                     relocation,
                     parts,
-                    bytes_max: ((partitions.move_bytes_per_second() / 4.0) as u64)
-                        .clamp(least, most),
+                    bytes_max,
                 };
                 let task = Task::CopyLog(Box::new(step));
                 partitions.submit_task(Waiting::Copied, task, out);
@@ -425,7 +460,7 @@ impl Moves {
             unreachable!("a log was to be copied")
         };
         let (relocation, result) = *copied;
-        let rate = partitions.move_bytes_per_second();
+        self.throttle.owed_bytes += *result.as_ref().unwrap_or(&0) as f64;
         let mut pause_us = 0;
         match std::mem::take(&mut self.copying) {
             Copying::Of(id) => {
@@ -442,13 +477,7 @@ impl Moves {
                     self.unrecorded.remove(&id);
                 }
                 match result {
-                    // The throttle must not delay a pending response.
-                    Ok(_)
-                        if self
-                            .unrecorded
-                            .iter()
-                            .any(|id| !self.discarding.contains(id)) => {}
-                    Ok(bytes) => pause_us = (bytes as f64 / rate * 1e6) as u64,
+                    Ok(_) => {}
                     Err(_) if is_outdated => (moving.generation, pause_us) = (None, AGAIN_US),
                     Err(error) => self.give_move_up(partitions, id, &error.to_string(), out),
                 }
@@ -459,7 +488,7 @@ impl Moves {
             Copying::InVain(id) => self.copy_discarded(id, out),
             Copying::Nothing => unreachable!("a copy step was in flight"),
         }
-        self.due_us = Some(self.begun_us.saturating_add(pause_us));
+        self.due_us = Some(self.throttle.settled_us + pause_us);
         self.respond_if_recorded(out);
     }
 
@@ -626,6 +655,10 @@ impl Shard {
         to: usize,
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
+        if PreferredDirs::is_key(id) && self.partitions.roster.get(id).is_none() {
+            self.preferred_dirs.insert(id, to);
+            return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
+        }
         let known = self.moves.all.get(&id).map(|it| it.to);
         let is_cordoned = self.partitions.config.cordoned_log_dirs.contains(&to);
         let has_failed = self.partitions.failed_dirs.contains(&to);
