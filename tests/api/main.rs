@@ -108,6 +108,7 @@ mod refused_brokers;
 mod registration;
 mod released;
 mod released_cluster;
+mod released_voters;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod replication;

@@ -89,8 +89,13 @@ fn start_released_cluster() -> (Three, Value) {
 }
 
 fn released_directories() -> ([Directory; 3], Value) {
+    unpack_nodes(include_bytes!("released_cluster.tar.zst"))
+}
+
+/// The three log directories of an archive, and its expected output by command.
+pub fn unpack_nodes(archive: &[u8]) -> ([Directory; 3], Value) {
     let unpacked = Directory::new();
-    let archive = zstd::decode_all(&include_bytes!("released_cluster.tar.zst")[..]);
+    let archive = zstd::decode_all(archive);
     unpack(&archive.expect("valid zstd"), unpacked.path());
     let directories = ["1", "2", "3"].map(|node| {
         let directory = Directory::new();
@@ -133,7 +138,7 @@ fn wait_for_full_isr(three: &Three) {
     }
 }
 
-fn assert_serves(broker: &Broker, expected: &Value) {
+pub fn assert_serves(broker: &Broker, expected: &Value) {
     for (command, expected) in expected.as_object().expect("output by command") {
         let arguments: Vec<&str> = command.split(' ').chain(["--json"]).collect();
         let output = run_at(broker, &arguments, b"").ok();

@@ -206,8 +206,12 @@ setup_previous_release() {
     mkdir -p "$release/source"
     git -C "$ROOT" archive "$commit" | tar -x -C "$release/source" || exit 1
     # The upgrade's load is light, and optimizing would take several times as long as the test.
+    local package unoptimized=()
+    for package in millstream-cli millstream-console axum hyper tokio; do
+        unoptimized+=(--config "profile.release.package.$package.opt-level=0")
+    done
     (cd "$release/source" && CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_DEBUG=0 \
-        cargo build --release --locked --target-dir target --config profile.release.package.millstream-cli.opt-level=0) || exit 1
+        cargo build --release --locked --target-dir target "${unoptimized[@]}") || exit 1
     mv "$release/source/target/release/millstream" "$release/" && rm -rf "$release/source"
 }
 
