@@ -457,3 +457,144 @@ fn quorum_state(term: u64, log: &MemoryLog) -> QuorumState {
             .then(|| voters.map(|member| member.node).collect()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::Journal;
+    use crate::quorum::members::Role;
+    use crate::quorum::storage::Applied;
+    use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
+
+    /// A writer whose checkpoint is due whenever an entry has been applied, and its journal.
+    struct Fixture {
+        writer: Writer,
+        member: Member,
+        log: MemoryLog,
+        now: Now,
+        journal: Vec<u8>,
+    }
+
+    impl Fixture {
+        fn new() -> Fixture {
+            let member = Member {
+                id: 7,
+                node: NodeId(1),
+                directory: Uuid::ZERO,
+                endpoints: Vec::new(),
+                role: Role::Voter,
+            };
+            let mut applied = Applied {
+                quorum_id: Uuid([1; 16]),
+                index: 1,
+                term: 1,
+                members: vec![member.clone()],
+                ..Applied::default()
+            };
+            applied.state.position = LogPosition {
+                end: Offset(5),
+                epoch: LeaderEpoch(1),
+            };
+            let log = MemoryLog::new(applied, HardState::default());
+            let rules = CheckpointRules {
+                journal_bytes: 1,
+                interval_us: 0,
+            };
+            let now = Now {
+                monotonic_us: 0,
+                wall: Timestamp(0),
+            };
+            let mut fixture = Fixture {
+                writer: Writer::new(rules, &log, None, now),
+                member,
+                log,
+                now,
+                journal: Vec::new(),
+            };
+            fixture.write_journal();
+            fixture.writer.on_written();
+            fixture
+        }
+
+        fn poll(&mut self) -> Option<DiskWrite> {
+            let hard_state = HardState {
+                term: 1,
+                commit: self.log.applied.index,
+                ..HardState::default()
+            };
+            self.writer
+                .poll(self.now, &self.member, &hard_state, &mut self.log)
+        }
+
+        /// Performs the journal's part of the next write.
+        fn write_journal(&mut self) -> DiskWrite {
+            let write = self.poll().expect("a write is due");
+            match &write.journal {
+                Some(JournalWrite::Replace(frame)) => self.journal = frame.to_vec(),
+                Some(JournalWrite::Append(position, frame)) => {
+                    assert_eq!(*position, self.journal.len() as u64);
+                    self.journal.extend_from_slice(frame);
+                }
+                _ => {}
+            }
+            write
+        }
+
+        fn propose(&mut self, index: u64) {
+            let entries = [Entry {
+                index,
+                term: 1,
+                ..Entry::default()
+            }];
+            self.log.append(&entries);
+            self.writer.stage(&entries);
+            assert!(self.writer.hold(vec![Message::default()], index).is_none());
+        }
+    }
+
+    #[test]
+    fn entries_of_a_deferred_checkpoint_are_appended_before_they_are_acknowledged() {
+        let mut fixture = Fixture::new();
+        fixture.propose(2);
+        fixture.log.applied.index = 2;
+        fixture.writer.stage_committed(b"two");
+        assert!(fixture.poll().unwrap().snapshot.is_some() && fixture.writer.is_optional());
+        fixture.propose(3);
+        let released = fixture.writer.defer_checkpoint(fixture.now, "full");
+        assert_eq!((released.ready, released.messages.len()), (None, 0));
+
+        let segment = fixture.write_journal().segment.unwrap();
+        assert_eq!((&segment.batches[..], segment.is_new), (&b"two"[..], false));
+        let released = fixture.writer.on_written();
+        assert_eq!((released.ready, released.messages.len()), (Some(3), 2));
+        assert_eq!(Journal::parse(&fixture.journal).unwrap().entries.len(), 2);
+
+        assert!(fixture.poll().is_none());
+        fixture.now.monotonic_us += DEFER_US;
+        assert!(fixture.poll().unwrap().snapshot.is_some());
+        fixture.writer.defer_checkpoint(fixture.now, "full");
+        assert!(
+            fixture.writer.is_synced(),
+            "a retry adds nothing to the journal"
+        );
+    }
+
+    #[test]
+    fn deferred_export_holds_nothing_back_and_catches_up() {
+        let mut fixture = Fixture::new();
+        fixture.propose(2);
+        fixture.writer.stage_committed(b"one");
+        fixture.write_journal();
+        let released = fixture.writer.defer_export(fixture.now, "full");
+        assert_eq!(released.ready, Some(2));
+
+        fixture.writer.stage_committed(b"two");
+        assert!(fixture.poll().is_none() && !fixture.writer.is_failing());
+        fixture.now.monotonic_us += DEFER_US;
+        let segment = fixture.poll().unwrap().segment.unwrap();
+        assert_eq!(
+            (segment.position, &segment.batches[..]),
+            (0, &b"onetwo"[..])
+        );
+    }
+}
