@@ -209,7 +209,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
     yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
-    blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/reject leader/controller/out/drop"
+    blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", FULL, WHOLE, "java python debian",
