@@ -29,6 +29,8 @@ const IDLE_GRACE_US: u64 = 1_000_000;
 /// A leader resigns when its followers were silent at this many checks in a row. Unlike a duration, a count does not
 /// grow while the leader itself is paused.
 pub(crate) const SILENT_CHECKS: u8 = 4;
+/// Until this check it repeats a failed resignation and keeps the ISR, without which nobody could succeed it.
+const RESIGNING_CHECKS_MAX: u8 = 4 * SILENT_CHECKS;
 /// The broker epoch of a follower that does not tell it.
 const NO_BROKER_EPOCH: i64 = -1;
 /// The `acks` of a producer that waits for all replicas in sync.
@@ -469,7 +471,7 @@ impl Leadership {
     pub fn poll_timeout(&self) -> Option<u64> {
         let followers = self.followers.as_deref()?;
         let lag_ms_max = self.config.lag_ms_max;
-        let settled = followers.change == Progress::Settled;
+        let settled = followers.change == Progress::Settled && !self.is_resigning();
         let due = followers.all.iter().flat_map(|follower| {
             let waited_for = follower.awaited || settled && follower.in_sync;
             let expires = waited_for.then(|| follower.expires_us(self.end, lag_ms_max));
@@ -494,7 +496,7 @@ impl Leadership {
     pub fn change_wanted(&mut self, now: Now) -> Option<IsrChange> {
         let change = match &self.followers.as_deref()?.change {
             Progress::Again(at, change) if *at <= now.monotonic_us => change.clone(),
-            Progress::Settled => self.propose(now)?,
+            Progress::Settled if !self.is_resigning() => self.propose(now)?,
             _ => return None,
         };
         let followers = self.followers.as_deref_mut()?;
@@ -536,6 +538,12 @@ impl Leadership {
             isr: std::iter::once(own).chain(members).collect(),
             recovering: false,
         })
+    }
+
+    /// Whether ISR changes wait for the outcome of a resignation.
+    pub(crate) fn is_resigning(&self) -> bool {
+        let checks = self.followers.as_ref().map_or(0, |it| it.silent_checks);
+        (SILENT_CHECKS..RESIGNING_CHECKS_MAX).contains(&checks)
     }
 
     /// The followers that have fetched since that time, in microseconds.

@@ -53,10 +53,18 @@ pub(super) fn check(partitions: &mut Partitions, now: Now) {
             heard.extend(leadership.followers_heard_since(since_us));
         }
     }
-    for partition in partitions.slots.iter_mut().flatten() {
-        if let Leadership::Leading(leadership) = &mut partition.leadership
-            && let Some(change) = leadership.check_followers(&heard)
-        {
+    for (slot, partition) in (0..).zip(&mut partitions.slots) {
+        let Some(partition) = partition else {
+            continue;
+        };
+        let Leadership::Leading(leadership) = &mut partition.leadership else {
+            continue;
+        };
+        // The ISR may shrink again after this check.
+        if leadership.is_resigning() {
+            partitions.isr_checks.insert(slot);
+        }
+        if let Some(change) = leadership.check_followers(&heard) {
             let id = partition.id;
             partitions
                 .replica_news

@@ -543,3 +543,18 @@ fn leader_that_may_commit_alone_stays_while_producers_reach_it() {
     assert_eq!(checks_until_resignation(&mut leader, &[], true), None);
     assert!(checks_until_resignation(&mut leader, &[], false).is_some());
 }
+
+#[test]
+fn isr_is_kept_for_a_while_when_a_resignation_fails() {
+    let mut leader = lead(&partition(&[0, 1, 2]), 0, 0);
+    checks_until_resignation(&mut leader, &[], true).unwrap();
+    for _ in 0..3 * SILENT_CHECKS {
+        leader.change_answered(at_ms(5_000), 0, ChangeAnswer::Lost);
+        assert_eq!(leader.change_wanted(at_ms(5_000)), None);
+        assert_eq!(leader.poll_timeout(), None);
+        assert_eq!(checks_until_resignation(&mut leader, &[], false), Some(1));
+    }
+    leader.change_answered(at_ms(5_000), 0, ChangeAnswer::Lost);
+    let change = leader.change_wanted(at_ms(5_000)).unwrap();
+    assert_eq!(ids(&change), [(0, 100)]);
+}
