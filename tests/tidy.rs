@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 const IMPORTS: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("limits", &[]),
+    ("cost", &[]),
     ("sorted", &[]),
     ("mutation", &[]),
     ("text", &[]),
@@ -54,7 +55,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
 ];
 
 /// The vocabulary that every room shares.
-const EVERYWHERE: &[&str] = &["types", "limits", "sorted", "mutation"];
+const EVERYWHERE: &[&str] = &["types", "limits", "cost", "sorted", "mutation"];
 /// Stands for every pure room.
 const PURE: &str = "the pure rooms";
 const PURE_ROOMS: &[&str] = &[

@@ -35,6 +35,7 @@
 
 // -- vocabulary
 pub mod config;
+mod cost;
 pub mod metrics;
 pub mod mutation;
 pub mod text;

@@ -112,6 +112,7 @@ mod released_voters;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod replication;
+mod request_costs;
 mod retention;
 mod sasl;
 mod sasl_authenticate;

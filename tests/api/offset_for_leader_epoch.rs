@@ -3,9 +3,11 @@
 use crate::broker;
 use crate::client::{Client, versions};
 use crate::records::batch;
+use crate::three::Three;
 use millstream::wire::{
-    ApiKey, EpochEndOffset, ErrorCode, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
+    ApiKey, EpochEndOffset, ErrorCode, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
 const NEWEST: i16 = 4;
@@ -56,5 +58,35 @@ fn a_partition_that_is_not_there_is_unknown() {
         let it = ask(&mut client, NEWEST, name, (partition, -1, 0));
         assert_eq!(it.error_code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         assert_eq!((it.leader_epoch, it.end_offset), (-1, -1));
+    }
+}
+
+#[test]
+fn a_follower_checks_the_leader_epoch_before_it_denies_being_the_leader() {
+    let three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["a"]));
+    let mut follower = three.client(3);
+    for (current_leader_epoch, expected) in [
+        (-1, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        (0, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        (1, ErrorCode::UNKNOWN_LEADER_EPOCH),
+    ] {
+        let end = ask(&mut follower, NEWEST, "t", (0, current_leader_epoch, 0));
+        assert_eq!(end.error_code, expected, "{current_leader_epoch}");
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            topics: vec![ListOffsetsTopic {
+                name: "t".into(),
+                partitions: vec![ListOffsetsPartition {
+                    current_leader_epoch,
+                    timestamp: -1,
+                    ..Default::default()
+                }],
+            }],
+            ..Default::default()
+        };
+        let listed: ListOffsetsResponse = follower.call(7, &request);
+        assert_eq!(listed.topics[0].partitions[0].error_code, expected);
     }
 }

@@ -14,12 +14,12 @@ use millstream::wire::*;
 use std::time::{Duration, Instant};
 
 /// The made-up broker.
-const GUEST: i32 = 7;
+pub const GUEST: i32 = 7;
 /// Its log directory.
 const GUESTS_DIRECTORY: Uuid = Uuid([9; 16]);
 
-struct Guest {
-    host: Broker,
+pub struct Guest {
+    pub host: Broker,
     directory: Directory,
     port: u16,
     controller: Client,
@@ -29,7 +29,7 @@ struct Guest {
 
 impl Guest {
     /// A controller that fences a broker after `session_ms`, and the guest as one of its brokers.
-    fn join(session_ms: u32) -> Guest {
+    pub fn join(session_ms: u32) -> Guest {
         let port = free_port();
         let directory = Directory::new();
         let host = Broker::start(

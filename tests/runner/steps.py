@@ -56,6 +56,10 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
     yield rust("unit", "--lib", share=WHOLE)
     yield rust("api", "--test api", share=WHOLE)
+    # The limit of 50 ms is for an idle machine; beside other suites the same work takes several times the CPU time.
+    costs = f"MILLSTREAM_COSTS_BINARY=$MILLSTREAM MILLSTREAM_COSTS_WAIT_MS={50 if level == FULL else 500}"
+    yield Step("request-costs", f"{costs} {CARGO_TEST} --test api request_costs -- --show-output --test-threads 1",
+               CI, (BROKER, "build/tests"), WHOLE, reads="debug", exclusive=level == FULL)
     yield rust("benches", "--bench '*'", level=CI, nice=IDLE)
     tests = Path(__file__).resolve().parent.parent
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}

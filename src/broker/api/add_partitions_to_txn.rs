@@ -35,6 +35,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: AddPartitionsToTxnRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.v3_and_below_topics.len()) {
+        return Ok(refused);
+    }
     let is_from_client = head.version < 4;
     let transactions = if is_from_client {
         vec![AddPartitionsToTxnTransaction {

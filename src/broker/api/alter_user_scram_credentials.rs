@@ -1,12 +1,13 @@
 //! AlterUserScramCredentials: validates each user's change and derives the keys; the salted password is not stored.
 
-use super::{Context, Head, Progress, credentials};
+use super::{Context, Head, Pending, Progress, credentials};
+use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{CredentialChange, Refusal, Scram};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AlterUserScramCredentialsResult, DecodeError, ErrorCode, ScramCredentialUpsertion,
+    AlterUserScramCredentialsResult, DecodeError, ErrorCode,
 };
 use millstream_auth::sasl::ScramMechanism;
 
@@ -19,40 +20,86 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: AlterUserScramCredentialsRequest<'_> = head.decode(&frame)?;
-    let deletions = request
-        .deletions
-        .iter()
-        .map(|deletion| (&deletion.name, deletion.mechanism, None));
-    let upsertions = request
-        .upsertions
-        .iter()
-        .map(|upsertion| (&upsertion.name, upsertion.mechanism, Some(upsertion)));
-    let mut by_user: SortedMap<String, Result<CredentialChange, Refusal>> = SortedMap::new();
-    for (user, mechanism, upsertion) in deletions.chain(upsertions) {
-        let validated = match by_user.get(&**user) {
-            None => validate(user, mechanism, upsertion),
-            Some(Err(_)) => continue,
-            Some(Ok(_)) => Err(Refusal::new(
-                ErrorCode::DUPLICATE_RESOURCE,
-                "A user credential cannot be altered twice in the same request",
-            )),
-        };
-        by_user.insert(user.to_string(), validated);
-    }
-    let (mut users, mut changes, mut invalid) = (Vec::new(), Vec::new(), Vec::new());
-    for (user, validated) in by_user {
-        match validated {
-            Ok(change) => {
-                users.push(user);
-                changes.push(change);
-            }
-            Err(refusal) => invalid.push((user, Err(refusal))),
+    let deletions = request.deletions.into_iter().map(|deletion| Change {
+        user: deletion.name.into_owned(),
+        mechanism: deletion.mechanism,
+        password: None,
+    });
+    let upsertions = request.upsertions.into_iter().map(|upsertion| Change {
+        user: upsertion.name.into_owned(),
+        mechanism: upsertion.mechanism,
+        password: Some(Password {
+            iterations: upsertion.iterations,
+            salt: upsertion.salt.into_owned(),
+            salted: upsertion.salted_password.into_owned(),
+        }),
+    });
+    let validation = Validation {
+        head: *head,
+        changes: deletions.chain(upsertions).collect::<Vec<_>>().into_iter(),
+        by_user: SortedMap::new(),
+    };
+    Ok(validation.resume(context))
+}
+
+/// Deriving a user's keys takes about 20 µs.
+const CHANGES_PER_TURN: usize = cost::TURN_NS / 20_000;
+
+struct Change {
+    user: String,
+    mechanism: i8,
+    /// `None` for a deletion.
+    password: Option<Password>,
+}
+
+struct Password {
+    iterations: i32,
+    salt: Vec<u8>,
+    salted: Vec<u8>,
+}
+
+/// A request whose changes are being validated.
+struct Validation {
+    head: Head,
+    changes: std::vec::IntoIter<Change>,
+    by_user: SortedMap<String, Result<CredentialChange, Refusal>>,
+}
+
+impl Validation {
+    fn resume(mut self, context: &mut Context<'_>) -> Progress {
+        for change in self.changes.by_ref().take(CHANGES_PER_TURN) {
+            let validated = match self.by_user.get(&change.user) {
+                None => validate(&change.user, change.mechanism, change.password.as_ref()),
+                Some(Err(_)) => continue,
+                Some(Ok(_)) => Err(Refusal::new(
+                    ErrorCode::DUPLICATE_RESOURCE,
+                    "A user credential cannot be altered twice in the same request",
+                )),
+            };
+            self.by_user.insert(change.user, validated);
         }
+        let head = self.head;
+        if self.changes.len() > 0 {
+            return Progress::Wait(Pending::next_turn(context.now, move |context| {
+                let progress = self.resume(context);
+                context.route_changes(&head);
+                progress
+            }));
+        }
+        let (mut users, mut changes, mut invalid) = (Vec::new(), Vec::new(), Vec::new());
+        for (user, validated) in self.by_user {
+            match validated {
+                Ok(change) => {
+                    users.push(user);
+                    changes.push(change);
+                }
+                Err(refusal) => invalid.push((user, Err(refusal))),
+            }
+        }
+        credentials::submit(context, changes, move |results| {
+            respond(&head, users.into_iter().zip(results).chain(invalid))
+        })
     }
-    let head = *head;
-    Ok(credentials::submit(context, changes, move |results| {
-        respond(&head, users.into_iter().zip(results).chain(invalid))
-    }))
 }
 
 pub(super) fn denied(head: &Head, frame: &Pieces) -> Result<Progress, DecodeError> {
@@ -71,7 +118,7 @@ pub(super) fn denied(head: &Head, frame: &Pieces) -> Result<Progress, DecodeErro
 fn validate(
     user: &str,
     mechanism: i8,
-    upsertion: Option<&ScramCredentialUpsertion<'_>>,
+    password: Option<&Password>,
 ) -> Result<CredentialChange, Refusal> {
     let unacceptable = |message| Refusal::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message);
     if user.is_empty() {
@@ -83,8 +130,8 @@ fn validate(
             "Unknown SCRAM mechanism",
         )
     })?;
-    let credential = upsertion
-        .map(|upsertion| derive(scram, upsertion))
+    let credential = password
+        .map(|password| derive(scram, user, password))
         .transpose()
         .map_err(unacceptable)?;
     Ok(CredentialChange::Scram {
@@ -94,17 +141,12 @@ fn validate(
     })
 }
 
-fn derive(
-    scram: ScramMechanism,
-    upsertion: &ScramCredentialUpsertion<'_>,
-) -> Result<Scram, &'static str> {
-    let ScramCredentialUpsertion {
-        name,
+fn derive(scram: ScramMechanism, name: &str, password: &Password) -> Result<Scram, &'static str> {
+    let Password {
         iterations,
         salt,
-        salted_password,
-        ..
-    } = upsertion;
+        salted: salted_password,
+    } = password;
     if iterations < ScramMechanism::ITERATIONS.start() {
         return Err("Too few iterations");
     }

@@ -315,9 +315,9 @@ impl<'a> Context<'a> {
         rule: Rule<'_>,
     ) {
         let caller = &self.session.caller;
-        let client = self.requester();
+        let client = || self.requester();
         if rule.allows() {
-            tracing::debug!(target: AUDIT, "audit: {client} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}");
+            tracing::debug!(target: AUDIT, "audit: {} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}", client());
             return;
         }
         let (window_end_us, denials) = &caller.denials;
@@ -335,10 +335,10 @@ impl<'a> Context<'a> {
             } else {
                 caller.api.name()
             };
-            tracing::info!(target: AUDIT, "audit: {client} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}");
+            tracing::info!(target: AUDIT, "audit: {} was denied {operation:?} on {resource_type:?} {name:?} in {api}: {rule}", client());
         } else if count == DENIALS_LOGGED_MAX + 1 {
             let seconds = (end_us - self.now.monotonic_us).div_ceil(1_000_000);
-            tracing::info!(target: AUDIT, "audit: {client}: further denials on this connection are not logged for {seconds} s");
+            tracing::info!(target: AUDIT, "audit: {}: further denials on this connection are not logged for {seconds} s", client());
         }
     }
 

@@ -7,7 +7,6 @@ use crate::group::{
 };
 use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};
-use crate::types::Few;
 use crate::wire::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DecodeError,
     DescribedConsumerAssignment, DescribedConsumerGroup, DescribedConsumerMember,
@@ -32,25 +31,28 @@ pub(super) fn begin(
             ..Default::default()
         }));
     }
-    let calls = groups.iter().map(|group| {
-        Call::ConsumerDescribe(ConsumerDescribe {
-            group: group.clone(),
-        })
-    });
-    let calls: Vec<Call> = calls.collect();
-    let respond = move |context: &Context<'_>, head: &Head, replies: Few<Reply>| {
-        let described = groups.iter().zip(&replies).map(|(group, reply)| {
+    Ok(group_calls::make_each(
+        context,
+        head,
+        ConsumerGroupDescribeResponse::default(),
+        groups,
+        |_, group| {
+            Call::ConsumerDescribe(ConsumerDescribe {
+                group: group.clone(),
+            })
+        },
+        move |context, listing, group, reply| {
             let Reply::ConsumerDescribed(described) = reply else {
                 unreachable!("a description is not {reply:?}")
             };
-            described_group(context, group, described, with_operations)
-        });
-        head.reply(&ConsumerGroupDescribeResponse {
-            groups: described.collect(),
-            ..Default::default()
-        })
-    };
-    Ok(group_calls::make_all(context, head, calls, respond))
+            listing.push(&described_group(
+                context,
+                group,
+                &described,
+                with_operations,
+            ));
+        },
+    ))
 }
 
 fn described_group<'a>(

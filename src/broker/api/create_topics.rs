@@ -1,7 +1,7 @@
 //! CreateTopics: handed to the shard that owns the metadata log, answered when every shard knows the
 //! new topics.
 
-use super::{Context, Head, Pending, Progress, attribution};
+use super::{Context, Head, Pending, Progress, attribution, listing};
 use crate::config;
 use crate::io::Pieces;
 use crate::metadata::{CreatedTopic, METADATA_TOPIC_NAME, NewTopic, Refusal};
@@ -95,15 +95,17 @@ impl CreateTopics {
         let AdminAnswer::Created(created) = answer else {
             unreachable!("a creation is answered by its results")
         };
-        let topics = created
-            .iter()
-            .chain(&self.refused)
-            .map(|(name, result)| topic_result(context, name, result));
-        let response = CreateTopicsResponse {
-            topics: topics.collect(),
-            ..Default::default()
-        };
-        self.head.reply(&response)
+        let topics = created.into_iter().chain(self.refused).collect();
+        let empty = CreateTopicsResponse::default();
+        listing::respond(
+            context,
+            &self.head,
+            empty,
+            topics,
+            |context, listing, (name, result), _| {
+                listing.push(&topic_result(context, name, result));
+            },
+        )
     }
 }
 

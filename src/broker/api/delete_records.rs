@@ -1,11 +1,10 @@
 //! DeleteRecords: the logs begin further on.
 
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, internal_topics, partition_of};
+use super::{Context, Head, Progress, internal_topics, partition_of, repeats};
 use crate::io::Pieces;
 use crate::security::Operation;
 use crate::shard::{Answer, Ask, DeletePart};
-use crate::sorted::SortedMap;
 use crate::types::{Few, Offset};
 use crate::wire::{
     DecodeError, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
@@ -21,19 +20,35 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DeleteRecordsRequest<'_> = head.decode(&frame)?;
-    // Of a partition that is named more than once the last offset counts, as in Kafka.
-    let mut offsets = SortedMap::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let key = (&*topic.name, partition.partition_index);
-            offsets.insert(key, partition.offset);
-        }
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
     }
+    // Of a partition that is named more than once the last offset counts, as in Kafka.
+    let firsts = repeats::first_partition_indexes(
+        &request.topics,
+        |topic| repeats::name_key(&topic.name),
+        |topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| partition.partition_index)
+        },
+    );
+    let mut offsets = vec![None; firsts.len()];
+    for (partition, first) in request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .zip(firsts)
+    {
+        offsets[first] = Some(partition.offset);
+    }
+    let mut offsets = offsets.into_iter();
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {
         let topic = context.topic(Operation::Delete, &asked.name);
         for partition in &asked.partitions {
-            let Some(offset) = offsets.remove(&(&*asked.name, partition.partition_index)) else {
+            let Some(offset) = offsets.next().flatten() else {
                 continue;
             };
             let target = topic

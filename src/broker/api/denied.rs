@@ -153,19 +153,26 @@ pub(super) fn list_partition_reassignments(head: &Head, frame: &Pieces) -> Respo
 
 pub(super) fn alter_replica_log_dirs(head: &Head, frame: &Pieces) -> Response {
     let request: wire::AlterReplicaLogDirsRequest<'_> = head.decode(frame)?;
+    Ok(head.reply(&replica_moves_refused(request.dirs, ERROR)))
+}
+
+pub(super) fn replica_moves_refused(
+    dirs: Vec<wire::AlterReplicaLogDir<'_>>,
+    error_code: ErrorCode,
+) -> wire::AlterReplicaLogDirsResponse<'_> {
     let partition = |partition_index| wire::AlterReplicaLogDirPartitionResult {
         partition_index,
-        error_code: ERROR,
+        error_code,
     };
-    let topics = request.dirs.into_iter().flat_map(|dir| dir.topics);
+    let topics = dirs.into_iter().flat_map(|dir| dir.topics);
     let topics = topics.map(|topic| wire::AlterReplicaLogDirTopicResult {
         topic_name: topic.name,
         partitions: topic.partitions.into_iter().map(partition).collect(),
     });
-    Ok(head.reply(&wire::AlterReplicaLogDirsResponse {
+    wire::AlterReplicaLogDirsResponse {
         results: topics.collect(),
         ..Default::default()
-    }))
+    }
 }
 
 pub(super) fn elect_leaders(head: &Head, frame: &Pieces) -> Response {

@@ -1,16 +1,16 @@
 //! DescribeConfigs: every setting of a topic or of this broker, with default, source, type,
 //! documentation and synonyms, from the one table of properties.
 
-use super::{Context, Head, Progress};
+use super::{Context, Head, Progress, listing};
 use crate::config::{self, Entry, Source};
 use crate::io::Pieces;
-use crate::metadata::{self, Resource};
+use crate::metadata::{self, Refusal, Resource};
 use crate::security::Operation;
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::{
-    DecodeError, DescribeConfigsProperty, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,
+    DecodeError, DescribeConfigsProperty, DescribeConfigsRequest, DescribeConfigsResponse,
+    DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,
 };
 
 pub(super) fn begin(
@@ -26,33 +26,59 @@ pub(super) fn begin(
     {
         return Ok(refuse_all(head, &request));
     }
-    let results = request
-        .resources
-        .iter()
-        .map(|resource| match entries(context, resource) {
-            Ok(entries) => DescribeConfigsResult {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                configs: entries
-                    .into_iter()
-                    .filter(|entry| is_wanted(resource, entry))
-                    .map(|entry| property(&request, entry))
-                    .collect(),
-                ..Default::default()
-            },
-            Err((error_code, message)) => DescribeConfigsResult {
-                error_code,
-                error_message: Some(message.into()),
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                ..Default::default()
-            },
-        });
-    let response = DescribeConfigsResponse {
-        results: results.collect(),
-        ..Default::default()
+    let details = Details {
+        synonyms: request.include_synonyms,
+        documentation: request.include_documentation,
     };
-    Ok(head.reply(&response))
+    let resources = request.resources.into_iter().map(|resource| {
+        let keys = resource.configuration_keys.into_iter().flatten();
+        let named = Resource {
+            kind: resource.resource_type,
+            name: resource.resource_name.into_owned(),
+        };
+        (named, keys.map(String::from).collect::<Vec<_>>())
+    });
+    let empty = DescribeConfigsResponse::default();
+    Ok(listing::respond(
+        context,
+        head,
+        empty,
+        resources.collect(),
+        move |context, listing, (resource, keys), _| {
+            let described = listing
+                .check_room()
+                .map_err(|limit| (limit.code, limit.message))
+                .and_then(|()| entries(context, resource));
+            let mut result = DescribeConfigsResult {
+                resource_type: resource.kind,
+                resource_name: resource.name.as_str().into(),
+                ..Default::default()
+            };
+            match described {
+                Ok(entries) => {
+                    listing.spend(entries.len() * ENTRY_NS);
+                    result.configs = wanted(entries, keys)
+                        .map(|entry| property(details, entry))
+                        .collect();
+                }
+                Err((code, message)) => {
+                    let Refusal { code, message } = Refusal::new(code, message);
+                    (result.error_code, result.error_message) = (code, Some(message.into()));
+                }
+            }
+            listing.push(&result);
+        },
+    ))
+}
+
+/// Estimated time to describe one property, even if it is not wanted.
+const ENTRY_NS: usize = 1_000;
+
+/// What a request wants of each property besides its value.
+#[derive(Clone, Copy)]
+struct Details {
+    synonyms: bool,
+    documentation: bool,
 }
 
 /// The kinds of resource that can be described.
@@ -83,22 +109,15 @@ fn refuse_all(head: &Head, request: &DescribeConfigsRequest<'_>) -> Progress {
     })
 }
 
-fn entries(
-    context: &Context<'_>,
-    resource: &DescribeConfigsResource<'_>,
-) -> Result<Vec<Entry>, (ErrorCode, String)> {
-    let name = &*resource.resource_name;
+fn entries(context: &Context<'_>, resource: &Resource) -> Result<Vec<Entry>, (ErrorCode, String)> {
+    let name = &*resource.name;
     let node = context.identity.node;
     let none = SortedMap::new();
-    let named = Resource {
-        kind: resource.resource_type,
-        name: name.to_string(),
-    };
     context
-        .authorize_config(Operation::DescribeConfigs, &named)
+        .authorize_config(Operation::DescribeConfigs, resource)
         .map_err(|error| (error, error.message().to_owned()))?;
-    let set = context.image.config(&named).map_or(&none, |set| &**set);
-    match resource.resource_type {
+    let set = context.image.config(resource).map_or(&none, |set| &**set);
+    match resource.kind {
         Resource::TOPIC => {
             metadata::check_topic_name(name)
                 .map_err(|why| (ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
@@ -165,21 +184,21 @@ fn root_logger() -> Entry {
 }
 
 /// A null list of keys asks for all; so does an empty one, as in Kafka.
-fn is_wanted(resource: &DescribeConfigsResource<'_>, entry: &Entry) -> bool {
-    match &resource.configuration_keys {
-        None => true,
-        Some(keys) => keys.is_empty() || keys.iter().any(|key| **key == *entry.name),
+fn wanted(entries: Vec<Entry>, keys: &[String]) -> impl Iterator<Item = Entry> {
+    let mut is_wanted = vec![keys.is_empty(); entries.len()];
+    if !keys.is_empty() {
+        let names = entries.iter().map(|entry| entry.name.as_str());
+        let places: SortedMap<&str, usize> = names.zip(0..).collect();
+        for place in keys.iter().filter_map(|key| places.get(key.as_str())) {
+            is_wanted[*place] = true;
+        }
     }
+    let entries = entries.into_iter().zip(is_wanted);
+    entries.filter_map(|(entry, is_wanted)| is_wanted.then_some(entry))
 }
 
-fn property(
-    request: &DescribeConfigsRequest<'_>,
-    entry: Entry,
-) -> DescribeConfigsProperty<'static> {
-    let synonyms = entry
-        .synonyms
-        .into_iter()
-        .filter(|_| request.include_synonyms);
+fn property(details: Details, entry: Entry) -> DescribeConfigsProperty<'static> {
+    let synonyms = entry.synonyms.into_iter().filter(|_| details.synonyms);
     DescribeConfigsProperty {
         name: entry.name.into(),
         value: entry.value.map(Into::into),
@@ -196,7 +215,7 @@ fn property(
         config_type: entry.kind,
         documentation: entry
             .documentation
-            .filter(|_| request.include_documentation)
+            .filter(|_| details.documentation)
             .map(Into::into),
     }
 }

@@ -4,7 +4,6 @@ use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, Describe, Described, DescribedMember, Reply};
 use crate::io::Pieces;
 use crate::security::ResourceType;
-use crate::types::Few;
 use crate::wire::{
     DecodeError, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
     DescribedGroupMember, ErrorCode,
@@ -18,29 +17,31 @@ pub(super) fn begin(
     let request: DescribeGroupsRequest<'_> = head.decode(&frame)?;
     let with_operations = request.include_authorized_operations;
     let groups: Vec<String> = request.groups.into_iter().map(Into::into).collect();
-    let knows_group_id_not_found = head.version >= 6;
-    let calls: Vec<Call> = groups
-        .iter()
-        .map(|group| {
+    let version = head.version;
+    Ok(group_calls::make_each(
+        context,
+        head,
+        DescribeGroupsResponse::default(),
+        groups,
+        move |_, group| {
             Call::Describe(Describe {
                 group: group.clone(),
-                knows_group_id_not_found,
+                knows_group_id_not_found: version >= 6,
             })
-        })
-        .collect();
-    let respond = move |context: &Context<'_>, head: &Head, replies: Few<Reply>| {
-        let described = groups.iter().zip(&replies).map(|(group, reply)| {
+        },
+        move |context, listing, group, reply| {
             let Reply::Described(described) = reply else {
                 unreachable!("a description is not {reply:?}")
             };
-            described_group(context, head.version, group, described, with_operations)
-        });
-        head.reply(&DescribeGroupsResponse {
-            groups: described.collect(),
-            ..Default::default()
-        })
-    };
-    Ok(group_calls::make_all(context, head, calls, respond))
+            listing.push(&described_group(
+                context,
+                version,
+                group,
+                &described,
+                with_operations,
+            ));
+        },
+    ))
 }
 
 fn described_group<'a>(

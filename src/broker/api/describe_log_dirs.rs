@@ -16,7 +16,7 @@ use crate::wire::{
 pub struct DescribeLogDirs {
     head: Head,
     /// Nothing for all.
-    wanted: Option<SortedSet<(String, i32)>>,
+    wanted: Option<SortedMap<String, SortedSet<i32>>>,
     sizes: Vec<LogSize>,
     space: Vec<Option<Space>>,
     missing: usize,
@@ -29,11 +29,15 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: DescribeLogDirsRequest<'_> = head.decode(&frame)?;
     let wanted = request.topics.as_ref().map(|topics| {
-        let partitions = topics.iter().flat_map(|topic| {
-            let indexes = topic.partitions.iter();
-            indexes.map(|index| (topic.topic.to_string(), *index))
-        });
-        partitions.collect()
+        let mut wanted: SortedMap<String, SortedSet<i32>> = SortedMap::new();
+        for topic in topics
+            .iter()
+            .filter(|topic| context.image.topic(&topic.topic).is_some())
+        {
+            let partitions = wanted.entry(topic.topic.to_string()).or_default();
+            partitions.extend(topic.partitions.iter().copied());
+        }
+        wanted
     });
     let asks = &mut context.asks.asks;
     asks.push((Context::CONTROLLER, Ask::Inspect(InspectAsk::Space)));
@@ -65,10 +69,11 @@ impl DescribeLogDirs {
             vec![SortedMap::new(); context.config.log_dirs.len()];
         for size in &self.sizes {
             let index = size.partition.index.0;
-            let is_wanted = self
-                .wanted
-                .as_ref()
-                .is_none_or(|wanted| wanted.contains(&(size.topic.to_string(), index)));
+            let is_wanted = self.wanted.as_ref().is_none_or(|wanted| {
+                wanted
+                    .get(&*size.topic)
+                    .is_some_and(|partitions| partitions.contains(&index))
+            });
             if is_wanted {
                 by_dir[size.log_dir].entry(&size.topic).or_default().push(
                     DescribeLogDirsPartition {

@@ -2,9 +2,10 @@
 
 use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, partition_of};
+use crate::cost;
 use crate::io::Pieces;
 use crate::log::ProducerState;
-use crate::metadata;
+use crate::metadata::{self, Refusal};
 use crate::security::Operation;
 use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::Few;
@@ -13,8 +14,7 @@ use crate::wire::{
     DescribeProducersResponse, DescribeProducersTopicResult, DescribedProducer, ErrorCode,
 };
 
-/// The producers, or an error and what to say about it.
-type Found = Result<Vec<ProducerState>, (ErrorCode, Option<String>)>;
+type Found = Result<Vec<ProducerState>, ErrorCode>;
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -22,47 +22,57 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DescribeProducersRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let mut scatter = ScatterGather::new();
+    // By topic: the message of an error that all its partitions share. Like Kafka, other errors have none.
+    let mut messages = Vec::with_capacity(request.topics.len());
     for asked in &request.topics {
         let topic = match metadata::check_topic_name(&asked.name) {
-            Err(why) => Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(why))),
+            Err(why) => Err(Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why)),
             Ok(()) => context
                 .topic(Operation::Read, &asked.name)
-                .map_err(|error| (error, Some(error.message().to_string()))),
+                .map_err(|error| Refusal::new(error, error.message())),
         };
         for index in &asked.partition_indexes {
-            let target = topic.clone().and_then(|topic| {
-                // As Kafka, which has a message for the topic only.
-                partition_of(topic, *index).map_err(|error| (error, None))
-            });
-            match target {
-                Err(refused) => scatter.refuse(*index, Err(refused)),
+            let topic = topic.as_ref().map_err(|refusal| refusal.code);
+            match topic.and_then(|topic| partition_of(topic, *index)) {
+                Err(error) => scatter.refuse(*index, Err(error)),
                 Ok(target) => scatter.ask(target, |index| (index, target)),
             }
         }
         scatter.end_topic(&asked.name);
+        messages.push(topic.err().map(|refusal| refusal.message));
     }
     let message = |parts: Few<_>| Ask::Inspect(InspectAsk::Producers(parts.into_vec()));
     let unpack = |answer| match answer {
-        Answer::Inspected(Inspected::Producers(outcomes)) => Some(
-            outcomes
-                .into_iter()
-                .map(|(index, found)| (index, found.map_err(|error| (error, None)))),
-        ),
+        Answer::Inspected(Inspected::Producers(outcomes)) => Some(outcomes),
         _ => None,
     };
     let head = *head;
     Ok(scatter.run(context, message, unpack, move |topics| {
-        respond(&head, topics)
+        respond(&head, topics, &messages)
     }))
 }
 
-fn respond(head: &Head, topics: Gathered<Found>) -> Progress {
+fn respond(head: &Head, topics: Gathered<Found>, messages: &[Option<String>]) -> Progress {
+    let repeated = format!(
+        "repeated partitions exceed the limit of {} bytes of producer state",
+        cost::REPEATED_BYTES_MAX
+    );
     let topics = topics
         .into_iter()
-        .map(|(name, partitions)| DescribeProducersTopicResult {
-            name: name.into(),
-            partitions: partitions.into_iter().map(response).collect(),
+        .zip(messages)
+        .map(|((name, partitions), message)| {
+            let partitions = partitions.into_iter().map(|partition| match partition.1 {
+                Err(ErrorCode::POLICY_VIOLATION) => response(partition, Some(&repeated)),
+                _ => response(partition, message.as_deref()),
+            });
+            DescribeProducersTopicResult {
+                name: name.into(),
+                partitions: partitions.collect(),
+            }
         });
     head.reply(&DescribeProducersResponse {
         topics: topics.collect(),
@@ -70,14 +80,17 @@ fn respond(head: &Head, topics: Gathered<Found>) -> Progress {
     })
 }
 
-fn response((partition_index, found): (i32, Found)) -> DescribeProducersPartitionResult<'static> {
+fn response(
+    (partition_index, found): (i32, Found),
+    message: Option<&str>,
+) -> DescribeProducersPartitionResult<'_> {
     match found {
         Ok(producers) => DescribeProducersPartitionResult {
             partition_index,
             active_producers: producers.iter().map(producer).collect(),
             ..Default::default()
         },
-        Err((error_code, message)) => DescribeProducersPartitionResult {
+        Err(error_code) => DescribeProducersPartitionResult {
             partition_index,
             error_code,
             error_message: message.map(Into::into),

@@ -8,10 +8,10 @@ use super::brokers::offline_replicas;
 use super::internal_topics::is_internal;
 use super::metadata::ids;
 use super::{Context, Head, Progress};
+use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{self, Topic};
 use crate::security::{Operation, ResourceType};
-use crate::sorted::SortedSet;
 use crate::types::PartitionIndex;
 use crate::wire::{
     DecodeError, DescribeTopicPartitionsCursor, DescribeTopicPartitionsNextCursor,
@@ -25,7 +25,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: DescribeTopicPartitionsRequest<'_> = head.decode(&frame)?;
-    let asked: SortedSet<&str> = request.topics.iter().map(|topic| &*topic.name).collect();
+    let mut asked: Vec<&str> = request.topics.iter().map(|topic| &*topic.name).collect();
+    asked.sort_unstable();
+    asked.dedup();
     if !is_sound(&asked, request.cursor.as_ref()) {
         return Ok(refuse(head, &asked));
     }
@@ -41,20 +43,23 @@ pub(super) fn begin(
         .filter(|name| {
             *name >= first_topic && context.may(Operation::Describe, ResourceType::Topic, name)
         });
-    let (allowed, denied): (Vec<&str>, Vec<&str>) = asked
-        .iter()
-        .copied()
-        .filter(|name| *name >= first_topic)
-        .partition(|name| {
-            context
-                .authorize(Operation::Describe, ResourceType::Topic, name)
-                .is_ok()
-        });
+    let partitions_max = request
+        .response_partition_limit
+        .min(context.config.partitions_per_page_max)
+        .max(1) as usize;
+    let from_cursor = &asked[asked.partition_point(|name| *name < first_topic)..];
+    let (candidates, later) = from_cursor.split_at(
+        from_cursor
+            .len()
+            .min(partitions_max + cost::PAGE_UNDESCRIBED_NAMES_MAX),
+    );
+    let (allowed, denied): (Vec<&str>, Vec<&str>) = candidates.iter().partition(|name| {
+        context
+            .authorize(Operation::Describe, ResourceType::Topic, name)
+            .is_ok()
+    });
     let mut page = Page {
-        left: request
-            .response_partition_limit
-            .min(context.config.partitions_per_page_max)
-            .max(1) as usize,
+        left: partitions_max,
         topics: Vec::new(),
         next: None,
     };
@@ -75,6 +80,7 @@ pub(super) fn begin(
             break;
         }
     }
+    page.next = page.next.or(later.first().map(|name| (*name, 0)));
     page.topics.extend(
         denied
             .into_iter()
@@ -98,14 +104,14 @@ pub(super) fn begin(
 }
 
 /// Kafka wants the cursor's topic among those asked for.
-fn is_sound(asked: &SortedSet<&str>, cursor: Option<&DescribeTopicPartitionsCursor<'_>>) -> bool {
+fn is_sound(asked: &[&str], cursor: Option<&DescribeTopicPartitionsCursor<'_>>) -> bool {
     cursor.is_none_or(|cursor| {
-        cursor.partition_index >= 0 && (asked.is_empty() || asked.contains(&*cursor.topic_name))
+        cursor.partition_index >= 0 && (asked.is_empty() || asked.contains(&&*cursor.topic_name))
     })
 }
 
 /// There is no error of the whole request: each topic has it.
-fn refuse(head: &Head, asked: &SortedSet<&str>) -> Progress {
+fn refuse(head: &Head, asked: &[&str]) -> Progress {
     let topics = asked
         .iter()
         .map(|name| DescribeTopicPartitionsTopicResponse {

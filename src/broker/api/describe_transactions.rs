@@ -1,23 +1,17 @@
 //! DescribeTransactions: asks the coordinator of each distinct id in turn, and omits topics that the caller may not
 //! describe.
 
-use super::{Context, Head, Progress, txn_calls};
+use super::listing::{self, Listing};
+use super::{Context, Head, Progress, repeats, txn_calls};
 use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};
-use crate::sorted::SortedSet;
+use crate::shard::Answer;
 use crate::txn::{Call, Described, Reply};
 use crate::wire::{
     DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
     DescribedTransactionTopic, ErrorCode,
 };
 use std::sync::Arc;
-
-/// A request that waits for coordinators.
-struct Describe {
-    head: Head,
-    ids: Vec<Arc<str>>,
-    results: Vec<Result<Described, ErrorCode>>,
-}
 
 pub(super) fn begin(
     context: &mut Context<'_>,
@@ -26,55 +20,40 @@ pub(super) fn begin(
 ) -> Result<Progress, DecodeError> {
     let request: DescribeTransactionsRequest<'_> = head.decode(&frame)?;
     // Repeating the id of a large transaction must not multiply the response.
-    let mut seen = SortedSet::new();
-    let ids = request
-        .transactional_ids
-        .iter()
-        .map(|id| &**id)
-        .filter(|id| seen.insert(*id));
-    let describe = Describe {
-        head: *head,
-        ids: ids.map(Arc::from).collect(),
-        results: Vec::new(),
-    };
-    Ok(describe.resume(context))
+    let ids: Vec<Arc<str>> = repeats::distinct(&request.transactional_ids)
+        .map(Arc::from)
+        .collect();
+    let empty = DescribeTransactionsResponse::default();
+    Ok(listing::respond(context, head, empty, ids, describe))
 }
 
-impl Describe {
-    fn resume(mut self, context: &mut Context<'_>) -> Progress {
-        while let Some(id) = self.ids.get(self.results.len()) {
-            let authorized = context.authorize_transactional_id(Operation::Describe, id);
-            if let Err(error) =
-                authorized.and_then(|()| txn_calls::send(context, Call::Describe(id.clone())))
-            {
-                self.results.push(Err(error));
-                continue;
-            }
-            return txn_calls::wait(move |context, reply| {
-                let Reply::Described(result) = reply else {
-                    unreachable!("{reply:?} does not answer Describe")
-                };
-                self.results.push(result);
-                self.resume(context)
-            });
+fn describe(
+    context: &mut Context<'_>,
+    listing: &mut Listing,
+    id: &mut Arc<str>,
+    answer: Option<Answer>,
+) {
+    let result = match answer.map(txn_calls::reply) {
+        Some(Reply::Described(result)) => result,
+        Some(reply) => unreachable!("{reply:?} does not answer Describe"),
+        None => {
+            let sent = listing
+                .check_room()
+                .map_err(|limit| limit.code)
+                .and_then(|()| context.authorize_transactional_id(Operation::Describe, id))
+                .and_then(|()| txn_calls::send(context, Call::Describe(id.clone())));
+            let Err(error) = sent else { return };
+            Err(error)
         }
-        let states = self
-            .ids
-            .iter()
-            .zip(&self.results)
-            .map(|(id, result)| match result {
-                Ok(described) => transaction_state(context, id, described),
-                Err(error) => DescribedTransaction {
-                    error_code: *error,
-                    transactional_id: (&**id).into(),
-                    ..Default::default()
-                },
-            });
-        self.head.reply(&DescribeTransactionsResponse {
-            transaction_states: states.collect(),
+    };
+    listing.push(&match &result {
+        Ok(described) => transaction_state(context, id, described),
+        Err(error) => DescribedTransaction {
+            error_code: *error,
+            transactional_id: (&**id).into(),
             ..Default::default()
-        })
-    }
+        },
+    });
 }
 
 fn transaction_state<'a>(

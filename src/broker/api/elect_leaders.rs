@@ -24,6 +24,11 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: ElectLeadersRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) =
+        context.limit_topics(head, request.topic_partitions.as_ref().map_or(0, Vec::len))
+    {
+        return Ok(refused);
+    }
     let named = request.topic_partitions.as_ref();
     let topics = named.into_iter().flatten();
     let topics = topics.map(|asked| (asked.topic.to_string(), asked.partitions.clone()));

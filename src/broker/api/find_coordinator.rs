@@ -4,7 +4,8 @@
 //! Share groups are not served: their clients get an error that they do not retry.
 
 use super::brokers::Reachable;
-use super::{Context, Head, Pending, Progress, internal_topics};
+use super::{Context, Head, Pending, Progress, internal_topics, listing};
+use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{OFFSETS_TOPIC_NAME, Refusal, coordinating_partition};
 use crate::security::{Operation, ResourceType};
@@ -41,17 +42,26 @@ pub(super) fn begin(
             .collect(),
         _ => vec![request.key.to_string()],
     };
-    let refuse = |refusal: Refusal| Ok(respond(head, &keys, |_| Err(refusal.clone())));
     let (topic, resource_type) = match (request.key_type, head.version) {
         (GROUP, _) => (OFFSETS_TOPIC_NAME, ResourceType::Group),
         (TRANSACTION, _) => (txn::TOPIC_NAME, ResourceType::TransactionalId),
         (SHARE, 6..) => {
             let why = "This release of Millstream does not serve share groups.";
-            return refuse(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, why));
+            return Ok(refuse(
+                context,
+                head,
+                keys,
+                Refusal::new(ErrorCode::UNSUPPORTED_VERSION, why),
+            ));
         }
         (kind, _) => {
             let why = format!("there is no coordinator of type {kind}");
-            return refuse(Refusal::new(ErrorCode::INVALID_REQUEST, why));
+            return Ok(refuse(
+                context,
+                head,
+                keys,
+                Refusal::new(ErrorCode::INVALID_REQUEST, why),
+            ));
         }
     };
     let find = FindCoordinator {
@@ -61,14 +71,21 @@ pub(super) fn begin(
         resource_type,
     };
     let is_authorized = |key: &String| context.may(Operation::Describe, resource_type, key);
-    let may_find = find.keys.iter().any(is_authorized);
+    let may_find = find
+        .keys
+        .iter()
+        .take(cost::BATCH_ENTRIES_MAX)
+        .any(is_authorized);
     let has_topic = context.image.topic(topic).is_some();
     if has_topic && may_find {
         let usage = &mut context.session.activity.usage;
         usage.lookups.record(context.now, 1);
     }
     if has_topic || !may_find {
-        return Ok(find.respond(context, ErrorCode::COORDINATOR_NOT_AVAILABLE.message()));
+        return Ok(find.respond(
+            context,
+            ErrorCode::COORDINATOR_NOT_AVAILABLE.message().into(),
+        ));
     }
     let ask = AdminAsk::CreateTopics {
         topics: vec![internal_topics::made_on_the_way(context, topic.to_owned())],
@@ -83,7 +100,7 @@ pub(super) fn begin(
 
 impl FindCoordinator {
     /// The topic is made, or could not be.
-    pub(super) fn answered(self, context: &Context<'_>, made: AdminAnswer) -> Progress {
+    pub(super) fn answered(self, context: &mut Context<'_>, made: AdminAnswer) -> Progress {
         let AdminAnswer::Created(mut made) = made else {
             unreachable!("a creation is answered by its results")
         };
@@ -96,69 +113,52 @@ impl FindCoordinator {
             Err(refusal) => format!("{topic} cannot be made: {}", refusal.message),
             Ok(_) => format!("{topic} was deleted as soon as it was made"),
         };
-        self.respond(context, &why)
+        self.respond(context, why)
     }
 
     /// `why_unavailable` is the message for keys that have no coordinator.
-    fn respond(&self, context: &Context<'_>, why_unavailable: &str) -> Progress {
-        let topic = context
-            .image
-            .topic(self.topic)
-            .filter(|topic| !topic.partitions.is_empty());
-        respond(&self.head, &self.keys, |key| {
+    fn respond(self, context: &mut Context<'_>, why_unavailable: String) -> Progress {
+        respond(context, &self.head, self.keys, move |context, key| {
             context
                 .authorize(Operation::Describe, self.resource_type, key)
                 .map_err(|code| Refusal::new(code, code.message()))?;
-            let leader = topic.and_then(|topic| {
-                let index = coordinating_partition(key, topic.partitions.len() as i32);
-                context.reachable_broker(topic.partitions.get(&index)?.leader)
-            });
+            let topic = context.image.topic(self.topic);
+            let leader = topic
+                .filter(|topic| !topic.partitions.is_empty())
+                .and_then(|topic| {
+                    let index = coordinating_partition(key, topic.partitions.len() as i32);
+                    context.reachable_broker(topic.partitions.get(&index)?.leader)
+                });
             leader
-                .ok_or_else(|| Refusal::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, why_unavailable))
+                .ok_or_else(|| Refusal::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, &why_unavailable))
         })
     }
 }
 
-fn respond<'a>(
+fn refuse(context: &mut Context<'_>, head: &Head, keys: Vec<String>, refusal: Refusal) -> Progress {
+    respond(context, head, keys, move |_, _| Err(refusal.clone()))
+}
+
+fn respond(
+    context: &mut Context<'_>,
     head: &Head,
-    keys: &'a [String],
-    find: impl Fn(&str) -> Result<Reachable<'a>, Refusal>,
+    keys: Vec<String>,
+    find: impl for<'a> Fn(&'a Context<'_>, &str) -> Result<Reachable<'a>, Refusal> + Send + 'static,
 ) -> Progress {
-    let results = keys.iter().map(|key| {
-        let found = FindCoordinatorResult {
-            key: key.as_str().into(),
-            ..Default::default()
-        };
-        match find(key) {
-            Ok(leader) => FindCoordinatorResult {
-                node_id: leader.broker.id.0,
-                host: leader.endpoint.host.as_str().into(),
-                port: leader.endpoint.port.into(),
-                // As in Kafka: before version 4 a message comes with success, too, from then on an
-                // empty one.
-                error_message: match head.version {
-                    4.. => Some("".into()),
-                    _ => Some(ErrorCode::NONE.name().into()),
-                },
-                ..found
+    let version = head.version;
+    if version >= 4 {
+        let empty = FindCoordinatorResponse::default();
+        return listing::respond(
+            context,
+            head,
+            empty,
+            keys,
+            move |context, listing, key, _| {
+                listing.push(&result(version, key, find(context, key)));
             },
-            Err(refusal) => FindCoordinatorResult {
-                node_id: -1,
-                port: -1,
-                error_code: refusal.code,
-                error_message: Some(refusal.message.into()),
-                ..found
-            },
-        }
-    });
-    let mut results: Vec<FindCoordinatorResult<'_>> = results.collect();
-    if head.version >= 4 {
-        return head.reply(&FindCoordinatorResponse {
-            coordinators: results,
-            ..Default::default()
-        });
+        );
     }
-    let only = results.pop().expect("one key was asked for");
+    let only = result(version, &keys[0], find(context, &keys[0]));
     head.reply(&FindCoordinatorResponse {
         error_code: only.error_code,
         error_message: only.error_message,
@@ -167,4 +167,36 @@ fn respond<'a>(
         port: only.port,
         ..Default::default()
     })
+}
+
+fn result<'a>(
+    version: i16,
+    key: &'a str,
+    leader: Result<Reachable<'a>, Refusal>,
+) -> FindCoordinatorResult<'a> {
+    let found = FindCoordinatorResult {
+        key: key.into(),
+        ..Default::default()
+    };
+    match leader {
+        Ok(leader) => FindCoordinatorResult {
+            node_id: leader.broker.id.0,
+            host: leader.endpoint.host.as_str().into(),
+            port: leader.endpoint.port.into(),
+            // As in Kafka: before version 4 a message comes with success, too, from then on an
+            // empty one.
+            error_message: match version {
+                4.. => Some("".into()),
+                _ => Some(ErrorCode::NONE.name().into()),
+            },
+            ..found
+        },
+        Err(refusal) => FindCoordinatorResult {
+            node_id: -1,
+            port: -1,
+            error_code: refusal.code,
+            error_message: Some(refusal.message.into()),
+            ..found
+        },
+    }
 }

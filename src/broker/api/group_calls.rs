@@ -1,24 +1,19 @@
-//! What requests about groups share: each becomes calls, one for each of its groups, that are made one
-//! after another of the coordinators' shards; the response is made of all replies.
+//! What requests about groups share: each group becomes a call to its coordinator's shard.
 
+use super::listing::{self, Listing};
 use super::{Context, Head, Pending, Progress, internal_topics};
 use crate::group::{Call, Reply};
 use crate::security::Operation;
-use crate::shard::Ask;
-use crate::types::Few;
+use crate::shard::{Answer, Ask};
+use crate::wire::Body;
 
-/// A request that waits for coordinators.
+/// A request that waits for a coordinator.
 pub struct GroupCalls {
     head: Head,
-    /// What has not been asked.
-    calls: <Few<Call> as IntoIterator>::IntoIter,
-    /// One for each call that has been.
-    replies: Few<Reply>,
     respond: Box<Respond>,
 }
 
-/// Makes the response of the replies, which are as many as the calls and in their order.
-type Respond = dyn FnOnce(&Context<'_>, &Head, Few<Reply>) -> Progress + Send;
+type Respond = dyn FnOnce(&Context<'_>, &Head, Reply) -> Progress + Send;
 
 /// Makes the call, and the response of its reply.
 pub(super) fn make_one(
@@ -27,50 +22,86 @@ pub(super) fn make_one(
     call: Call,
     respond: impl FnOnce(&Head, Reply) -> Progress + Send + 'static,
 ) -> Progress {
-    make_all(context, head, [call], |_, head, mut replies| {
-        respond(head, replies.pop().expect("a reply to the call"))
-    })
+    make_in_context(context, head, call, |_, head, reply| respond(head, reply))
 }
 
-/// Makes the calls, and the response of their replies.
-pub(super) fn make_all(
+/// The same for a response that depends on the caller's rights or on the metadata.
+pub(super) fn make_in_context(
     context: &mut Context<'_>,
     head: &Head,
-    calls: impl IntoIterator<Item = Call>,
-    respond: impl FnOnce(&Context<'_>, &Head, Few<Reply>) -> Progress + Send + 'static,
+    call: Call,
+    respond: impl FnOnce(&Context<'_>, &Head, Reply) -> Progress + Send + 'static,
 ) -> Progress {
-    let calls: Few<Call> = calls.into_iter().collect();
-    let waiting = GroupCalls {
+    if let Some(refused) = send(context, call) {
+        return respond(context, head, refused);
+    }
+    Progress::Wait(Pending::Groups(Box::new(GroupCalls {
         head: *head,
-        replies: Few::with_capacity(calls.len()),
-        calls: calls.into_iter(),
         respond: Box::new(respond),
-    };
-    waiting.go_on(context)
+    })))
+}
+
+/// Makes one call for each group, one after another, and responds with the entries that `push` makes of the replies.
+pub(super) fn make_each<Group: Send + 'static>(
+    context: &mut Context<'_>,
+    head: &Head,
+    empty: impl Body<'static> + Send + 'static,
+    groups: Vec<Group>,
+    call: impl Fn(&Context<'_>, &mut Group) -> Call + Send + 'static,
+    push: impl Fn(&Context<'_>, &mut Listing, &Group, Reply) + Send + 'static,
+) -> Progress {
+    listing::respond(
+        context,
+        head,
+        empty,
+        groups,
+        move |context, listing, group, answer| {
+            let reply = match (answer, listing.check_room()) {
+                (Some(Answer::Group(reply)), _) => Some(*reply),
+                (Some(answer), _) => unreachable!("{answer:?} is not from a group coordinator"),
+                (None, Ok(())) => {
+                    let call = call(context, group);
+                    send(context, call)
+                }
+                (None, Err(limit)) => {
+                    let mut reply = call(context, group).refuse(limit.code);
+                    match &mut reply {
+                        Reply::Described(described) => described.message = Some(limit.message),
+                        Reply::ConsumerDescribed(described) => {
+                            described.message = Some(limit.message)
+                        }
+                        _ => {}
+                    }
+                    Some(reply)
+                }
+            };
+            if let Some(reply) = reply {
+                push(context, listing, group, reply);
+            }
+        },
+    )
 }
 
 impl GroupCalls {
-    /// Takes the reply to the call that was made last.
-    pub(super) fn answered(mut self, context: &mut Context<'_>, reply: Reply) -> Progress {
-        self.replies.push(reply);
-        self.go_on(context)
+    /// Takes the coordinator's reply.
+    pub(super) fn answered(self, context: &mut Context<'_>, reply: Reply) -> Progress {
+        (self.respond)(context, &self.head, reply)
     }
+}
 
-    fn go_on(mut self, context: &mut Context<'_>) -> Progress {
-        while let Some(call) = self.calls.next() {
-            let authorized = context.authorize_group(required_operation(&call), call.group());
-            match authorized.and(internal_topics::coordinator(context, call.group())) {
-                Ok((_, partition)) => {
-                    let owner = context.owner(partition);
-                    let call = Box::new(call);
-                    let ask = Ask::Group { partition, call };
-                    context.asks.asks.push((owner, ask));
-                    return Progress::Wait(Pending::Groups(Box::new(self)));
-                }
-                Err(error) => self.replies.push(call.refuse(error)),
-            }
+/// Sends a call to the shard of its coordinator, or returns the reply that refuses it.
+fn send(context: &mut Context<'_>, call: Call) -> Option<Reply> {
+    let authorized = context.authorize_group(required_operation(&call), call.group());
+    match authorized.and_then(|()| internal_topics::coordinator(context, call.group())) {
+        Ok((_, partition)) => {
+            let (owner, call) = (context.owner(partition), Box::new(call));
+            context
+                .asks
+                .asks
+                .push((owner, Ask::Group { partition, call }));
+            None
         }
-        (self.respond)(context, &self.head, self.replies)
+        Err(error) => Some(call.refuse(error)),
     }
 }
 

@@ -6,9 +6,7 @@ use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};
 use crate::shard::{Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
-use crate::wire::{
-    DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup, Str,
-};
+use crate::wire::{DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 /// A request that waits for every shard.
 pub struct ListGroups {
@@ -25,11 +23,7 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: ListGroupsRequest<'_> = head.decode(&frame)?;
-    let owned = |names: Vec<Str<'_>>| names.into_iter().map(Into::into).collect();
-    let filter = ListFilter {
-        states: owned(request.states_filter),
-        types: owned(request.types_filter),
-    };
+    let filter = ListFilter::of(&request.states_filter, &request.types_filter);
     for shard in 0..context.shards {
         let ask = Ask::Inspect(InspectAsk::Groups(filter.clone()));
         context.asks.asks.push((ShardId(shard), ask));

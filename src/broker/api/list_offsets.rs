@@ -1,12 +1,11 @@
 //! ListOffsets: offsets by time, or by Kafka's names for them.
 
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, isolation, partition_of};
+use super::{Context, Head, Progress, isolation, partition_of, repeats};
 use crate::io::Pieces;
 use crate::log::Isolation;
 use crate::security::Operation;
 use crate::shard::{Answer, Ask, OffsetPart, OffsetResult};
-use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::{
     DecodeError, ErrorCode, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -26,24 +25,33 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: ListOffsetsRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let isolation = match request.replica_id {
         CONSUMER => isolation(request.isolation_level),
         // A follower asks where its leader's log ends, committed or not.
         _ => Some(Isolation::Replica),
     };
-    let mut times = SortedMap::new();
-    for topic in &request.topics {
-        for partition in &topic.partitions {
-            let key = (&*topic.name, partition.partition_index);
-            *times.entry(key).or_insert(0) += 1;
-        }
-    }
+    let firsts = repeats::first_partition_indexes(
+        &request.topics,
+        |topic| repeats::name_key(&topic.name),
+        |topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| partition.partition_index)
+        },
+    );
+    let mut times = vec![0; firsts.len()];
+    firsts.into_iter().for_each(|first| times[first] += 1);
+    let mut times = times.into_iter();
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {
         let topic = context.topic(Operation::Describe, &asked.name);
         for partition in &asked.partitions {
             // A partition that is named more than once is refused, and answered once.
-            let Some(times) = times.remove(&(&*asked.name, partition.partition_index)) else {
+            let Some(times) = times.next().filter(|times| *times > 0) else {
                 continue;
             };
             let target = match (times, isolation) {

@@ -1,26 +1,25 @@
 //! ListTransactions: asks every shard, and lists the ids that the caller may describe, sorted.
 
-use super::{Context, Head, Progress, txn_calls};
-use crate::group::compile_regex;
+use super::id_pattern::IdPattern;
+use super::{Context, Head, Progress, listing, txn_calls};
 use crate::io::Pieces;
-use crate::limits::REGEX_PROGRAM_BYTES_MAX;
 use crate::security::{Operation, ResourceType};
 use crate::shard::Ask;
-use crate::txn::{IdPattern, ListFilter, Listed, Reply, State};
+use crate::txn::{ListFilter, Listed, Reply, State};
 use crate::types::{ProducerId, ShardId, Timestamp};
 use crate::wire::{
     DecodeError, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,
 };
-use regex::RegexBuilder;
 use std::sync::Arc;
 
 /// Valid filters that match nothing: Kafka's coordinator passes through these states without storing them.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// A request that waits for every shard.
-struct Listing {
+struct Gathering {
     head: Head,
     unknown_states: Vec<String>,
+    pattern: Option<IdPattern>,
     listed: Result<Vec<Listed>, ErrorCode>,
     missing: u16,
 }
@@ -35,7 +34,7 @@ pub(super) fn begin(
         .transactional_id_pattern
         .as_deref()
         .filter(|pattern| !pattern.is_empty());
-    let Ok(pattern) = pattern.map(compile).transpose() else {
+    let Ok(pattern) = pattern.map(IdPattern::new).transpose() else {
         return Ok(refuse(head, ErrorCode::INVALID_REGULAR_EXPRESSION));
     };
     let (names, ids) = (&request.state_filters, &request.producer_id_filters);
@@ -47,7 +46,6 @@ pub(super) fn begin(
         producer_ids: (!ids.is_empty()).then(|| ids.iter().copied().map(ProducerId).collect()),
         started_before: (request.duration_filter >= 0)
             .then(|| Timestamp(context.now.wall.0.saturating_sub(request.duration_filter))),
-        pattern,
     });
     for shard in 0..context.shards {
         context
@@ -58,27 +56,18 @@ pub(super) fn begin(
     let is_known = |name: &str| {
         TRANSIENT_STATES.contains(&name) || State::ALL.iter().any(|state| state.name() == name)
     };
-    let listing = Listing {
+    let gathering = Gathering {
         head: *head,
         unknown_states: names
             .iter()
             .filter(|name| !is_known(name))
             .map(|name| name.to_string())
             .collect(),
+        pattern,
         listed: Ok(Vec::new()),
         missing: context.shards,
     };
-    Ok(listing.wait())
-}
-
-fn compile(pattern: &str) -> Result<IdPattern, String> {
-    let ascii = compile_regex(pattern)?;
-    let unicode = RegexBuilder::new(&format!(r"\A(?:{pattern})\z"))
-        .size_limit(REGEX_PROGRAM_BYTES_MAX)
-        .dfa_size_limit(REGEX_PROGRAM_BYTES_MAX)
-        .build()
-        .ok();
-    Ok(IdPattern { ascii, unicode })
+    Ok(gathering.wait())
 }
 
 fn refuse(head: &Head, error_code: ErrorCode) -> Progress {
@@ -88,7 +77,7 @@ fn refuse(head: &Head, error_code: ErrorCode) -> Progress {
     })
 }
 
-impl Listing {
+impl Gathering {
     fn wait(mut self) -> Progress {
         txn_calls::wait(move |context, reply| {
             let Reply::Listed(part) = reply else {
@@ -108,28 +97,51 @@ impl Listing {
         })
     }
 
-    fn respond(self, context: &Context<'_>) -> Progress {
+    fn respond(self, context: &mut Context<'_>) -> Progress {
+        let (head, mut pattern) = (self.head, self.pattern);
         let mut listed = match self.listed {
             Ok(listed) => listed,
-            Err(error) => return refuse(&self.head, error),
+            Err(error) => return refuse(&head, error),
         };
-        listed.retain(|entry| {
-            context.may(
-                Operation::Describe,
-                ResourceType::TransactionalId,
-                &entry.transactional_id,
-            )
-        });
         listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        let states = listed.iter().map(|entry| ListedTransaction {
-            transactional_id: (&*entry.transactional_id).into(),
-            producer_id: entry.producer_id.0,
-            transaction_state: entry.state.name().into(),
-        });
-        self.head.reply(&ListTransactionsResponse {
+        let empty = ListTransactionsResponse {
             unknown_state_filters: self.unknown_states.into_iter().map(Into::into).collect(),
-            transaction_states: states.collect(),
             ..Default::default()
-        })
+        };
+        listing::respond(
+            context,
+            &head,
+            empty,
+            listed,
+            move |context, listing, entry, _| {
+                let id = &*entry.transactional_id;
+                if !context.may(Operation::Describe, ResourceType::TransactionalId, id) {
+                    return;
+                }
+                let matches = listing
+                    .check_room()
+                    .map_err(|limit| limit.message)
+                    .and_then(|()| {
+                        pattern
+                            .as_mut()
+                            .map_or(Ok(true), |pattern| pattern.matches(id, listing))
+                    });
+                match matches {
+                    Ok(true) => listing.push(&ListedTransaction {
+                        transactional_id: id.into(),
+                        producer_id: entry.producer_id.0,
+                        transaction_state: entry.state.name().into(),
+                    }),
+                    Ok(false) => {}
+                    Err(limit) => {
+                        let refused = ListTransactionsResponse {
+                            error_code: ErrorCode::POLICY_VIOLATION,
+                            ..Default::default()
+                        };
+                        listing.fail(head.refuse(&refused, limit));
+                    }
+                }
+            },
+        )
     }
 }

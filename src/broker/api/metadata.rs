@@ -7,7 +7,8 @@
 
 use super::brokers::offline_replicas;
 use super::metadata_cache::Key;
-use super::{Context, Head, Pending, Progress, attribution, internal_topics};
+use super::{Context, Head, Pending, Progress, attribution, internal_topics, listing, repeats};
+use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
@@ -19,6 +20,9 @@ use crate::wire::{
     DecodeError, ErrorCode, MetadataBroker, MetadataPartitionResponse, MetadataRequest,
     MetadataResponse, MetadataTopicResponse,
 };
+
+/// Estimated time to authorize every operation on a topic.
+const TOPIC_OPERATIONS_NS: usize = 6_000;
 
 /// A request that waits for topics to be made.
 pub struct AutoCreate {
@@ -85,7 +89,7 @@ pub(super) fn begin(
             })));
         }
     }
-    Ok(answer(context, head, &asked, &SortedMap::new()))
+    Ok(answer(context, head, asked, SortedMap::new()))
 }
 
 /// Refuses a request that names topics by id in a version that has the field, but not yet its meaning
@@ -104,6 +108,7 @@ fn refuse_ids(head: &Head, request: &MetadataRequest<'_>) -> Progress {
 fn names_existing_topic(context: &Context<'_>, asked: &Asked) -> bool {
     let topics = asked.topics.iter().flatten();
     topics
+        .take(cost::AUTO_CREATED_TOPICS_MAX)
         .filter_map(|(_, name)| context.image.topic(name.as_deref()?))
         .any(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
 }
@@ -117,6 +122,7 @@ fn missing_topics(context: &Context<'_>, asked: &mut Asked) -> SortedSet<String>
         .filter_map(|(_, name)| name.as_ref());
     let (allowed, denied): (Vec<&String>, Vec<&String>) = names
         .filter(|name| context.image.topic(name).is_none())
+        .take(cost::AUTO_CREATED_TOPICS_MAX)
         .filter(|name| context.may(Operation::Describe, ResourceType::Topic, name))
         .partition(|name| context.authorize_topic_creation(name).is_ok());
     asked.uncreatable.extend(denied.into_iter().cloned());
@@ -151,65 +157,63 @@ impl AutoCreate {
             .filter_map(|(name, result)| Some((name, result.err()?.code)))
             .filter(|(_, error)| !passing.contains(error))
             .collect();
-        self::answer(context, &self.head, &self.asked, &errors)
+        self::answer(context, &self.head, self.asked, errors)
     }
 }
 
 fn answer(
     context: &mut Context<'_>,
     head: &Head,
-    asked: &Asked,
-    failed: &SortedMap<String, ErrorCode>,
+    mut asked: Asked,
+    failed: SortedMap<String, ErrorCode>,
 ) -> Progress {
     let cluster_operations = context.cluster_operations(asked.with_cluster_operations);
+    let version = head.version;
+    if let Some(topics) = asked.topics.take() {
+        let (empty, topics) = (
+            without_topics(context, cluster_operations),
+            distinct(context, topics),
+        );
+        return listing::respond(
+            context,
+            head,
+            empty,
+            topics,
+            move |context, listing, (id, name), _| {
+                if asked.with_topic_operations {
+                    listing.spend(TOPIC_OPERATIONS_NS);
+                }
+                listing.push(&match name {
+                    Some(name) => named_topic(context, version, name, &asked, &failed),
+                    None => match context.topic_by_id(Operation::Describe, *id) {
+                        Ok(topic) => topic_response(context, version, topic, &asked),
+                        Err(error) if version >= 12 => not_found(*id, None, error),
+                        // Ids are for version 12 on: before, an answer cannot do without a name.
+                        Err(_) => not_found(*id, Some(""), ErrorCode::INVALID_REQUEST),
+                    },
+                });
+            },
+        );
+    }
     let key = Key {
-        version: head.version,
+        version,
         listener: context.session.listener,
         with_topic_operations: asked.with_topic_operations,
         cluster_operations,
     };
     // An answer with a throttle time, or one that ACLs filter, is made for its client alone.
-    let wants_all =
-        asked.topics.is_none() && head.throttle_time_ms == 0 && context.is_unrestricted();
+    let wants_all = head.throttle_time_ms == 0 && context.is_unrestricted();
     if wants_all && let Some(reply) = context.metadata_cache.find(context.image, key, head) {
         return Progress::Reply(reply);
     }
-    // A topic that is asked for twice, perhaps by name and by id, is answered once.
-    let mut told = SortedSet::new();
-    let topics = match &asked.topics {
-        None => context
-            .image
-            .topics()
-            .filter(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
-            .map(|topic| topic_response(context, head.version, topic, asked))
-            .collect(),
-        Some(topics) => topics
-            .iter()
-            .map(|(id, name)| match name {
-                Some(name) => named_topic(context, head.version, name, asked, failed),
-                None => match context.topic_by_id(Operation::Describe, *id) {
-                    Ok(topic) => topic_response(context, head.version, topic, asked),
-                    Err(error) if head.version >= 12 => not_found(*id, None, error),
-                    // Ids are for version 12 on: before, an answer cannot do without a name.
-                    Err(_) => not_found(*id, Some(""), ErrorCode::INVALID_REQUEST),
-                },
-            })
-            .filter(|topic| told.insert((topic.topic_id, topic.name.clone())))
-            .collect(),
-    };
-    let brokers = context.reachable_brokers().map(|it| MetadataBroker {
-        node_id: it.broker.id.0,
-        host: it.endpoint.host.as_str().into(),
-        port: i32::from(it.endpoint.port),
-        rack: it.broker.rack.as_deref().map(Into::into),
-    });
+    let topics = context
+        .image
+        .topics()
+        .filter(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
+        .map(|topic| topic_response(context, version, topic, &asked));
     let response = MetadataResponse {
-        brokers: brokers.collect(),
-        cluster_id: Some(context.identity.cluster_id.as_ref().into()),
-        controller_id: context.identity.node.0,
-        topics,
-        cluster_authorized_operations: cluster_operations,
-        ..Default::default()
+        topics: topics.collect(),
+        ..without_topics(context, cluster_operations)
     };
     let frame = match head.encode(&response) {
         Ok(frame) => frame,
@@ -226,6 +230,49 @@ fn answer(
         refusal,
         ..Reply::from(bytes)
     })
+}
+
+fn without_topics(
+    context: &Context<'_>,
+    cluster_authorized_operations: i32,
+) -> MetadataResponse<'static> {
+    let brokers = context.reachable_brokers().map(|it| MetadataBroker {
+        node_id: it.broker.id.0,
+        host: it.endpoint.host.clone().into(),
+        port: i32::from(it.endpoint.port),
+        rack: it.broker.rack.clone().map(Into::into),
+    });
+    MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: Some(context.identity.cluster_id.to_string().into()),
+        controller_id: context.identity.node.0,
+        cluster_authorized_operations,
+        ..Default::default()
+    }
+}
+
+/// A topic that is asked for twice, perhaps by name and by id, is answered once.
+fn distinct(
+    context: &Context<'_>,
+    mut topics: Vec<(Uuid, Option<String>)>,
+) -> Vec<(Uuid, Option<String>)> {
+    let has_ids = topics.iter().any(|(_, name)| name.is_none());
+    let firsts = repeats::first_indexes(topics.iter().map(|(id, name)| {
+        let name = name.as_deref();
+        let known = name
+            .filter(|_| has_ids)
+            .and_then(|name| context.image.topic(name));
+        match known.filter(|topic| context.may_use_topic(Operation::Describe, topic)) {
+            Some(topic) => (None, topic.id),
+            None => (name.map(repeats::name_key), *id),
+        }
+    }));
+    let mut is_first = firsts
+        .into_iter()
+        .enumerate()
+        .map(|(index, first)| index == first);
+    topics.retain(|_| is_first.next() == Some(true));
+    topics
 }
 
 fn named_topic<'a, 'c: 'a>(

@@ -16,6 +16,7 @@ mod alter_user_scram_credentials;
 mod api_versions;
 mod attribution;
 mod authorize;
+mod batch_limits;
 mod brokers;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
@@ -51,6 +52,7 @@ mod forwarded;
 mod grants;
 mod group_calls;
 mod heartbeat;
+mod id_pattern;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod internal_topics;
@@ -62,6 +64,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod listing;
 mod login;
 mod metadata;
 mod metadata_cache;
@@ -75,6 +78,7 @@ mod quorum;
 mod recovery;
 mod remove_raft_voter;
 mod renew_delegation_token;
+mod repeats;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod scatter_gather;
@@ -100,6 +104,7 @@ pub use table::{APIS, APIS_OF_ALL_LISTENERS, Access, Api, Listeners};
 pub use throttle::expected_ns;
 
 use crate::config::BrokerConfig;
+use crate::cost;
 use crate::io::Pieces;
 use crate::limits;
 use crate::log::Isolation;
@@ -109,10 +114,12 @@ use crate::net::{Pool, Reply};
 use crate::shard::{Ask, TopicOwners};
 use crate::types::{Few, Now, Offset, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
-    ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Reader, RequestHeader,
-    SingleHead, SingleTopic, decode_body, encode_response, encode_response_into,
+    ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Obstacle, Problem,
+    QuorumRequest, Reader, Refusal, RequestHeader, SingleHead, SingleTopic,
 };
 use affinity::by_owner;
+use bytes::BytesMut;
+use millstream_formats::internal::{decode_request, encode_response_within};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -257,7 +264,7 @@ fn begin_for_controllers(
     context.session.is_follower = true;
     let api = match progress {
         Progress::Disconnect(_) => None,
-        _ if head.key == <crate::wire::QuorumRequest<'_> as Body<'_>>::KEY => None,
+        _ if head.key == QuorumRequest::KEY => None,
         _ => Some((context.session.counted_as(head.key), head.version)),
     };
     (api, progress)
@@ -306,6 +313,9 @@ impl Api {
             }
             return head.not_served();
         }
+        if frame.len() > head.text_bytes_max() && head.key != ApiKey::PRODUCE {
+            return head.too_large();
+        }
         // A quota must not delay heartbeats, and the forwarding broker has charged its client.
         let is_exempt = self.listeners == Listeners::Controller || head.is_forwarded;
         if is_exempt || throttle::admits(context, &head, frame.len() as u64) {
@@ -319,6 +329,13 @@ impl Api {
     }
 
     fn take(&self, context: &mut Context<'_>, head: &Head, frame: Pieces) -> Progress {
+        // No entry takes less than a byte.
+        if frame.len() > cost::BATCH_ENTRIES_MAX
+            && let Some(check) = self.batch_limit
+            && let Some(refused) = check(head, &frame).transpose()
+        {
+            return refused.unwrap_or_else(|error| head.undecodable(error));
+        }
         if self.forwarding == table::Forwarding::Always && forwarded::has_others(context) {
             return forwarded::begin(context, head, &frame);
         }
@@ -330,12 +347,11 @@ impl Api {
             _ => (self.begin)(context, head, frame),
         };
         if self.forwarding != table::Forwarding::Never {
-            attribution::attribute_changes(context, head);
-        }
-        if context.is_for_voter() {
+            context.route_changes(head);
+        } else if context.is_for_voter() {
             voters::route_to_voter(context);
         }
-        progress.unwrap_or_else(|error| Progress::Disconnect(error.to_string()))
+        progress.unwrap_or_else(|error| head.undecodable(error))
     }
 }
 
@@ -357,33 +373,60 @@ impl Head {
         Progress::Disconnect(format!("{name} version {version} is not served"))
     }
 
+    #[cold]
+    fn undecodable(&self, error: DecodeError) -> Progress {
+        match error.problem {
+            Problem::Elements(_) => self.too_large(),
+            _ => Progress::Disconnect(error.to_string()),
+        }
+    }
+
+    #[cold]
+    fn too_large(&self) -> Progress {
+        Progress::Disconnect(format!("{}: {}", self.key.name(), cost::request_limit()))
+    }
+
+    /// An Envelope is limited by the request in it, and voters exchange whole metadata batches.
+    fn text_bytes_max(&self) -> usize {
+        if self.key == ApiKey::ENVELOPE || self.key == QuorumRequest::KEY {
+            usize::MAX
+        } else {
+            cost::REQUEST_BYTES_MAX
+        }
+    }
+
     /// The body of the request.
     fn decode<'a, M: Message<'a>>(&self, frame: &'a Pieces) -> Result<M, DecodeError> {
         let mut reader = Reader::new(frame.chunks());
         reader.skip(self.body)?;
-        decode_body(reader, self.version)
+        decode_request(reader, self.version, self.text_bytes_max())
     }
 
     /// A response without file parts.
     fn reply<'a, B: Body<'a>>(&self, body: &B) -> Progress {
-        match self.encode(body) {
-            Ok(frame) => Progress::Reply(Reply {
-                refusal: frame.refusal,
-                ..Reply::from(frame.bytes.freeze())
-            }),
-            Err(why) => Progress::Disconnect(why),
+        respond_with(self.encode(body))
+    }
+
+    /// A response whose error stands for one of the limits in [`cost`], which the log names.
+    fn refuse<'a, B: Body<'a>>(&self, body: &B, limit: String) -> Progress {
+        let mut frame = self.encode(body);
+        if let Ok(frame) = &mut frame {
+            frame.refusal = Some(self.refusal(limit));
         }
+        respond_with(frame)
+    }
+
+    fn refusal(&self, limit: String) -> Box<Refusal> {
+        Box::new(Refusal {
+            api: self.key,
+            code: ErrorCode::POLICY_VIOLATION,
+            texts: vec![limit],
+        })
     }
 
     /// The same for the answers that are given all the time: their bytes lie in the shard's pieces.
     fn reply_from<'a, B: Body<'a>>(&self, pool: &mut Pool, body: &B) -> Progress {
-        match self.encode_from(pool, 0, body) {
-            Ok(frame) => Progress::Reply(Reply {
-                refusal: frame.refusal,
-                ..Reply::from(frame.bytes.freeze())
-            }),
-            Err(why) => Progress::Disconnect(why),
-        }
+        respond_with(self.encode_from(pool, 0, body))
     }
 
     /// Encodes into the pool's memory, with room for `extra_bytes` more than usual.
@@ -396,8 +439,7 @@ impl Head {
         let memory =
             pool.lend_for_read((limits::REPLY_BYTES_USUAL + extra_bytes).min(limits::PIECE_BYTES));
         let room = memory.capacity();
-        let encoded = encode_response_into(memory, self.version, self.correlation_id, body);
-        match self.checked(encoded) {
+        match self.encode_into(memory, body) {
             Ok(mut frame) if frame.bytes.len() <= room => {
                 let bytes = frame.bytes.split();
                 pool.give_back_read(std::mem::replace(&mut frame.bytes, bytes), false);
@@ -414,14 +456,33 @@ impl Head {
     /// A response that does not fit its version is a mistake of ours, which costs the client its
     /// connection and not everybody the broker.
     fn encode<'a, B: Body<'a>>(&self, body: &B) -> Result<Frame, String> {
-        self.checked(encode_response(self.version, self.correlation_id, body))
+        self.encode_into(BytesMut::with_capacity(RESPONSE_BYTES_USUAL), body)
+    }
+
+    fn encode_into<'a, B: Body<'a>>(&self, memory: BytesMut, body: &B) -> Result<Frame, String> {
+        let (version, correlation_id) = (self.version, self.correlation_id);
+        let bytes_max = cost::ENCODED_AT_ONCE_BYTES_MAX;
+        self.checked(encode_response_within(
+            memory,
+            bytes_max,
+            version,
+            correlation_id,
+            body,
+        ))
+    }
+
+    #[cold]
+    fn unencodable(&self, error: EncodeError) -> String {
+        let bytes_max = cost::ENCODED_AT_ONCE_BYTES_MAX;
+        if matches!(error.obstacle, Obstacle::TooLong(bytes) if bytes > bytes_max) {
+            return format!("{}: {}", self.key.name(), cost::response_limit(bytes_max));
+        }
+        tracing::error!("a response that cannot be written: {error}");
+        error.to_string()
     }
 
     fn checked(&self, encoded: Result<Frame, EncodeError>) -> Result<Frame, String> {
-        let mut frame = encoded.map_err(|error| {
-            tracing::error!("a response that cannot be written: {error}");
-            error.to_string()
-        })?;
+        let mut frame = encoded.map_err(|error| self.unencodable(error))?;
         if self.throttle_time_ms > 0 {
             frame.set_throttle_time(self.throttle_time_ms);
         }
@@ -429,10 +490,41 @@ impl Head {
     }
 }
 
+/// Most responses fit, so that they are allocated once.
+const RESPONSE_BYTES_USUAL: usize = 256;
+
+#[inline]
+fn respond_with(encoded: Result<Frame, String>) -> Progress {
+    match encoded {
+        Ok(frame) => Progress::Reply(Reply {
+            refusal: frame.refusal,
+            ..Reply::from(frame.bytes.freeze())
+        }),
+        Err(why) => Progress::Disconnect(why),
+    }
+}
+
 impl Context<'_> {
     /// The shard that owns a partition.
     fn owner(&self, partition: PartitionId) -> ShardId {
         TopicOwners::new(self.image, partition.topic, self.shards).get(partition.index)
+    }
+
+    /// Ends a request that lists more topics than any client has reason to.
+    #[inline]
+    fn limit_topics(&self, head: &Head, count: usize) -> Option<Progress> {
+        let is_excessive = count > cost::SURPLUS_TOPICS_MAX
+            && count - cost::SURPLUS_TOPICS_MAX > self.image.partition_count();
+        is_excessive
+            .then(|| Progress::Disconnect(format!("{}: {}", head.key.name(), cost::topic_limit())))
+    }
+
+    /// Attributes the metadata changes that a handler has just requested, and addresses them to the controller.
+    fn route_changes(&mut self, head: &Head) {
+        attribution::attribute_changes(self, head);
+        if self.is_for_voter() {
+            voters::route_to_voter(self);
+        }
     }
 
     /// Whether the connection came in by a controller's listener.

@@ -9,7 +9,7 @@ use crate::group::{Call, Commit, CommitPartition, CommitTopic, Reply};
 use crate::io::Pieces;
 use crate::metadata::Topic;
 use crate::security::Operation;
-use crate::types::{Few, LeaderEpoch, Offset, TopicId};
+use crate::types::{LeaderEpoch, Offset, TopicId};
 use crate::wire::{
     DecodeError, ErrorCode, OffsetCommitPartition, OffsetCommitPartitionResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
@@ -29,6 +29,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetCommitRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let mut all = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
     let authorized = context.authorize_group(Operation::Read, &request.group_id);
@@ -54,12 +57,19 @@ pub(super) fn begin(
         topics,
     };
     // Nothing to be committed is no question to the coordinator.
-    let call = (!commit.topics.is_empty()).then_some(Call::Commit(commit));
-    let respond = move |_: &Context<'_>, head: &Head, replies| {
-        merge_results(&mut all, replies);
+    if commit.topics.is_empty() {
+        return Ok(head.reply(&response(&all)));
+    }
+    let respond = move |head: &Head, reply| {
+        merge_results(&mut all, reply);
         head.reply(&response(&all))
     };
-    Ok(group_calls::make_all(context, head, call, respond))
+    Ok(group_calls::make_one(
+        context,
+        head,
+        Call::Commit(commit),
+        respond,
+    ))
 }
 
 fn commit_partition(partition: OffsetCommitPartition<'_>) -> CommitPartition {
@@ -100,12 +110,14 @@ pub(super) fn validate(
 }
 
 /// Fills in the coordinator's results, which are in the order of the valid partitions.
-pub(super) fn merge_results(all: &mut [Asked], replies: Few<Reply>) {
-    let committed = replies.into_iter().flat_map(|reply| match reply {
-        Reply::Committed(committed) => committed.topics,
-        reply => unreachable!("a commit is not answered by {reply:?}"),
-    });
-    let mut committed = committed.flat_map(|topic| topic.partitions);
+pub(super) fn merge_results(all: &mut [Asked], reply: Reply) {
+    let Reply::Committed(committed) = reply else {
+        unreachable!("a commit is not answered by {reply:?}")
+    };
+    let mut committed = committed
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions);
     for (_, code) in all.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if *code == ErrorCode::NONE {
             *code = committed.next().expect("a result for each partition").1;

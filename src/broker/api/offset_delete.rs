@@ -5,6 +5,7 @@ use super::{Context, Head, Progress, group_calls, partition_of};
 use crate::group::{Call, DeleteOffsets, OffsetsDeleted, Reply};
 use crate::io::Pieces;
 use crate::security::Operation;
+use crate::sorted::SortedSet;
 use crate::types::PartitionIndex;
 use crate::wire::{
     DecodeError, ErrorCode, OffsetDeletePartitionResult, OffsetDeleteRequest, OffsetDeleteResponse,
@@ -21,6 +22,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetDeleteRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let group = &request.group_id;
     if let Err(error_code) = context.authorize_group(Operation::Delete, group) {
         return Ok(head.reply(&OffsetDeleteResponse {
@@ -30,6 +34,7 @@ pub(super) fn begin(
     }
     let mut all: Vec<Asked> = Vec::with_capacity(request.topics.len());
     let mut topics = Vec::with_capacity(request.topics.len());
+    let mut audited = SortedSet::new();
     for asked in request.topics {
         let topic = context.topic(Operation::Read, &asked.name);
         let partitions = asked.partitions.iter().map(|partition| {
@@ -42,9 +47,11 @@ pub(super) fn begin(
         let known: Vec<_> = known.map(|(index, _)| PartitionIndex(*index)).collect();
         let name = asked.name.into_owned();
         if !known.is_empty() {
-            context.audit_change(format_args!(
-                "requested the deletion of offsets of group {group:?} for topic {name:?}"
-            ));
+            if audited.insert(name.clone()) {
+                context.audit_change(format_args!(
+                    "requested the deletion of offsets of group {group:?} for topic {name:?}"
+                ));
+            }
             topics.push((name.clone(), known));
         }
         all.push((name, partitions));

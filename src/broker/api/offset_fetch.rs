@@ -5,7 +5,7 @@ use super::{Context, Head, Progress, group_calls};
 use crate::group::{Call, FetchOffsets, FetchTopic, FetchedOffset, OffsetsFetched, Reply};
 use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};
-use crate::types::{Few, Offset, PartitionIndex};
+use crate::types::{Offset, PartitionIndex};
 use crate::wire::{
     DecodeError, ErrorCode, OffsetFetchGroup, OffsetFetchGroupResponse,
     OffsetFetchPartitionResponse, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
@@ -15,6 +15,8 @@ use crate::wire::{
 /// A group of the request.
 struct Asked {
     group: String,
+    /// Until the coordinator is asked.
+    call: Option<FetchOffsets>,
     /// Unknown ids and denied topics: the coordinator does not hear of them.
     refused: Vec<(FetchTopic, ErrorCode)>,
     /// What was asked of the coordinator; kept for version 1 alone, which has to be told an error of the
@@ -28,67 +30,113 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetFetchRequest<'_> = head.decode(&frame)?;
-    let require_stable = request.require_stable;
-    let groups = match head.version {
-        8.. => request.groups,
-        _ => vec![OffsetFetchGroup {
-            group_id: request.group_id,
-            topics: request.topics,
-            ..Default::default()
-        }],
-    };
-    let mut all = Vec::with_capacity(groups.len());
-    let mut calls = Vec::with_capacity(groups.len());
-    for group in groups {
-        let id = group.group_id.into_owned();
-        let mut refused = Vec::new();
-        let topics = group.topics.map(|topics| {
-            let known = topics.into_iter().filter_map(|topic| {
-                let found = fetch_topic(context, head.version, topic);
-                found.map_err(|topic| refused.push(topic)).ok()
-            });
-            known.collect::<Vec<_>>()
-        });
-        let is_without_group_error = head.version < 2;
-        all.push(Asked {
-            group: id.clone(),
-            refused,
-            partitions: match &topics {
-                Some(topics) if is_without_group_error => topics.clone(),
-                _ => Vec::new(),
-            },
-        });
-        calls.push(Call::Fetch(FetchOffsets {
-            group: id,
-            member: group.member_id.map(Into::into),
-            member_epoch: group.member_epoch,
-            topics,
-            require_stable,
-        }));
+    if let Some(refused) = context.limit_topics(head, most_topics(&request)) {
+        return Ok(refused);
     }
-    let respond = move |context: &Context<'_>, head: &Head, replies: Few<Reply>| {
-        let fetched = replies.into_iter().map(|reply| match reply {
-            Reply::OffsetsFetched(fetched) => fetched,
-            reply => unreachable!("a fetch of offsets is not answered by {reply:?}"),
-        });
-        let fetched: Vec<OffsetsFetched> = fetched.collect();
-        head.reply(&response(context, head.version, &all, &fetched))
+    let (version, require_stable) = (head.version, request.require_stable);
+    if version >= 8 {
+        let groups = request.groups.into_iter();
+        let groups = groups
+            .map(|group| Asked::new(group, require_stable))
+            .collect();
+        return Ok(group_calls::make_each(
+            context,
+            head,
+            OffsetFetchResponse::default(),
+            groups,
+            move |context, asked| asked.take_call(context, version),
+            move |context, listing, asked, reply| {
+                listing.push(&response(context, version, asked, &offsets(reply)));
+            },
+        ));
+    }
+    let group = OffsetFetchGroup {
+        group_id: request.group_id,
+        topics: request.topics,
+        ..Default::default()
     };
-    Ok(group_calls::make_all(context, head, calls, respond))
+    let mut asked = Asked::new(group, require_stable);
+    let call = asked.take_call(context, version);
+    let respond = move |context: &Context<'_>, head: &Head, reply| {
+        let fetched = offsets(reply);
+        let group = response(context, version, &asked, &fetched);
+        head.reply(&OffsetFetchResponse {
+            topics: group.topics,
+            error_code: group.error_code,
+            ..Default::default()
+        })
+    };
+    Ok(group_calls::make_in_context(context, head, call, respond))
+}
+
+/// The most topics that the request lists for one group.
+fn most_topics(request: &OffsetFetchRequest<'_>) -> usize {
+    let lists = request
+        .groups
+        .iter()
+        .map(|group| &group.topics)
+        .chain([&request.topics]);
+    lists.flatten().map(Vec::len).max().unwrap_or(0)
+}
+
+impl Asked {
+    fn new(group: OffsetFetchGroup<'_>, require_stable: bool) -> Asked {
+        let topic = |topic: OffsetFetchTopic<'_>| FetchTopic {
+            name: topic.name.into_owned(),
+            id: topic.topic_id,
+            partitions: topic
+                .partition_indexes
+                .into_iter()
+                .map(PartitionIndex)
+                .collect(),
+        };
+        Asked {
+            group: String::new(),
+            refused: Vec::new(),
+            partitions: Vec::new(),
+            call: Some(FetchOffsets {
+                group: group.group_id.into_owned(),
+                member: group.member_id.map(Into::into),
+                member_epoch: group.member_epoch,
+                topics: group
+                    .topics
+                    .map(|topics| topics.into_iter().map(topic).collect()),
+                require_stable,
+            }),
+        }
+    }
+
+    /// The call for the topics that the caller may describe.
+    fn take_call(&mut self, context: &Context<'_>, version: i16) -> Call {
+        let mut call = self.call.take().expect("a group is asked for once");
+        self.group = call.group.clone();
+        call.topics = call.topics.map(|topics| {
+            let known = topics.into_iter().filter_map(|topic| {
+                let found = fetch_topic(context, version, topic);
+                found.map_err(|topic| self.refused.push(topic)).ok()
+            });
+            known.collect()
+        });
+        if version < 2 {
+            self.partitions = call.topics.clone().unwrap_or_default();
+        }
+        Call::Fetch(call)
+    }
+}
+
+fn offsets(reply: Reply) -> OffsetsFetched {
+    match reply {
+        Reply::OffsetsFetched(fetched) => fetched,
+        reply => unreachable!("a fetch of offsets is not answered by {reply:?}"),
+    }
 }
 
 /// The topic as the coordinator is asked for it, or why it is not.
 fn fetch_topic(
     context: &Context<'_>,
     version: i16,
-    topic: OffsetFetchTopic<'_>,
+    mut topic: FetchTopic,
 ) -> Result<FetchTopic, (FetchTopic, ErrorCode)> {
-    let indexes = topic.partition_indexes.into_iter();
-    let mut topic = FetchTopic {
-        name: topic.name.into_owned(),
-        id: topic.topic_id,
-        partitions: indexes.map(PartitionIndex).collect(),
-    };
     let checked = match version {
         10.. => context
             .topic_by_id(Operation::Describe, topic.id)
@@ -104,11 +152,10 @@ fn fetch_topic(
 fn response<'a>(
     context: &Context<'_>,
     version: i16,
-    all: &'a [Asked],
-    fetched: &'a [OffsetsFetched],
-) -> OffsetFetchResponse<'a> {
-    let groups = all.iter().zip(fetched);
-    let mut groups = groups.map(|(asked, fetched)| match (version, fetched.error) {
+    asked: &'a Asked,
+    fetched: &'a OffsetsFetched,
+) -> OffsetFetchGroupResponse<'a> {
+    match (version, fetched.error) {
         (..2, error) if error != ErrorCode::NONE => OffsetFetchGroupResponse {
             topics: asked
                 .partitions
@@ -126,18 +173,6 @@ fn response<'a>(
             },
             error_code: error,
         },
-    });
-    if version >= 8 {
-        return OffsetFetchResponse {
-            groups: groups.collect(),
-            ..Default::default()
-        };
-    }
-    let group = groups.next().expect("one group was asked for");
-    OffsetFetchResponse {
-        topics: group.topics,
-        error_code: group.error_code,
-        ..Default::default()
     }
 }
 

@@ -17,6 +17,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: OffsetForLeaderEpochRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let is_broker = context.may_on_cluster(Operation::ClusterAction);
     let mut scatter = ScatterGather::new();
     for asked in &request.topics {

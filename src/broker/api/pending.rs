@@ -8,6 +8,7 @@ use super::{
     unregister_broker, update_features,
 };
 use crate::shard::Answer;
+use crate::types::Now;
 
 /// What a waiting request hears.
 pub enum Event {
@@ -86,17 +87,35 @@ pub enum Pending {
     Boxed(Continuation),
 }
 
-/// The rest of a handler, which runs when the next answer arrives.
-pub struct Continuation(Box<Resume>);
+/// The rest of a handler, which runs when the next answer arrives or its next turn has come.
+pub struct Continuation(Resume);
 
-type Resume = dyn FnOnce(&mut Context<'_>, Answer) -> Progress + Send;
+enum Resume {
+    OnAnswer(Box<OnAnswer>),
+    /// Microseconds on the monotonic clock.
+    At(u64, Box<NextTurn>),
+}
+
+type OnAnswer = dyn FnOnce(&mut Context<'_>, Answer) -> Progress + Send;
+type NextTurn = dyn FnOnce(&mut Context<'_>) -> Progress + Send;
 
 impl Pending {
     /// Waits for one answer, and passes it to `resume`.
     pub(super) fn boxed(
         resume: impl FnOnce(&mut Context<'_>, Answer) -> Progress + Send + 'static,
     ) -> Pending {
-        Pending::Boxed(Continuation(Box::new(resume)))
+        Pending::Boxed(Continuation(Resume::OnAnswer(Box::new(resume))))
+    }
+
+    /// Lets the shard serve its other connections, and calls `resume` in the next round of the event loop.
+    pub(super) fn next_turn(
+        now: Now,
+        resume: impl FnOnce(&mut Context<'_>) -> Progress + Send + 'static,
+    ) -> Pending {
+        Pending::Boxed(Continuation(Resume::At(
+            now.monotonic_us + 1,
+            Box::new(resume),
+        )))
     }
 
     /// When it wants to hear [`Event::Timeout`], microseconds on the monotonic clock.
@@ -104,6 +123,8 @@ impl Pending {
         match self {
             Pending::Fetch(fetch) => fetch.deadline_us(),
             Pending::FailedLogin(login) => Some(login.deadline_us),
+            Pending::Boxed(Continuation(Resume::At(due_us, _))) => Some(*due_us),
+            Pending::FromBroker(quorum::FromBroker::Envelope(_, _, inner)) => inner.deadline_us(),
             _ => None,
         }
     }
@@ -180,8 +201,11 @@ impl Pending {
                 it.answered(context, answer)
             }
             (Pending::FailedLogin(login), Event::Timeout) => login.finish(),
-            (Pending::Boxed(Continuation(resume)), Event::Answer(answer)) => {
+            (Pending::Boxed(Continuation(Resume::OnAnswer(resume))), Event::Answer(answer)) => {
                 resume(context, answer)
+            }
+            (Pending::Boxed(Continuation(Resume::At(_, resume))), Event::Timeout) => {
+                resume(context)
             }
             (_, Event::Answer(answer)) => unreachable!("nobody asked for {answer:?}"),
             (waiting, Event::Moved | Event::Timeout) => Progress::Wait(waiting),

@@ -525,11 +525,15 @@ fn seal(head: &Head, client: Box<OriginalClient>, progress: Progress) -> Progres
         }
         Progress::Reply(reply) => reply,
         // One client's malformed request must not close the connection that all clients of its broker share.
-        Progress::Disconnect(_) => {
-            return head.reply(&EnvelopeResponse {
+        Progress::Disconnect(why) => {
+            let mut frame = head.encode(&EnvelopeResponse {
                 error_code: ErrorCode::UNSUPPORTED_VERSION,
                 ..Default::default()
             });
+            if let Some(refusal) = frame.as_mut().ok().and_then(|frame| frame.refusal.as_mut()) {
+                refusal.texts = vec![why];
+            }
+            return super::respond_with(frame);
         }
         end => return end,
     };

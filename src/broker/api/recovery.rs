@@ -3,7 +3,7 @@
 //! The request needs ClusterAction. Without an authorizer any client has that, so the response leaves out credentials
 //! and the settings that DescribeConfigs hides.
 
-use super::{Context, Head, Pending, Progress};
+use super::{Context, Head, Pending, Progress, respond_with};
 use crate::config::{self, Controllers};
 use crate::io::Pieces;
 use crate::metadata::{Image, Resource, State};
@@ -11,7 +11,7 @@ use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
     ConfigRecord, DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,
-    RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
+    RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord, encode_response,
 };
 
 /// A request that waits for every shard.
@@ -71,7 +71,13 @@ impl RecoveryState {
         if self.missing > 0 {
             return self.wait();
         }
-        self.head.reply(&self.response)
+        // The metadata is as large as it is: the limits for clients' requests do not apply.
+        let head = &self.head;
+        respond_with(head.checked(encode_response(
+            head.version,
+            head.correlation_id,
+            &self.response,
+        )))
     }
 
     fn add_metadata(&mut self, mut state: State) {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::security::Operation::{self, *};
 use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use crate::wire::{DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest};
+use crate::wire::{DescribeDiagnosticsRequest, RecoveryStateRequest};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -25,6 +25,7 @@ pub struct Api {
     /// Whether a SASL listener serves it before the client has authenticated.
     pub allowed_before_login: bool,
     pub(super) forwarding: Forwarding,
+    pub(super) batch_limit: Option<batch_limits::Check>,
     pub(super) begin: Handler,
 }
 
@@ -88,7 +89,8 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(ApiKey::FIND_COORDINATOR, "find_coordinator", (0, 6), find_coordinator::begin,
         Access::Resources(&[(Describe, Group), (Describe, TransactionalId)])),
     Api::new(ApiKey::JOIN_GROUP, "join_group", (0, 9), join_group::begin,
-        Access::Resources(&[(Read, Group)])),
+        Access::Resources(&[(Read, Group)]))
+        .limited_by(batch_limits::join_group),
     Api::new(ApiKey::HEARTBEAT, "heartbeat", (0, 4), heartbeat::begin,
         Access::Resources(&[(Read, Group)])),
     Api::new(ApiKey::LEAVE_GROUP, "leave_group", (0, 5), leave_group::begin,
@@ -104,9 +106,11 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(ApiKey::API_VERSIONS, "api_versions", (0, 5), api_versions::begin,
         Access::Open).on_controllers_too().before_login(),
     Api::new(ApiKey::CREATE_TOPICS, "create_topics", (2, 7), create_topics::begin,
-        Access::Resources(&[(Create, Topic), (Create, Cluster)])).forwarded(),
+        Access::Resources(&[(Create, Topic), (Create, Cluster)])).forwarded()
+        .limited_by(batch_limits::create_topics),
     Api::new(ApiKey::DELETE_TOPICS, "delete_topics", (1, 6), delete_topics::begin,
-        Access::Resources(&[(Delete, Topic), (Delete, Cluster)])).forwarded(),
+        Access::Resources(&[(Delete, Topic), (Delete, Cluster)])).forwarded()
+        .limited_by(batch_limits::delete_topics),
     Api::new(ApiKey::DELETE_RECORDS, "delete_records", (0, 2), delete_records::begin,
         Access::Resources(&[(Delete, Topic)])),
     Api::new(ApiKey::INIT_PRODUCER_ID, "init_producer_id", (0, 5), init_producer_id::begin,
@@ -126,7 +130,7 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(ApiKey::DESCRIBE_ACLS, "describe_acls", (1, 3), describe_acls::begin,
         Access::Cluster(Describe, denied::describe_acls)).on_controllers_too(),
     Api::new(ApiKey::CREATE_ACLS, "create_acls", (1, 3), create_acls::begin,
-        Access::Cluster(Alter, denied::create_acls)).forwarded(),
+        Access::Cluster(Alter, denied::create_acls)).forwarded().limited_by(batch_limits::create_acls),
     Api::new(ApiKey::DELETE_ACLS, "delete_acls", (1, 3), delete_acls::begin,
         Access::Cluster(Alter, denied::delete_acls)).forwarded(),
     Api::new(ApiKey::DESCRIBE_CONFIGS, "describe_configs", (1, 4), describe_configs::begin,
@@ -134,15 +138,18 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         .on_controllers_too(),
     Api::new(ApiKey::ALTER_CONFIGS, "alter_configs", (0, 2), alter_configs::begin,
         Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
-        .forwarded_by_handler(),
+        .forwarded_by_handler()
+        .limited_by(batch_limits::alter_configs),
     Api::new(ApiKey::ALTER_REPLICA_LOG_DIRS, "alter_replica_log_dirs", (1, 2), alter_replica_log_dirs::begin,
-        Access::Cluster(Alter, denied::alter_replica_log_dirs)),
+        Access::Cluster(Alter, denied::alter_replica_log_dirs))
+        .limited_by(batch_limits::alter_replica_log_dirs),
     Api::new(ApiKey::DESCRIBE_LOG_DIRS, "describe_log_dirs", (0, 5), describe_log_dirs::begin,
         Access::Cluster(Describe, denied::describe_log_dirs)),
     Api::new(ApiKey::SASL_AUTHENTICATE, "sasl_authenticate", (0, 2), sasl_authenticate::begin,
         Access::Open).on_controllers_too().before_login(),
     Api::new(ApiKey::CREATE_PARTITIONS, "create_partitions", (0, 3), create_partitions::begin,
-        Access::Resources(&[(Alter, Topic)])).forwarded(),
+        Access::Resources(&[(Alter, Topic)])).forwarded()
+        .limited_by(batch_limits::create_partitions),
     Api::new(ApiKey::CREATE_DELEGATION_TOKEN, "create_delegation_token", (1, 3), create_delegation_token::begin,
         Access::Resources(&[(CreateTokens, ResourceType::User)])).forwarded_by_handler(),
     Api::new(ApiKey::RENEW_DELEGATION_TOKEN, "renew_delegation_token", (1, 2), renew_delegation_token::begin,
@@ -157,10 +164,12 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         Access::Cluster(Alter, denied::elect_leaders)).forwarded(),
     Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, "incremental_alter_configs", (0, 1), incremental_alter_configs::begin,
         Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
-        .forwarded_by_handler(),
+        .forwarded_by_handler()
+        .limited_by(batch_limits::incremental_alter_configs),
     Api::new(ApiKey::ALTER_PARTITION_REASSIGNMENTS, "alter_partition_reassignments", (0, 1),
         alter_partition_reassignments::begin,
-        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded(),
+        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded()
+        .limited_by(batch_limits::alter_partition_reassignments),
     Api::new(ApiKey::LIST_PARTITION_REASSIGNMENTS, "list_partition_reassignments", (0, 0),
         list_partition_reassignments::begin,
         Access::Cluster(Describe, denied::list_partition_reassignments)).forwarded(),
@@ -169,17 +178,21 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(ApiKey::DESCRIBE_CLIENT_QUOTAS, "describe_client_quotas", (0, 1), describe_client_quotas::begin,
         Access::Cluster(DescribeConfigs, denied::describe_client_quotas)),
     Api::new(ApiKey::ALTER_CLIENT_QUOTAS, "alter_client_quotas", (0, 1), alter_client_quotas::begin,
-        Access::Cluster(AlterConfigs, denied::alter_client_quotas)).forwarded(),
+        Access::Cluster(AlterConfigs, denied::alter_client_quotas)).forwarded()
+        .limited_by(batch_limits::alter_client_quotas),
     Api::new(ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS, "describe_user_scram_credentials", (0, 0),
         describe_user_scram_credentials::begin,
-        Access::Cluster(Describe, denied::describe_user_scram_credentials)),
+        Access::Cluster(Describe, denied::describe_user_scram_credentials))
+        .limited_by(batch_limits::describe_user_scram_credentials),
     Api::new(ApiKey::ALTER_USER_SCRAM_CREDENTIALS, "alter_user_scram_credentials", (0, 0),
         alter_user_scram_credentials::begin,
-        Access::Cluster(Alter, alter_user_scram_credentials::denied)).forwarded(),
+        Access::Cluster(Alter, alter_user_scram_credentials::denied)).forwarded()
+        .limited_by(batch_limits::alter_user_scram_credentials),
     Api::new(ApiKey::DESCRIBE_QUORUM, "describe_quorum", (0, 2), describe_quorum::begin,
         Access::Cluster(Describe, denied::describe_quorum)).forwarded(),
     Api::new(ApiKey::UPDATE_FEATURES, "update_features", (0, 2), update_features::begin,
-        Access::Cluster(Alter, denied::update_features)).forwarded(),
+        Access::Cluster(Alter, denied::update_features)).forwarded()
+        .limited_by(batch_limits::update_features),
     Api::new(ApiKey::DESCRIBE_CLUSTER, "describe_cluster", (0, 2), describe_cluster::begin,
         Access::Open),
     Api::new(ApiKey::DESCRIBE_PRODUCERS, "describe_producers", (0, 0), describe_producers::begin,
@@ -276,6 +289,7 @@ impl Api {
             access,
             allowed_before_login: false,
             forwarding: Forwarding::Never,
+            batch_limit: None,
             begin,
         }
     }
@@ -328,6 +342,11 @@ impl Api {
     const fn forwarded_by_handler(mut self) -> Api {
         self.forwarding = Forwarding::ByHandler;
         self.on_controllers_too()
+    }
+
+    const fn limited_by(mut self, check: batch_limits::Check) -> Api {
+        self.batch_limit = Some(check);
+        self
     }
 
     const fn before_login(mut self) -> Api {

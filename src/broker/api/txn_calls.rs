@@ -29,10 +29,17 @@ pub(super) fn send(context: &mut Context<'_>, call: Call) -> Result<(), ErrorCod
 pub(super) fn wait(
     resume: impl FnOnce(&mut Context<'_>, Reply) -> Progress + Send + 'static,
 ) -> Progress {
-    Progress::Wait(Pending::boxed(|context, answer| match answer {
-        Answer::Transaction(reply) => resume(context, *reply),
-        answer => unreachable!("{answer:?} is not from a transaction coordinator"),
+    Progress::Wait(Pending::boxed(|context, answer| {
+        resume(context, reply(answer))
     }))
+}
+
+/// The reply in a coordinator's answer.
+pub(super) fn reply(answer: Answer) -> Reply {
+    match answer {
+        Answer::Transaction(reply) => *reply,
+        answer => unreachable!("{answer:?} is not from a transaction coordinator"),
+    }
 }
 
 /// Makes a call that returns a producer id and epoch. `respond` gets [`Producer::NONE`] with an error.

@@ -17,6 +17,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: TxnOffsetCommitRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let allowed = check(context, &request);
     let (mut all, mut topics) = (Vec::new(), Vec::new());
     for requested in request.topics {
@@ -54,15 +57,18 @@ pub(super) fn begin(
             topics,
         },
     };
-    let call = (!call.commit.topics.is_empty()).then_some(Call::TxnCommit(call));
-    Ok(group_calls::make_all(
+    if call.commit.topics.is_empty() {
+        return Ok(head.reply(&response(&all, head.version)));
+    }
+    let respond = move |head: &Head, reply| {
+        offset_commit::merge_results(&mut all, reply);
+        head.reply(&response(&all, head.version))
+    };
+    Ok(group_calls::make_one(
         context,
         head,
-        call,
-        move |_, head, replies| {
-            offset_commit::merge_results(&mut all, replies);
-            head.reply(&response(&all, head.version))
-        },
+        Call::TxnCommit(call),
+        respond,
     ))
 }
 

@@ -109,9 +109,45 @@ pub fn validate_topic(
     broker: &BrokerConfig,
     settings: &SortedMap<String, String>,
 ) -> Result<(), String> {
-    TopicConfig::resolve(broker, settings)
-        .map(|_| ())
-        .map_err(|error| error.to_string())
+    check_overrides(broker, settings).map_err(|error| error.to_string())
+}
+
+/// Much quicker than resolving every property, which matters to requests that change thousands of topics.
+fn check_overrides(
+    broker: &BrokerConfig,
+    overrides: &SortedMap<String, String>,
+) -> Result<(), ConfigError> {
+    for name in overrides.keys() {
+        if topic_property(name).is_none() {
+            return Err(refusal(format!("Unknown topic config name: {name}")));
+        }
+    }
+    for (name, value) in overrides {
+        let property = topic_property(name).expect("names come first");
+        take(property, value).map_err(refusal)?;
+    }
+    let lag = |name| {
+        let property = topic_property(name).expect("in the table");
+        let value = effective_value(broker, overrides, property).expect("it has a default");
+        value.parse::<i64>().expect("normalised")
+    };
+    let (min, max) = (lag("min.compaction.lag.ms"), lag("max.compaction.lag.ms"));
+    if min > max {
+        return Err(refusal(format!(
+            "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
+        )));
+    }
+    Ok(())
+}
+
+fn effective_value(
+    broker: &BrokerConfig,
+    own: &SortedMap<String, String>,
+    property: &Property,
+) -> Option<String> {
+    own.get(property.name)
+        .and_then(|value| take(property, value).ok())
+        .or_else(|| value_from_broker(property, |name| broker.value(name)))
 }
 
 impl TopicConfig {
@@ -121,32 +157,15 @@ impl TopicConfig {
         broker: &BrokerConfig,
         overrides: &SortedMap<String, String>,
     ) -> Result<TopicConfig, ConfigError> {
-        for name in overrides.keys() {
-            if topic_property(name).is_none() {
-                return Err(refusal(format!("Unknown topic config name: {name}")));
-            }
-        }
-        for (name, value) in overrides {
-            let property = topic_property(name).expect("names come first");
-            take(property, value).map_err(refusal)?;
-        }
-        let config = TopicConfig::in_force(broker, overrides);
-        let (min, max) = (config.compaction_lag_ms_min, config.compaction_lag_ms_max);
-        if min > max {
-            return Err(refusal(format!(
-                "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
-            )));
-        }
-        Ok(config)
+        check_overrides(broker, overrides)?;
+        Ok(TopicConfig::in_force(broker, overrides))
     }
 
     /// What is in force for a topic for which the metadata log holds these settings. One that this
     /// release cannot take is as if it were not set; all others hold.
     pub fn in_force(broker: &BrokerConfig, own: &SortedMap<String, String>) -> TopicConfig {
         TopicConfig::from_values(broker.node_id, |property| {
-            own.get(property.name)
-                .and_then(|value| take(property, value).ok())
-                .or_else(|| value_from_broker(property, |name| broker.value(name)))
+            effective_value(broker, own, property)
         })
     }
 

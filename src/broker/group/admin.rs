@@ -7,10 +7,43 @@ use super::coordinator::Coordinator;
 use super::kind::{Group, Kind};
 use super::records;
 use crate::types::{Now, ReturnTo};
-use crate::wire::ErrorCode;
+use crate::wire::{ErrorCode, Str};
 
 /// Kafka's name of the state of a group that does not exist.
 const DEAD: &str = "Dead";
+
+/// Every state and type that a listed group can have.
+const LISTED_NAMES: [&str; 8] = [
+    "Empty",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "Stable",
+    "classic",
+    "consumer",
+];
+
+impl ListFilter {
+    /// The same filter with a few names at most, because each is compared with every group.
+    pub(crate) fn of(states: &[Str<'_>], types: &[Str<'_>]) -> ListFilter {
+        let reduce = |requested: &[Str<'_>]| {
+            let is_requested = |name: &&str| requested.iter().any(|text| is_named(text, name));
+            // No listed group is dead. An empty filter would match every group.
+            let nothing = (!requested.is_empty()).then_some(DEAD);
+            let names = LISTED_NAMES.into_iter().filter(is_requested).chain(nothing);
+            names.map(String::from).collect()
+        };
+        ListFilter {
+            states: reduce(states),
+            types: reduce(types),
+        }
+    }
+}
+
+fn is_named(text: &str, name: &str) -> bool {
+    text.trim().eq_ignore_ascii_case(name)
+}
 
 impl Coordinator {
     /// DescribeGroups.
@@ -41,8 +74,8 @@ impl Coordinator {
     /// ListGroups.
     pub(in crate::group) fn listed(&self, filter: &ListFilter) -> Vec<ListedGroup> {
         let asked_for = |asked: &[String], name: &str| {
-            let is_it = |text: &String| text.trim().eq_ignore_ascii_case(name);
-            asked.is_empty() || asked.iter().any(is_it)
+            debug_assert!(LISTED_NAMES.contains(&name), "{name}");
+            asked.is_empty() || asked.iter().any(|text| is_named(text, name))
         };
         let groups = self
             .by_id

@@ -9,6 +9,7 @@ use super::coordinator::{Context, Coordinator, Record};
 use super::kind::Kind;
 use super::offsets::{self, Offsets};
 use super::records;
+use crate::cost;
 use crate::types::{LeaderEpoch, Now, Offset, PartitionIndex, ReturnTo, Timestamp, TopicId};
 use crate::wire::ErrorCode;
 
@@ -142,6 +143,14 @@ impl Coordinator {
                 topics: Vec::new(),
             };
         }
+        if let Some((offsets, topics)) = offsets.zip(fetch.topics.as_ref())
+            && repeats_too_much(offsets, topics, self.metadata_max())
+        {
+            return OffsetsFetched {
+                error: ErrorCode::POLICY_VIOLATION,
+                topics: Vec::new(),
+            };
+        }
         let mut topics: Vec<FetchedTopic> = match fetch.topics {
             Some(topics) => topics
                 .into_iter()
@@ -243,6 +252,25 @@ fn committed(
         expires,
         topic_id,
     }
+}
+
+/// Whether repeated partitions would copy more than [`cost::REPEATED_BYTES_MAX`] beyond the metadata that the group has.
+fn repeats_too_much(offsets: &Offsets, topics: &[FetchTopic], metadata_max: usize) -> bool {
+    let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    if count.saturating_mul(metadata_max) <= cost::REPEATED_BYTES_MAX {
+        return false;
+    }
+    let named = topics.iter().flat_map(|topic| {
+        let indexes = topic.partitions.iter();
+        indexes.filter_map(|index| offsets.get(&topic.name, *index))
+    });
+    let named_bytes: usize = named.map(|known| known.metadata.len()).sum();
+    let stored_bytes = || -> usize {
+        let stored = offsets.topics().flat_map(|(_, partitions)| partitions);
+        stored.map(|(_, known)| known.metadata.len()).sum()
+    };
+    named_bytes > cost::REPEATED_BYTES_MAX
+        && named_bytes - cost::REPEATED_BYTES_MAX > stored_bytes()
 }
 
 fn fetch_named(offsets: Option<&Offsets>, topic: FetchTopic) -> FetchedTopic {

@@ -499,6 +499,10 @@ impl Coordinator {
                 }
                 Some(Kind::Consumer(_)) => {
                     self.consumer_due(context, number, timer, &mut draft);
+                    // Matching regular expressions may take a whole turn.
+                    if timer == Timer::Lookup {
+                        break;
+                    }
                 }
                 None => {}
             }

@@ -97,7 +97,7 @@ pub(crate) mod unserved;
 pub use assign::Assignor;
 pub use call::*;
 pub use config::{GroupConfig, Migration};
-pub(crate) use consumer::compile_regex;
+pub(crate) use consumer::Pattern;
 pub use coordinator::{Context, Coordinator, Fault, Record, Step};
 pub use partitions::Partitions;
 pub use standing::{Bookmark, Owner, Standing, StandingOffset, StandingPage, Told};

@@ -3,6 +3,7 @@
 use super::image::{Acl, Image};
 use crate::sorted::SortedMap;
 use crate::types::Uuid;
+use std::cmp::Ordering;
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
@@ -71,18 +72,40 @@ impl AclIndex {
         pattern_type: i8,
         name: &str,
     ) -> impl Iterator<Item = &Acl> {
-        let names = self.by_pattern.get(&(resource_type, pattern_type));
-        names
-            .and_then(|names| names.get(name))
-            .into_iter()
-            .flat_map(|acls| acls.values())
+        let acls = self.by_id_with_pattern(resource_type, pattern_type, name);
+        acls.into_iter().flat_map(|acls| acls.values())
+    }
+
+    /// The same by id, if there are any.
+    pub(crate) fn by_id_with_pattern(
+        &self,
+        resource_type: i8,
+        pattern_type: i8,
+        name: &str,
+    ) -> Option<&SortedMap<Uuid, Acl>> {
+        let names = self.by_pattern.get(&(resource_type, pattern_type))?;
+        names.get(name).map(|acls| &**acls)
     }
 
     /// The ACLs whose pattern matches a resource, the most specific pattern first.
     pub(crate) fn matching(&self, resource_type: i8, name: &str) -> impl Iterator<Item = &Acl> {
         self.with_pattern(resource_type, Acl::LITERAL, name)
             .chain(self.with_prefix_of(resource_type, name))
-            .chain(self.with_pattern(resource_type, Acl::LITERAL, Acl::WILDCARD))
+            .chain(self.with_wildcard(resource_type))
+    }
+
+    /// The wildcard sorts before letters and digits, so its ACLs are nearly always found without a search.
+    fn with_wildcard(&self, resource_type: i8) -> impl Iterator<Item = &Acl> {
+        let names = self.by_pattern.get(&(resource_type, Acl::LITERAL));
+        let acls = names.and_then(|names| {
+            let (first, acls) = names.iter().next()?;
+            match (**first).cmp(Acl::WILDCARD) {
+                Ordering::Less => names.get(Acl::WILDCARD),
+                Ordering::Equal => Some(acls),
+                Ordering::Greater => None,
+            }
+        });
+        acls.into_iter().flat_map(|acls| acls.values())
     }
 
     /// Searches backwards from `name`, and skips every run of patterns that diverge from it.

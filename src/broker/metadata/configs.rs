@@ -173,20 +173,23 @@ fn edited(
             ConfigStep::Delete => None,
             ConfigStep::Append(more) => {
                 let mut list = elements(name, "APPEND")?;
-                for element in more.split(',') {
-                    if list.iter().all(|known| known != element) {
-                        list.push(element.to_owned());
-                    }
-                }
+                let mut known: SortedSet<&str> = list.iter().map(String::as_str).collect();
+                let added = more.split(',').filter(|element| known.insert(element));
+                let added: Vec<String> = added.map(str::to_owned).collect();
+                list.extend(added);
                 Some(list.join(","))
             }
             ConfigStep::Subtract(less) => {
                 let mut list = elements(name, "SUBTRACT")?;
+                // Each mention removes one occurrence, the first.
+                let mut mentions: SortedMap<&str, usize> = SortedMap::new();
                 for element in less.split(',') {
-                    if let Some(at) = list.iter().position(|known| known == element) {
-                        list.remove(at);
-                    }
+                    *mentions.entry(element).or_default() += 1;
                 }
+                list.retain(|element| {
+                    let left = mentions.get_mut(element.as_str()).filter(|left| **left > 0);
+                    left.map(|left| *left -= 1).is_none()
+                });
                 Some(list.join(","))
             }
         };

@@ -343,6 +343,11 @@ impl Image {
         self.topics.load(node)
     }
 
+    /// How many partitions there are.
+    pub(crate) fn partition_count(&self) -> usize {
+        self.topics.partition_count()
+    }
+
     /// How many topics there are.
     pub fn topic_count(&self) -> usize {
         self.topics.by_id.len()

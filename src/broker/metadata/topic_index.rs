@@ -29,6 +29,14 @@ pub(super) fn collision_key(name: &str) -> Option<String> {
 }
 
 impl Topics {
+    /// Every partition has one preferred leader.
+    pub(super) fn partition_count(&self) -> usize {
+        self.loads
+            .values()
+            .map(|load| load.preferred_leaders as usize)
+            .sum()
+    }
+
     /// Adds a topic without partitions.
     pub(super) fn add(&mut self, name: Arc<str>, id: TopicId) {
         if let Some(key) = collision_key(&name) {

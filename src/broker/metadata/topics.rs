@@ -121,6 +121,7 @@ pub fn create_topics(
     }
     let mut taken: SortedMap<String, String> = SortedMap::new();
     let mut answered = SortedSet::new();
+    let mut budget = PartitionBudget::default();
     for topic in topics {
         if !answered.insert(topic.name.as_str()) {
             continue; // the answer has one entry per name
@@ -132,7 +133,7 @@ pub fn create_topics(
                     "Duplicate topic name.",
                 ));
             }
-            let assignment = check_new_topic(image, topic, defaults, &taken)?;
+            let assignment = check_new_topic(image, topic, defaults, &taken, &mut budget)?;
             let lacking = topic.configs.iter().filter(|(_, value)| value.is_none());
             let lacking: Vec<&str> = lacking.map(|(key, _)| key.as_str()).collect();
             if !lacking.is_empty() {
@@ -246,20 +247,14 @@ pub fn grow_topics(
         by_name.entry(&topic.name).or_default().push(topic);
     }
     let mut records = Vec::new();
+    let mut budget = PartitionBudget::default();
     let outcome = by_name.into_iter().map(|(name, wanted)| {
         let mut one = || {
             let [topic] = wanted[..] else {
                 let why = "Duplicate topic name.";
                 return Err(Refusal::new(ErrorCode::INVALID_REQUEST, why));
             };
-            let new = create_partitions(image, topic)?;
-            if records.len() + new.len() > limits::METADATA_BATCH_RECORDS_MAX {
-                return Err(Refusal::new(
-                    ErrorCode::POLICY_VIOLATION,
-                    "Unable to perform excessively large batch operation.",
-                ));
-            }
-            records.extend(new);
+            records.extend(create_partitions(image, topic, &mut budget)?);
             Ok(())
         };
         (name.to_string(), one())
@@ -276,6 +271,7 @@ pub fn grow_topics(
 fn create_partitions(
     image: &Image,
     wanted: &MorePartitions,
+    budget: &mut PartitionBudget,
 ) -> Result<Vec<MetadataRecord<'static>>, Refusal> {
     let MorePartitions {
         name,
@@ -329,21 +325,20 @@ fn create_partitions(
             ),
         ));
     }
-    check_partition_count(more)?;
     let replicas = topic
         .partitions
         .values()
         .next()
         .map_or(1, |partition| partition.replicas.len());
-    let placed = match assignments {
-        None => place_replicas(image, more, replicas)?,
-        Some(assignments) => {
-            for (at, assignment) in assignments.iter().enumerate() {
-                check_assignment(image, present + at as i32, assignment, Some(replicas))?;
-            }
-            assignments.clone()
+    let placed = budget.place(more, || {
+        let Some(assignments) = assignments else {
+            return place_replicas(image, more, replicas);
+        };
+        for (at, assignment) in assignments.iter().enumerate() {
+            check_assignment(image, present + at as i32, assignment, Some(replicas))?;
         }
-    };
+        Ok(assignments.clone())
+    })?;
     Ok(placed
         .iter()
         .enumerate()
@@ -379,6 +374,7 @@ fn check_new_topic(
     topic: &NewTopic,
     defaults: TopicDefaults,
     taken: &SortedMap<String, String>,
+    budget: &mut PartitionBudget,
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
     let name = &topic.name;
     if name == METADATA_TOPIC_NAME {
@@ -406,7 +402,8 @@ fn check_new_topic(
         ));
     }
     if !topic.assignments.is_empty() {
-        return check_assignments(image, topic);
+        let placed = check_assignments(image, topic)?;
+        return budget.place(placed.len(), || Ok(placed));
     }
     if topic.replication_factor < -1 || topic.replication_factor == 0 {
         return Err(Refusal::new(
@@ -426,8 +423,8 @@ fn check_new_topic(
         i32::from(topic.replication_factor),
         i32::from(defaults.replication_factor),
     );
-    check_partition_count(partitions.max(1) as usize)?;
-    place_replicas(image, partitions.max(1) as usize, replicas.max(1) as usize)
+    let (partitions, replicas) = (partitions.max(1) as usize, replicas.max(1) as usize);
+    budget.place(partitions, || place_replicas(image, partitions, replicas))
 }
 
 fn check_assignments(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
@@ -462,7 +459,6 @@ fn check_assignments(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>
             "partitions should be a consecutive 0-based integer sequence",
         ));
     }
-    check_partition_count(placed.len())?;
     Ok(placed.into_values().collect())
 }
 
@@ -528,19 +524,33 @@ pub(crate) fn check_replicas(image: &Image, assignment: &[NodeId]) -> Result<(),
     Ok(())
 }
 
-/// Kafka refuses to place more than 10,000 partitions by one request (KAFKA-17870), which also bounds
-/// the batch.
-fn check_partition_count(more: usize) -> Result<(), Refusal> {
-    if more > limits::PARTITIONS_PER_REQUEST_MAX {
-        return Err(Refusal::new(
-            ErrorCode::POLICY_VIOLATION,
-            format!(
-                "Excessively large number of partitions per request: {more}, at most {} are allowed.",
-                limits::PARTITIONS_PER_REQUEST_MAX
-            ),
-        ));
+/// The partitions that a request has placed, even if their topics are only validated or fail a later check. Kafka
+/// refuses to place more than 10,000 by one request (KAFKA-17870), which also bounds the batch.
+#[derive(Default)]
+struct PartitionBudget {
+    placed: usize,
+}
+
+impl PartitionBudget {
+    fn place(
+        &mut self,
+        count: usize,
+        place: impl FnOnce() -> Result<Vec<Vec<NodeId>>, Refusal>,
+    ) -> Result<Vec<Vec<NodeId>>, Refusal> {
+        let total = self.placed + count;
+        if total > limits::PARTITIONS_PER_REQUEST_MAX {
+            return Err(Refusal::new(
+                ErrorCode::POLICY_VIOLATION,
+                format!(
+                    "Excessively large number of partitions per request: {total}, at most {} are allowed.",
+                    limits::PARTITIONS_PER_REQUEST_MAX
+                ),
+            ));
+        }
+        let assignment = place()?;
+        self.placed = total;
+        Ok(assignment)
     }
-    Ok(())
 }
 
 fn is_active(image: &Image, broker: NodeId) -> bool {

@@ -295,6 +295,11 @@ impl Connection {
         self.held_until_us = self.held_until_us.max(Some(until_us));
     }
 
+    /// Whether it has received bytes beyond the requests that it has handed out.
+    pub(crate) fn has_buffered_input(&self) -> bool {
+        !self.link.frames.is_empty()
+    }
+
     /// Admits no more requests, so that the connection becomes quiescent when the next one arrives.
     pub(crate) fn pause(&mut self) {
         self.is_paused = true;

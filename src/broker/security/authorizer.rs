@@ -312,6 +312,19 @@ mod tests {
     }
 
     #[test]
+    fn a_wildcard_is_found_whatever_sorts_before_it() {
+        for other in ["!", "a"] {
+            let read = |name| acl(Acl::ALLOW, Operation::Read, Acl::LITERAL, name);
+            assert!(allows(
+                &index([read(other), read("*")]),
+                Operation::Read,
+                "t"
+            ));
+            assert!(!allows(&index([read(other)]), Operation::Read, "t"));
+        }
+    }
+
+    #[test]
     fn only_allowing_an_operation_implies_describe() {
         let read = |permission| acl(permission, Operation::Read, Acl::LITERAL, "t");
         let acls = index([read(Acl::ALLOW), read(Acl::DENY)]);

@@ -2,9 +2,10 @@
 
 use super::authorizer::parse_range;
 use super::{CLUSTER_NAME, Operation, ResourceType};
+use crate::cost;
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
-use crate::metadata::{Acl, Decision, Image, Refusal};
-use crate::sorted::SortedSet;
+use crate::metadata::{Acl, AclIndex, Decision, Image, Refusal};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Uuid;
 use crate::wire::{
     AccessControlEntryRecord, ErrorCode, MetadataRecord, RemoveAccessControlEntryRecord,
@@ -58,6 +59,18 @@ impl AclFilter {
             && code(self.permission, acl.permission)
     }
 
+    /// The ACLs among which are all that match.
+    fn candidates<'a>(&self, index: &'a AclIndex) -> Option<&'a SortedMap<Uuid, Acl>> {
+        let is_exact = self.resource_type != Self::ANY
+            && matches!(self.pattern_type, Acl::LITERAL | Acl::PREFIXED);
+        match &self.resource_name {
+            Some(name) if is_exact => {
+                index.by_id_with_pattern(self.resource_type, self.pattern_type, name)
+            }
+            _ => Some(index),
+        }
+    }
+
     fn validate(&self) -> Result<(), Refusal> {
         let is_known = (self.resource_type == Self::ANY
             || ResourceType::from_code(self.resource_type).is_some())
@@ -80,10 +93,7 @@ pub(crate) fn create_acls(
     acls: &[Acl],
     random: &mut dyn FnMut() -> [u8; 16],
 ) -> Decision<Vec<Result<(), Refusal>>> {
-    let bytes: usize = acls
-        .iter()
-        .map(|acl| acl.resource_name.len() + acl.principal.len() + acl.host.len())
-        .sum();
+    let bytes: usize = acls.iter().map(text_bytes).sum();
     if acls.len() > METADATA_BATCH_RECORDS_MAX || bytes > CREATED_BYTES_MAX {
         let refusal = Refusal::new(
             ErrorCode::POLICY_VIOLATION,
@@ -143,12 +153,25 @@ pub(crate) fn delete_acls(
     image: &Image,
     filters: &[AclFilter],
 ) -> Decision<Vec<Result<Vec<Acl>, Refusal>>> {
-    let (mut ids, mut match_count) = (SortedSet::new(), 0);
+    let (mut ids, mut match_count, mut match_bytes) = (SortedSet::new(), 0, 0);
     let mut outcome = Vec::with_capacity(filters.len());
+    let mut comparisons = 0;
     for filter in filters {
-        let matches: Vec<_> = image
-            .acls()
-            .iter()
+        if comparisons > cost::ACL_COMPARISONS_MAX {
+            let why = format!(
+                "The filters exceed the limit of {} comparisons with ACLs; send fewer at once.",
+                cost::ACL_COMPARISONS_MAX
+            );
+            return refuse_all(
+                filters.len(),
+                Refusal::new(ErrorCode::POLICY_VIOLATION, why),
+            );
+        }
+        let candidates = filter.candidates(image.acl_index());
+        comparisons += candidates.map_or(0, SortedMap::len);
+        let matches: Vec<_> = candidates
+            .into_iter()
+            .flatten()
             .filter(|(_, acl)| filter.matches(acl))
             .collect();
         outcome.push(filter.validate().map(|()| {
@@ -156,8 +179,18 @@ pub(crate) fn delete_acls(
             matches.iter().map(|(_, acl)| Acl::clone(acl)).collect()
         }));
         match_count += matches.len();
-        if ids.len() > METADATA_BATCH_RECORDS_MAX || match_count > MATCHES_MAX {
-            let why = format!("One request can delete at most {METADATA_BATCH_RECORDS_MAX} ACLs.");
+        match_bytes += matches
+            .iter()
+            .map(|(_, acl)| text_bytes(acl))
+            .sum::<usize>();
+        if ids.len() > METADATA_BATCH_RECORDS_MAX
+            || match_count > MATCHES_MAX
+            || match_bytes > cost::DELETED_ACL_BYTES_MAX
+        {
+            let why = format!(
+                "One request can delete at most {METADATA_BATCH_RECORDS_MAX} ACLs of {} bytes in all.",
+                cost::DELETED_ACL_BYTES_MAX
+            );
             return refuse_all(filters.len(), invalid(why));
         }
     }
@@ -168,6 +201,10 @@ pub(crate) fn delete_acls(
         records: records.collect(),
         outcome,
     }
+}
+
+fn text_bytes(acl: &Acl) -> usize {
+    acl.resource_name.len() + acl.principal.len() + acl.host.len()
 }
 
 fn identity(acl: &Acl) -> ([i8; 4], [&str; 3]) {

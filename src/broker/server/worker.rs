@@ -13,6 +13,7 @@ use super::utilization::Utilization;
 use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
+use crate::cost::ResponseMemory;
 use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
@@ -110,6 +111,7 @@ pub struct Worker {
     connections: Places<Live>,
     pool: Pool,
     budget: Budget,
+    response_memory: ResponseMemory,
     /// When loans are checked next, if any is awaited.
     loan_poll_us: u64,
     utilization: Utilization,
@@ -218,6 +220,7 @@ impl Worker {
             connections: Places::default(),
             pool: Pool::new(pool_pieces(shards)),
             budget: shared.requests.for_shard(limits::REQUEST_HEADROOM_BYTES),
+            response_memory: shared.response_memory,
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),

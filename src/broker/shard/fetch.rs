@@ -164,9 +164,13 @@ impl Partitions {
         id: PartitionId,
         epoch: LeaderEpoch,
     ) -> Result<u32, ErrorCode> {
-        let (slot, partition) = self.leading(id)?;
+        // As in Kafka the epoch comes first: a follower with outdated metadata may be the leader already.
+        let (slot, partition) = self.serving(id)?;
         partition.check_epoch(epoch)?;
-        Ok(slot)
+        match partition.leadership.leads() {
+            true => Ok(slot),
+            false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        }
     }
 
     /// The same where a follower may answer, too.

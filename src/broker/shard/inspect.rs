@@ -3,11 +3,13 @@
 
 use super::{Answer, Outbox, Partitions, ReaderProgress, ReturnTo, Shard, Waiting};
 use crate::controller::Observer;
+use crate::cost;
 use crate::group::{ListFilter, ListedGroup};
 use crate::io::Space;
 use crate::log::ProducerState;
 use crate::metadata::{State, VoterNode};
 use crate::metrics::ShardDiagnostics;
+use crate::sorted::SortedSet;
 use crate::store::{Task, TaskOutcome};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use crate::wire::{ErrorCode, RecoveryStateLog};
@@ -150,6 +152,30 @@ impl Partitions {
             .collect()
     }
 
+    /// A partition that is named again is answered again, as in Kafka, up to [`cost::REPEATED_BYTES_MAX`].
+    fn producers(
+        &mut self,
+        parts: &[(u32, PartitionId)],
+    ) -> Vec<(u32, Result<Vec<ProducerState>, ErrorCode>)> {
+        let (mut seen, mut repeated_bytes) = (SortedSet::new(), 0);
+        let mut describe = |id: PartitionId| {
+            let slot = self.check_replica(id, LeaderEpoch::UNKNOWN)?;
+            let is_repeated = !seen.insert(slot);
+            if is_repeated && repeated_bytes > cost::REPEATED_BYTES_MAX {
+                return Err(ErrorCode::POLICY_VIOLATION);
+            }
+            let states = self.slot(slot).store.log().producer_states();
+            if is_repeated {
+                repeated_bytes += size_of_val(&states[..]);
+            }
+            Ok(states)
+        };
+        parts
+            .iter()
+            .map(|(index, id)| (*index, describe(*id)))
+            .collect()
+    }
+
     fn epoch_end(&mut self, part: &EpochPart) -> EpochEnd {
         let slot = self.check_leader(part.partition, part.current)?;
         let log = self.slot(slot).store.log();
@@ -206,15 +232,7 @@ impl Shard {
                     .map(|part| (part.index, self.partitions.epoch_end(part)));
                 Inspected::EpochEnds(ends.collect())
             }
-            InspectAsk::Producers(parts) => {
-                let producers = parts.iter().map(|(index, id)| {
-                    let slot = self.partitions.check_replica(*id, LeaderEpoch::UNKNOWN);
-                    let states =
-                        slot.map(|slot| self.partitions.slot(slot).store.log().producer_states());
-                    (*index, states)
-                });
-                Inspected::Producers(producers.collect())
-            }
+            InspectAsk::Producers(parts) => Inspected::Producers(self.partitions.producers(&parts)),
         };
         out.answer(from, Answer::Inspected(answer));
     }

@@ -247,6 +247,8 @@ struct Gather {
     to: ReturnTo,
     missing: usize,
     parts: Parts,
+    /// The rejected records that its parts name.
+    record_errors: usize,
 }
 
 enum Parts {

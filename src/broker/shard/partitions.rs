@@ -8,7 +8,7 @@ use super::subscriptions::Subscription;
 use super::verification::Verifications;
 use super::{
     Gather, Outbox, Partition, Parts, Placement, Random, ReadResult, ReplicaNews, TopicOwners,
-    Waiting, fetch, stop,
+    Waiting, WhyRefused, fetch, stop,
 };
 use crate::config::BrokerConfig;
 use crate::io::Token;
@@ -207,7 +207,25 @@ impl Partitions {
     }
 
     pub(super) fn open_gather(&mut self, to: ReturnTo, missing: usize, parts: Parts) -> u64 {
-        self.gathers.insert(Gather { to, missing, parts })
+        self.gathers.insert(Gather {
+            to,
+            missing,
+            parts,
+            record_errors: 0,
+        })
+    }
+
+    /// Drops a batch's record errors once those of its request exceed their limit.
+    #[cold]
+    pub(super) fn limit_record_errors(&mut self, gather: u64, why: &mut WhyRefused) {
+        let open = self
+            .gathers
+            .get_mut(gather)
+            .expect("gathers stay until their last part");
+        open.record_errors += why.records.len();
+        if open.record_errors > crate::cost::REQUEST_RECORD_ERRORS_MAX {
+            why.records = Vec::new();
+        }
     }
 
     /// Adds one part, by `add`, and sends the answer when it was the last.

@@ -345,7 +345,10 @@ impl Partitions {
         self.await_commit(slot, ack, out);
     }
 
-    pub(super) fn produced(&mut self, place: Place, produced: Produced, out: &mut Outbox) {
+    pub(super) fn produced(&mut self, place: Place, mut produced: Produced, out: &mut Outbox) {
+        if let (Some(why), Place::Gathered { gather, .. }) = (&mut produced.why, &place) {
+            self.limit_record_errors(*gather, why);
+        }
         match place {
             Place::Alone { to, index } => {
                 out.answer(to, Answer::Produce(Few::from_buf([(index, produced)])));

@@ -4,7 +4,6 @@ use super::state::{Outcome, Producer, State};
 use crate::sorted::SortedSet;
 use crate::types::{PartitionIndex, ProducerId, Timestamp};
 use crate::wire::ErrorCode;
-use regex::Regex;
 use std::sync::Arc;
 
 /// The transaction log identifies topics by name.
@@ -122,25 +121,6 @@ pub struct ListFilter {
     pub(crate) states: Option<Vec<State>>,
     pub(crate) producer_ids: Option<SortedSet<ProducerId>>,
     pub(crate) started_before: Option<Timestamp>,
-    pub(crate) pattern: Option<IdPattern>,
-}
-
-/// A regular expression that must match a whole transactional id.
-#[derive(Debug)]
-pub(crate) struct IdPattern {
-    /// The exact translation of RE2/J's syntax, which covers ASCII text only.
-    pub(crate) ascii: regex::bytes::Regex,
-    /// The expression as the `regex` crate reads it, for all other ids.
-    pub(crate) unicode: Option<Regex>,
-}
-
-impl IdPattern {
-    pub(super) fn matches(&self, id: &str) -> bool {
-        match &self.unicode {
-            Some(unicode) if !id.is_ascii() => unicode.is_match(id),
-            _ => self.ascii.is_match(id.as_bytes()),
-        }
-    }
 }
 
 impl Call {

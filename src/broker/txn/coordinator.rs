@@ -232,7 +232,7 @@ impl Coordinator {
 
     /// The transactional ids that pass every filter.
     pub(crate) fn list(&self, filter: &ListFilter) -> impl Iterator<Item = Listed> {
-        let matching = self.transactions.iter().filter(move |(id, transaction)| {
+        let matching = self.transactions.iter().filter(move |(_, transaction)| {
             filter
                 .states
                 .as_ref()
@@ -244,10 +244,6 @@ impl Coordinator {
                 && filter
                     .started_before
                     .is_none_or(|time| transaction.started < time)
-                && filter
-                    .pattern
-                    .as_ref()
-                    .is_none_or(|pattern| pattern.matches(id))
         });
         matching.map(|(id, transaction)| Listed {
             transactional_id: id.clone(),

@@ -270,7 +270,10 @@ impl<'a> Field<'a> for Octets<'a> {
 impl<'a> Nullable<'a> for Octets<'a> {
     fn read_nullable(reader: &mut Reader<'a>, form: Form) -> Result<Option<Self>, DecodeError> {
         match reader.long_length(form.flexible)? {
-            Some(length) => reader.octets(length).map(Some),
+            Some(length) => {
+                reader.count_text(length)?;
+                reader.octets(length).map(Some)
+            }
             None => Ok(None),
         }
     }
@@ -281,7 +284,9 @@ impl<'a> Nullable<'a> for Octets<'a> {
         form: Form,
     ) -> Result<(), EncodeError> {
         writer.long_length(value.map(|bytes| bytes.len()), form.flexible)?;
-        writer.octets(value.map_or(&[], |bytes| bytes));
+        let bytes = value.map_or(&[][..], |bytes| bytes);
+        writer.check_room(bytes.len())?;
+        writer.octets(bytes);
         Ok(())
     }
 }
@@ -315,10 +320,11 @@ macro_rules! array {
                 };
                 // Elements that cannot all be there are refused before any memory is taken for them.
                 reader.need(count.saturating_mul(T::bytes_min(form).max(1)))?;
-                reader.count_elements(count)?;
+                let enclosing_bytes = reader.count_elements(count)?;
                 let mut elements = <$list>::with_capacity(count);
                 for _ in 0..count {
                     elements.push(T::read(reader, form)?);
+                    reader.end_element(enclosing_bytes);
                 }
                 Ok(Some(elements))
             }

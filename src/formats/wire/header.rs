@@ -177,8 +177,23 @@ pub fn encode_response_into<'a, B: Body<'a>>(
     correlation_id: i32,
     body: &B,
 ) -> Result<Frame, EncodeError> {
+    encode_response_within(memory, usize::MAX, version, correlation_id, body)
+}
+
+/// The same for a response of at most about `bytes_max` bytes, not counting its holes.
+///
+/// # Errors
+/// As [`encode_response`]; [`Obstacle::TooLong`](super::Obstacle::TooLong) beyond `bytes_max`.
+pub fn encode_response_within<'a, B: Body<'a>>(
+    memory: BytesMut,
+    bytes_max: usize,
+    version: i16,
+    correlation_id: i32,
+    body: &B,
+) -> Result<Frame, EncodeError> {
     let (mut throttle_at, mut refusal) = (None, None);
     let frame = framed(memory, |writer| {
+        writer.limit(bytes_max);
         encode_response_header(writer, B::KEY, version, correlation_id);
         throttle_at = begins_with_throttle_time::<B>(version).then(|| writer.position());
         body.encode(writer, version)?;

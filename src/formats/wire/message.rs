@@ -384,6 +384,9 @@ pub(super) fn write_field<'a, T: Field<'a>>(
 /// Tagged fields of one structure, as in Kafka: far more than any message has.
 const TAGGED_FIELDS_MAX: u32 = 10_000;
 
+/// A tagged field takes about as long to read as this many bytes of text, even if it is empty.
+const TAGGED_FIELD_TEXT_BYTES: usize = 16;
+
 /// Reads the tagged fields at the end of a structure. `known` reads a tag's field and returns true,
 /// or returns false for a tag that it does not know, which is passed over.
 pub(super) fn read_tagged<'a>(
@@ -395,6 +398,7 @@ pub(super) fn read_tagged<'a>(
         return Err(reader.error(Problem::Elements(count as usize)));
     }
     for _ in 0..count {
+        reader.count_text(TAGGED_FIELD_TEXT_BYTES)?;
         let tag = reader.uvarint()?;
         let announced = reader.uvarint()? as usize;
         reader.need(announced)?;

@@ -64,6 +64,7 @@
 //! tables. An [`EncodeError`] is our own mistake.
 
 mod api_key;
+pub(crate) mod bounded;
 mod error;
 mod error_code;
 mod field;

@@ -21,7 +21,13 @@ pub struct Reader<'a> {
     position: usize,
     remaining: usize,
     elements_left: usize,
+    text_left: usize,
+    /// Bytes of the strings that precede the current position in the structures that enclose it.
+    enclosing_bytes: usize,
 }
+
+/// Enclosing strings up to this length, such as any valid topic name, are not counted again for each element.
+const ENCLOSING_BYTES_FREE: usize = 256;
 
 impl<'a> Reader<'a> {
     /// A reader of the bytes of `chunks`, in order. With one chunk it allocates nothing.
@@ -37,6 +43,8 @@ impl<'a> Reader<'a> {
             position: 0,
             remaining,
             elements_left: usize::MAX,
+            text_left: usize::MAX,
+            enclosing_bytes: 0,
         }
     }
 
@@ -46,18 +54,45 @@ impl<'a> Reader<'a> {
         self.elements_left = most;
     }
 
-    /// Takes note of an array's elements.
+    /// Limits the bytes of all strings and byte arrays from here on. A long string counts again for each array element
+    /// that follows it in its structure, because handlers copy, compare and quote a name once per partition.
+    pub(super) fn limit_text(&mut self, bytes: usize) {
+        self.text_left = bytes;
+    }
+
+    /// Counts bytes against [`Reader::limit_text`].
+    #[inline]
+    pub(super) fn count_text(&mut self, bytes: usize) -> Result<(), DecodeError> {
+        match self.text_left.checked_sub(bytes) {
+            Some(left) => {
+                self.text_left = left;
+                Ok(())
+            }
+            None => Err(self.error(Problem::Elements(bytes))),
+        }
+    }
+
+    /// Takes note of an array's elements. Returns the argument of [`Reader::end_element`].
     ///
     /// # Errors
     /// When they are more than are allowed.
-    pub(crate) fn count_elements(&mut self, count: usize) -> Result<(), DecodeError> {
+    pub(crate) fn count_elements(&mut self, count: usize) -> Result<usize, DecodeError> {
+        if self.enclosing_bytes > ENCLOSING_BYTES_FREE {
+            self.count_text(count.saturating_mul(self.enclosing_bytes - ENCLOSING_BYTES_FREE))?;
+        }
         match self.elements_left.checked_sub(count) {
             Some(left) => {
                 self.elements_left = left;
-                Ok(())
+                Ok(self.enclosing_bytes)
             }
             None => Err(self.error(Problem::Elements(count))),
         }
+    }
+
+    /// The strings of an array element do not enclose what follows it.
+    #[inline]
+    pub(super) fn end_element(&mut self, enclosing_bytes: usize) {
+        self.enclosing_bytes = enclosing_bytes;
     }
 
     /// Bytes read so far.
@@ -165,6 +200,8 @@ impl<'a> Reader<'a> {
         let Some(length) = self.string_length(flexible)? else {
             return Ok(None);
         };
+        self.count_text(length)?;
+        self.enclosing_bytes += length;
         match self.octets(length)? {
             Cow::Borrowed(bytes) => std::str::from_utf8(bytes).map(Cow::Borrowed).ok(),
             Cow::Owned(bytes) => String::from_utf8(bytes).map(Cow::Owned).ok(),

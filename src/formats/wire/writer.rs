@@ -55,6 +55,8 @@ pub struct Writer {
     refusal: Option<(ErrorCode, Vec<String>)>,
     /// The string behind it is still to come.
     wants_reason: bool,
+    /// Strings and byte arrays are refused beyond this position.
+    bytes_max: Option<usize>,
 }
 
 impl Writer {
@@ -69,6 +71,26 @@ impl Writer {
             bytes,
             ..Writer::default()
         }
+    }
+
+    /// Refuses strings and byte arrays that would end beyond `bytes_max`.
+    pub(super) fn limit(&mut self, bytes_max: usize) {
+        self.bytes_max = Some(bytes_max);
+    }
+
+    #[inline]
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), EncodeError> {
+        let end = self.bytes.len() + bytes;
+        match self.bytes_max {
+            Some(bytes_max) if end > bytes_max => Err(too_long(Some(end))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes the bytes written so far.
+    pub(super) fn take_bytes(&mut self) -> BytesMut {
+        self.last_text = None;
+        std::mem::take(&mut self.bytes)
     }
 
     /// Takes the first error that was written, if there was any.
@@ -179,6 +201,7 @@ impl Writer {
             None => self.int16(-1),
         }
         let text = text.unwrap_or_default().as_bytes();
+        self.check_room(text.len())?;
         self.last_text = Some((self.bytes.len(), text.len()));
         self.bytes.put_slice(text);
         if std::mem::take(&mut self.wants_reason)

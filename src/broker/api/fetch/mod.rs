@@ -21,12 +21,13 @@ pub use session::FetchSession;
 
 use super::leaders::Leaders;
 use super::{
-    Context, Event, Head, Pending, Progress, WatchAsk, by_owner, isolation, partition_of, throttle,
+    Context, Event, Head, Pending, Progress, WatchAsk, by_owner, isolation, partition_of, repeats,
+    throttle,
 };
 use crate::io::{AppendedBytes, FileRange, Pieces};
 use crate::limits;
 use crate::log::Isolation;
-use crate::metadata::Image;
+use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX};
 use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
@@ -34,7 +35,7 @@ use crate::shard::{
     Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, in_epoch,
     replication_progress,
 };
-use crate::sorted::{Entry, SortedMap, SortedSet};
+use crate::sorted::SortedSet;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
 use crate::wire::{
     DecodeError, ErrorCode, FetchAbortedTransaction, FetchEpochEndOffset, FetchLeader,
@@ -128,6 +129,12 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: FetchRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(
+        head,
+        request.topics.len() + request.forgotten_topics_data.len(),
+    ) {
+        return Ok(refused);
+    }
     let replica = request.replica_id.max(request.replica_state.replica_id);
     let access = match replica {
         ..0 => Access::PerTopic,
@@ -172,18 +179,29 @@ pub(super) fn begin(
             None => throttle::fetch_bytes_max(context).unwrap_or(u64::MAX),
             Some(_) => u64::MAX,
         });
-    let parts = wanted
-        .into_iter()
-        .enumerate()
-        .map(|(at, (key, wanted))| FetchPart {
-            target: target(context, head, access, at as u32, &key, wanted, bytes_max),
+    // A denied topic is authorized once, not for each of its partitions.
+    let mut denied: Option<Key> = None;
+    let parts = wanted.into_iter().enumerate().map(|(at, (key, wanted))| {
+        const DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        let is_same_topic =
+            |other: &Key| other.topic_id == key.topic_id && other.topic == key.topic;
+        let target = match denied.as_ref().is_some_and(is_same_topic) {
+            true => Err(DENIED),
+            false => target(context, head, access, at as u32, &key, wanted, bytes_max),
+        };
+        if matches!(target, Err(DENIED)) {
+            denied = Some(key.clone());
+        }
+        FetchPart {
+            target,
             replica: (LeaderEpoch(wanted.last_epoch), Offset(wanted.log_start)),
             key,
             result: None,
             appended: None,
             is_held_back: false,
             session: SessionPart::default(),
-        });
+        }
+    });
     let parts = parts.collect();
     let terms = Terms {
         isolation,
@@ -309,18 +327,24 @@ fn wanted(image: &Image, head: &Head, request: &FetchRequest<'_>) -> Few<(Key, W
     }
     // Clients sort what they name by topic and partition, or nearly so; none names a partition twice.
     if !wanted.is_sorted_by(|(a, _), (b, _)| a < b) {
-        let mut places: SortedMap<Key, usize> = SortedMap::new();
-        let mut once: Few<(Key, Wanted)> = Few::with_capacity(wanted.len());
-        for (key, want) in wanted {
-            match places.entry(key.clone()) {
-                Entry::Occupied(place) => once[*place.get()].1 = want,
-                Entry::Vacant(place) => {
-                    place.insert(once.len());
-                    once.push((key, want));
-                }
-            }
+        let firsts = repeats::first_partition_indexes(
+            &request.topics,
+            |topic| {
+                (
+                    u128::from_be_bytes(topic.topic_id.0),
+                    repeats::name_key(&topic.topic),
+                )
+            },
+            |topic| topic.partitions.iter().map(|partition| partition.partition),
+        );
+        for (index, first) in firsts.iter().enumerate() {
+            wanted[*first].1 = wanted[index].1;
         }
-        return once;
+        let mut is_first = firsts
+            .into_iter()
+            .enumerate()
+            .map(|(index, first)| index == first);
+        wanted.retain(|_| is_first.next() == Some(true));
     }
     wanted
 }
@@ -349,6 +373,13 @@ fn enter_session(
     wanted: Few<(Key, Wanted)>,
 ) -> Result<(i32, bool, Few<(Key, Wanted)>), ErrorCode> {
     let session = &mut *context.session;
+    // A session keeps its names, so that those of many requests would add up.
+    let has_invalid_name = || {
+        request
+            .topics
+            .iter()
+            .any(|it| it.topic.len() > TOPIC_NAME_BYTES_MAX)
+    };
     match request.session_epoch {
         FINAL_EPOCH => {
             if session
@@ -361,7 +392,7 @@ fn enter_session(
             Ok((0, false, wanted))
         }
         INITIAL_EPOCH => {
-            if wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX {
+            if wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX || has_invalid_name() {
                 return Ok((0, false, wanted));
             }
             let id = session.next_fetch_session_id();
@@ -375,7 +406,7 @@ fn enter_session(
                 .as_mut()
                 .ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
             open.advance(request.session_id, epoch, head.version)?;
-            if !open.has_room_for(wanted.len()) {
+            if !open.has_room_for(wanted.len()) || has_invalid_name() {
                 // The client opens another one, which will be served without a session.
                 session.fetch_session = None;
                 return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);

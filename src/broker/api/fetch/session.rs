@@ -20,6 +20,9 @@ pub const INITIAL_EPOCH: i32 = 0;
 /// The fetch version from which on topics are named by id.
 const BY_ID: i16 = 13;
 
+/// From this many partitions on, sorting them first is quicker than inserting them in the order of the request.
+const SORTED_UPDATE_MIN: usize = 1000;
+
 /// A partition as clients name it: by id from fetch version 13 on, by name before.
 #[derive(Clone, Debug)]
 pub struct Key {
@@ -188,24 +191,35 @@ impl FetchSession {
 
     /// Adds partitions, or changes what is wanted of them.
     pub fn update(&mut self, wanted: impl IntoIterator<Item = (Key, Wanted)>) {
-        for (key, wanted) in wanted {
-            let id = self.ids.get(&key).copied().unwrap_or(self.next_id);
-            let entry = self.entries.entry(id).or_insert_with(|| {
-                self.ids.insert(key.clone(), id);
-                self.next_id += 1;
-                self.next_turn += 1;
-                Entry {
-                    key,
-                    wanted,
-                    told: None,
-                    turn: self.next_turn,
-                    part: 0,
-                    is_stale: false,
-                }
-            });
-            entry.wanted = wanted;
-            entry.mark_stale(id, &mut self.stale);
+        let wanted = wanted.into_iter().zip(self.next_turn + 1..);
+        if wanted.size_hint().0 < SORTED_UPDATE_MIN {
+            return wanted.for_each(|(partition, turn)| self.update_one(partition, turn));
         }
+        let mut wanted: Vec<_> = wanted.collect();
+        wanted.sort_by(|((a, _), _), ((b, _), _)| a.cmp(b));
+        for (partition, turn) in wanted {
+            self.update_one(partition, turn);
+        }
+    }
+
+    #[inline]
+    fn update_one(&mut self, (key, wanted): (Key, Wanted), turn: u64) {
+        let id = self.ids.get(&key).copied().unwrap_or(self.next_id);
+        let entry = self.entries.entry(id).or_insert_with(|| {
+            self.ids.insert(key.clone(), id);
+            self.next_id += 1;
+            self.next_turn = self.next_turn.max(turn);
+            Entry {
+                key,
+                wanted,
+                told: None,
+                turn,
+                part: 0,
+                is_stale: false,
+            }
+        });
+        entry.wanted = wanted;
+        entry.mark_stale(id, &mut self.stale);
     }
 
     /// Drops partitions.

@@ -101,6 +101,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: ProduceRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topic_data.len()) {
+        return Ok(refused);
+    }
     let (acks, timeout_ms) = (request.acks, request.timeout_ms);
     let mut produce = context.spare_produces.take().unwrap_or_else(|| {
         Box::new(Produce {

@@ -49,6 +49,7 @@ mod leave;
 mod member;
 mod migrate;
 mod pace;
+mod pattern;
 mod plan;
 mod re2;
 mod reconcile;
@@ -58,9 +59,9 @@ mod target;
 mod verbs;
 
 pub(in crate::group) use member::{ClassicProfile, Current, Member, Profile, State};
+pub(crate) use pattern::Pattern;
 pub(in crate::group) use records::{ConsumerEntry, GroupEpoch, TargetEpoch, entry, record};
 pub(in crate::group) use regexes::Resolved;
-pub(crate) use regexes::compile as compile_regex;
 pub(in crate::group) use target::TopicHashes;
 
 use super::partitions::Partitions;

@@ -9,18 +9,15 @@
 
 use super::plan::Plan;
 use super::target::TopicHashes;
-use super::{Consumer, ConsumerEntry, Refusal, re2};
+use super::{Consumer, ConsumerEntry, Pattern, Refusal};
+use crate::cost;
 use crate::group::config::GroupConfig;
-use crate::limits::{
-    GROUP_REGEXES_MAX, REGEX_BYTES_MAX, REGEX_MATCHES_PER_TURN, REGEX_PROGRAM_BYTES_MAX,
-    REGEX_REFRESH_MS_MIN,
-};
+use crate::limits::{GROUP_REGEXES_MAX, REGEX_MATCHES_PER_TURN, REGEX_REFRESH_MS_MIN};
 use crate::metadata::Image;
 use crate::security::TopicFilter;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Timestamp;
 use crate::wire::ErrorCode;
-use regex::bytes::{Regex, RegexBuilder};
 use std::sync::Arc;
 
 /// What a regular expression stands for.
@@ -52,27 +49,10 @@ pub(super) struct Lookup {
     /// What is looked up yet, the last one first.
     left: Vec<Arc<str>>,
     /// The program of that one, and the topic up to which it is done.
-    program: Option<(Regex, Option<Arc<str>>)>,
+    program: Option<(Pattern, Option<Arc<str>>)>,
     found: SortedMap<Arc<str>, SortedSet<Arc<str>>>,
     version: i64,
     timestamp: Timestamp,
-}
-
-/// Makes the program of a regular expression that has to match a name as a whole.
-///
-/// # Errors
-/// Why it is none, for people.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
-    if pattern.len() > REGEX_BYTES_MAX {
-        return Err(format!("it is longer than {REGEX_BYTES_MAX} bytes"));
-    }
-    let pattern = re2::translate(pattern)?;
-    RegexBuilder::new(&format!(r"\A(?:{pattern})\z"))
-        .unicode(false)
-        .size_limit(REGEX_PROGRAM_BYTES_MAX)
-        .dfa_size_limit(REGEX_PROGRAM_BYTES_MAX)
-        .build()
-        .map_err(|error| error.to_string())
 }
 
 impl Plan<'_> {
@@ -106,7 +86,7 @@ impl Plan<'_> {
         if self.group().named.len() > GROUP_REGEXES_MAX {
             return Err(invalid("the group has too many of them"));
         }
-        compile(after).map_err(|why| invalid(&why))?;
+        Pattern::compile(after).map_err(|why| invalid(&why))?;
         Ok(Change::Unresolved)
     }
 }
@@ -215,7 +195,7 @@ impl Lookup {
         let found = self.found.entry(regex.clone()).or_default();
         let (program, after) = match self.program.take() {
             Some(under_way) => under_way,
-            None => match compile(&regex) {
+            None => match Pattern::compile(&regex) {
                 Ok(program) => (program, None),
                 // It was one when a member brought it; a Kafka that takes more may have written it.
                 Err(_) => {
@@ -224,11 +204,11 @@ impl Lookup {
                 }
             },
         };
-        let mut last = None;
+        let (mut last, mut spent_ns) = (None, 0);
         let topics = image.topics_after(after.as_deref().unwrap_or(""));
         for topic in topics.take(REGEX_MATCHES_PER_TURN) {
             let name: Arc<str> = topic.name.clone();
-            if program.is_match(name.as_bytes())
+            if program.matches(&name)
                 && self
                     .filter
                     .as_ref()
@@ -236,7 +216,11 @@ impl Lookup {
             {
                 found.insert(name.clone());
             }
+            spent_ns += program.match_ns(&name);
             last = Some(name);
+            if spent_ns >= cost::TURN_NS {
+                break;
+            }
         }
         match last {
             Some(last) => self.program = Some((program, Some(last))),
@@ -245,47 +229,5 @@ impl Lookup {
             }
         }
         self.left.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn matches(pattern: &str, name: &str) -> bool {
-        compile(pattern)
-            .expect("an expression")
-            .is_match(name.as_bytes())
-    }
-
-    #[test]
-    fn a_name_matches_as_a_whole() {
-        assert!(matches("a|ab", "ab") && matches("a|ab", "a"));
-        assert!(!matches("a", "ab") && !matches("b", "ab"));
-        assert!(matches("(?i)foo.*", "FOO-1") && matches("^foo$", "foo"));
-        assert!(matches("", "") && !matches("", "a"));
-    }
-
-    #[test]
-    fn quoted_characters_stand_for_themselves() {
-        assert!(matches(r"\Qa.b\E", "a.b") && !matches(r"\Qa.b\E", "axb"));
-        assert!(matches(r"\Qa.b\E.*", "a.bc") && matches(r"x\Q.", "x."));
-        assert!(matches(r"\\Q", r"\Q") && matches(r"a\.b", "a.b"));
-    }
-
-    #[test]
-    fn what_is_no_expression_is_none() {
-        for pattern in ["(", "a)(b", r"\", "a(?=b)", r"(a)\1", "[b-a]", "*"] {
-            assert!(compile(pattern).is_err(), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn a_program_is_bounded_and_so_is_its_text() {
-        assert!(compile(r"(\w{1000}){1000}").is_err());
-        assert!(compile(&"a".repeat(REGEX_BYTES_MAX)).is_ok());
-        assert!(compile(&"a".repeat(REGEX_BYTES_MAX + 1)).is_err());
-        assert!(compile(r"\w{1,249}").is_ok());
-        assert!(compile(r"\p{Greek}+").is_ok());
     }
 }

@@ -35,7 +35,8 @@ impl Worker {
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        let session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
+        let mut session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
+        session.response_memory = self.response_memory.clone();
         let connection = Connection::new(id, socket, peer, settings, now);
         let mut live = Live {
             connection,

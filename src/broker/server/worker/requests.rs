@@ -2,10 +2,12 @@
 
 use super::{Lent, Request, Worker};
 use crate::api::{self, Asks, Pending, Progress, WatchAsk};
+use crate::cost;
 use crate::metrics::{Arrival, Meter};
-use crate::net::{Disconnect, Frame, Reply, SlotId};
+use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
 use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
 use crate::types::{Desk, Few, Now, ShardId};
+use crate::wire::ApiKey;
 
 impl Worker {
     pub(super) fn begin(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
@@ -23,7 +25,8 @@ impl Worker {
         if !live.connection.awaits(slot) {
             return;
         }
-        self.load_estimate.expect(pieces.len() as u64);
+        let bytes = pieces.len();
+        self.load_estimate.expect(bytes as u64);
         let ticket = self.pending.open();
         live.session.request = ReturnTo::request(self.shard.id(), ticket);
         let mut context = context_of!(self, now, live, asks);
@@ -35,6 +38,12 @@ impl Worker {
             }
             None => Meter::default(),
         };
+        // Requests that are pipelined or large would otherwise add up within one round of the event loop.
+        if !matches!(api, Some((ApiKey::PRODUCE, _)))
+            && (bytes >= cost::LARGE_REQUEST_BYTES || live.connection.has_buffered_input())
+        {
+            live.connection.hold_back(now.monotonic_us + 1);
+        }
         let waits = matches!(progress, Progress::Wait(_));
         let reservation = live.connection.begun(slot, meter, waits);
         let lent = match (&progress, reservation) {
@@ -205,7 +214,13 @@ impl Worker {
         match progress {
             Progress::Wait(pending) => self.wait((ticket, id, slot, arrival), pending, lent),
             Progress::Reply(mut reply) => {
-                self.load_estimate.answered(reply.len());
+                let bytes = reply.len();
+                self.load_estimate.answered(bytes);
+                if bytes >= cost::LARGE_RESPONSE_BYTES as u64
+                    && let Err(limit) = self.count_response_memory(id, &mut reply)
+                {
+                    return self.disconnect(now, id, slot, limit, out);
+                }
                 if let Some(refusal) = reply.refusal.take() {
                     self.refused(now, id, &refusal);
                 }
@@ -218,12 +233,36 @@ impl Worker {
                     connection.drain(Disconnect::Refused(why.into()), context);
                 });
             }
-            Progress::Disconnect(why) => {
-                self.with_connection(now, id, out, |it, context| {
-                    it.refuse(slot, Disconnect::Refused(why), context);
-                });
+            Progress::Disconnect(why) => self.disconnect(now, id, slot, why, out),
+        }
+    }
+
+    #[cold]
+    fn disconnect(&mut self, now: Now, id: u64, slot: SlotId, why: String, out: &mut Outbox) {
+        self.with_connection(now, id, out, |it, context| {
+            it.refuse(slot, Disconnect::Refused(why), context);
+        });
+    }
+
+    /// Counts the large buffers that only this response holds. Replication and the quorum are never refused.
+    #[inline(never)]
+    fn count_response_memory(&mut self, id: u64, reply: &mut Reply) -> Result<(), String> {
+        if self
+            .connections
+            .get_mut(id)
+            .is_none_or(|live| live.session.is_follower)
+        {
+            return Ok(());
+        }
+        for part in &mut reply.parts {
+            if let Part::Bytes(bytes) = part
+                && bytes.len() >= cost::LARGE_RESPONSE_BYTES
+                && bytes.is_unique()
+            {
+                *bytes = self.response_memory.hold(std::mem::take(bytes))?;
             }
         }
+        Ok(())
     }
 
     /// Keeps a request until its answers or its deadline come.

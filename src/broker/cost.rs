@@ -1,0 +1,145 @@
+//! What one request may cost in memory and in time on its shard, whatever its API.
+//!
+//! - **Input.** Decoding enforces [`REQUEST_BYTES_MAX`] and `REQUEST_ELEMENTS_MAX`, so work that is linear in a request
+//!   needs no further check. APIs whose entries take microseconds each are held to [`BATCH_ENTRIES_MAX`] by
+//!   `api::batch_limits`.
+//! - **Output.** Encoding enforces [`ENCODED_AT_ONCE_BYTES_MAX`]. A handler that expands each name into a description
+//!   uses `api::listing`, which works in turns of [`TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
+//! - **All connections.** Large responses share [`RESPONSE_MEMORY_BYTES`] until they are sent.
+//!
+//! Shards read no clock, so time is estimated from the work done. `tests/api/request_costs` holds every API to these
+//! limits.
+
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+const MIB: usize = 1 << 20;
+
+/// Bytes of a request, not counting record batches. A name of more than 256 bytes counts again for each array element
+/// under it.
+pub(crate) const REQUEST_BYTES_MAX: usize = 8 * MIB;
+
+/// Entries of each kind, such as topics or settings, in a request that is decided in one step. The controller writes no
+/// more records than this at once.
+pub(crate) const BATCH_ENTRIES_MAX: usize = crate::limits::METADATA_BATCH_RECORDS_MAX;
+
+/// Topics that a request about partitions may list beyond one for each partition of the cluster. Looking up and
+/// authorizing a topic takes many times as long as a partition does.
+pub(crate) const SURPLUS_TOPICS_MAX: usize = 10_000;
+
+/// Missing topics that one Metadata request may create: each takes at least two records.
+pub(crate) const AUTO_CREATED_TOPICS_MAX: usize = BATCH_ENTRIES_MAX / 2;
+
+/// Unknown and forbidden names in one page of DescribeTopicPartitions.
+pub(crate) const PAGE_UNDESCRIBED_NAMES_MAX: usize = 2000;
+
+/// A request of this size may take long, so its connection begins no other in the same round of the event loop.
+pub(crate) const LARGE_REQUEST_BYTES: usize = 16 * 1024;
+
+/// Bytes that are encoded without a pause: one entry of a listing, or any other response without its record batches.
+pub(crate) const ENCODED_AT_ONCE_BYTES_MAX: usize = 64 * MIB;
+
+/// Bytes of a listing beyond which its remaining entries are refused: enough for the configurations of 100,000 topics.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 192 * MIB;
+
+/// Bytes of all large responses of a broker that are being built or sent.
+pub(crate) const RESPONSE_MEMORY_BYTES: usize = 320 * MIB;
+
+/// Smaller responses do not count against [`RESPONSE_MEMORY_BYTES`]: each connection may buffer that much anyway.
+pub(crate) const LARGE_RESPONSE_BYTES: usize = crate::limits::UNSENT_BYTES_MAX;
+
+/// Bytes of stored state that a request may have copied again by repeating a partition.
+pub(crate) const REPEATED_BYTES_MAX: usize = MIB;
+
+/// Rejected records that one shard names for one Produce request. Further batches are rejected as a whole.
+pub(crate) const REQUEST_RECORD_ERRORS_MAX: usize = 10 * crate::limits::RECORD_ERRORS_MAX;
+
+/// Bytes of the ACLs that one DeleteAcls response lists.
+pub(crate) const DELETED_ACL_BYTES_MAX: usize = 16 * MIB;
+
+/// Comparisons of a filter with an ACL in one DeleteAcls request, at about 10 ns each.
+pub(crate) const ACL_COMPARISONS_MAX: usize = 2_000_000;
+
+/// Estimated time after which resumable work lets the shard's other connections proceed.
+pub(crate) const TURN_NS: usize = 4_000_000;
+
+/// Characters, classes and operators of a regular expression, with its counted repetitions written out.
+pub(crate) const PATTERN_POSITIONS_MAX: usize = 16_384;
+
+/// The worst-case time of matching one byte against one such position.
+pub(crate) const PATTERN_STEP_NS: usize = 8;
+
+/// The worst-case time of one match, which cannot be interrupted: the largest pattern against the longest topic name.
+pub(crate) const MATCH_NS_MAX: usize = PATTERN_POSITIONS_MAX * 250 * PATTERN_STEP_NS;
+
+// A full listing, its last entry and its refused entries fit.
+const _: () = assert!(
+    RESPONSE_BYTES_MAX + ENCODED_AT_ONCE_BYTES_MAX + 4 * REQUEST_BYTES_MAX <= RESPONSE_MEMORY_BYTES
+);
+
+/// Why a request is not decoded.
+pub(crate) fn request_limit() -> String {
+    format!(
+        "the request exceeds the limit of {} array elements or {} MiB without record batches, in which a long name \
+         counts once for each element under it",
+        crate::limits::REQUEST_ELEMENTS_MAX,
+        REQUEST_BYTES_MAX / MIB
+    )
+}
+
+/// Why a request's topics are not looked up.
+pub(crate) fn topic_limit() -> String {
+    format!(
+        "the request exceeds the limit of {SURPLUS_TOPICS_MAX} more topics than the cluster has partitions"
+    )
+}
+
+/// Why a response, or the rest of it, is refused.
+pub(crate) fn response_limit(bytes_max: usize) -> String {
+    format!(
+        "the response exceeds the limit of {} MiB; request fewer resources at once",
+        bytes_max / MIB
+    )
+}
+
+/// The bytes of large responses that a broker holds. Clones share the count.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ResponseMemory(Arc<AtomicUsize>);
+
+/// Bytes that count against a [`ResponseMemory`] until they are dropped.
+struct Counted {
+    bytes: Bytes,
+    memory: ResponseMemory,
+}
+
+impl ResponseMemory {
+    /// Returns the same bytes, counted for as long as any part of them is held.
+    ///
+    /// # Errors
+    /// The limit, if they would exceed it.
+    pub(crate) fn hold(&self, bytes: Bytes) -> Result<Bytes, String> {
+        let add =
+            |held: usize| Some(held + bytes.len()).filter(|sum| *sum <= RESPONSE_MEMORY_BYTES);
+        if self.0.fetch_update(Relaxed, Relaxed, add).is_err() {
+            return Err(format!(
+                "large responses that clients have not read yet have reached the broker's limit of {} MiB",
+                RESPONSE_MEMORY_BYTES / MIB
+            ));
+        }
+        let memory = self.clone();
+        Ok(Bytes::from_owner(Counted { bytes, memory }))
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.memory.0.fetch_sub(self.bytes.len(), Relaxed);
+    }
+}

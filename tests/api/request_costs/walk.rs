@@ -1,0 +1,127 @@
+//! Every API of the table gets long, repeated and many names, with and without rights.
+
+use super::inflate::{Inflated, Names, array_paths};
+use super::{Subject, optimized_binary, skip_response, wait_max};
+use crate::client::Client;
+use millstream::api::{APIS_OF_ALL_LISTENERS, Api, Listeners};
+use millstream::wire::*;
+
+macro_rules! schemas {
+    ($($request:ident)*) => {
+        &[$(($request::KEY, &<$request as Field>::KIND, $request::FLEXIBLE)),*]
+    };
+}
+
+/// The request of each API, with its flexible versions.
+const SCHEMAS: &[(ApiKey, &Kind, Versions)] = schemas! {
+    AddOffsetsToTxnRequest AddPartitionsToTxnRequest AddRaftVoterRequest AllocateProducerIdsRequest
+    AlterClientQuotasRequest AlterConfigsRequest AlterPartitionRequest AlterPartitionReassignmentsRequest
+    AlterReplicaLogDirsRequest AlterUserScramCredentialsRequest ApiVersionsRequest AssignReplicasToDirsRequest
+    BrokerHeartbeatRequest BrokerRegistrationRequest ConsumerGroupDescribeRequest ConsumerGroupHeartbeatRequest
+    CreateAclsRequest CreateDelegationTokenRequest CreatePartitionsRequest CreateTopicsRequest DeleteAclsRequest
+    DeleteGroupsRequest DeleteRecordsRequest DeleteTopicsRequest DescribeAclsRequest DescribeClientQuotasRequest
+    DescribeClusterRequest DescribeConfigsRequest DescribeDelegationTokenRequest DescribeDiagnosticsRequest
+    DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest
+    DescribeTopicPartitionsRequest DescribeTransactionsRequest DescribeUserScramCredentialsRequest ElectLeadersRequest
+    EndTxnRequest EnvelopeRequest ExpireDelegationTokenRequest FetchRequest FetchSnapshotRequest FindCoordinatorRequest
+    HeartbeatRequest IncrementalAlterConfigsRequest InitProducerIdRequest JoinGroupRequest LeaveGroupRequest
+    ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest ListPartitionReassignmentsRequest
+    ListTransactionsRequest MetadataRequest OffsetCommitRequest OffsetDeleteRequest OffsetFetchRequest
+    OffsetForLeaderEpochRequest ProduceRequest QuorumRequest RecoveryStateRequest RemoveRaftVoterRequest
+    RenewDelegationTokenRequest SaslAuthenticateRequest SaslHandshakeRequest SyncGroupRequest TxnOffsetCommitRequest
+    UnregisterBrokerRequest UpdateFeaturesRequest WriteTxnMarkersRequest
+};
+
+/// Older versions name topics instead of giving their ids.
+fn cases(api: &Api) -> Vec<(Names, i16)> {
+    let (oldest, newest) = (api.parsed_from, api.advertised.1);
+    if optimized_binary().is_none() {
+        return vec![
+            (Names::Repeated, newest),
+            (Names::Many, newest),
+            (Names::Long, oldest),
+        ];
+    }
+    let all = [Names::Repeated, Names::Many, Names::Long, Names::Batch];
+    let mut cases: Vec<_> = all
+        .into_iter()
+        .flat_map(|names| [(names, oldest), (names, newest)])
+        .collect();
+    cases.dedup();
+    cases
+}
+
+fn walk(subject: &Subject, has_rights: bool) {
+    let (mut waits, mut unanswered) = (Vec::new(), Vec::new());
+    for api in APIS_OF_ALL_LISTENERS {
+        let schema = SCHEMAS.iter().find(|(key, ..)| *key == api.key);
+        let (key, kind, flexible) =
+            *schema.unwrap_or_else(|| panic!("add {} to SCHEMAS", api.file));
+        let port = match api.listeners {
+            Listeners::Controller => subject.controller_port,
+            _ => subject.broker.port(),
+        };
+        for (names, version) in cases(api) {
+            for path in array_paths(kind, version) {
+                let request = Inflated {
+                    key,
+                    form: Form {
+                        version,
+                        flexible: flexible.contain(version),
+                    },
+                    names,
+                    path: &path,
+                    topic_id: subject.topic.id,
+                };
+                let body = request.encode(kind);
+                let case = format!(
+                    "{} {} v{version} {names:?} {}",
+                    api.file,
+                    key.name(),
+                    path.join(".")
+                );
+                let mut response_bytes = None;
+                let wait = subject.wait_during(|| {
+                    eprintln!("{case}");
+                    let mut client = Client::connect(port);
+                    client.send_raw(key, version, &body);
+                    response_bytes = skip_response(&mut client);
+                });
+                // Requests within the limits are answered, which also shows that they reach their handlers.
+                let lists_topics = path.last().is_some_and(|field| field.contains("topic"));
+                let may_disconnect = names == Names::Long
+                    || lists_topics && names != Names::Batch
+                    || api.file == "recovery" && !has_rights;
+                if response_bytes.is_none() && !may_disconnect {
+                    unanswered.push(case.clone());
+                }
+                waits.push((wait, case, response_bytes));
+            }
+        }
+    }
+    waits.sort_by(|a, b| b.cmp(a));
+    println!(
+        "{} requests with rights: {has_rights}; the longest waits of another client:",
+        waits.len()
+    );
+    for (wait, case, response_bytes) in &waits[..40] {
+        println!(
+            "{:5} ms  {case}, response {response_bytes:?}",
+            wait.as_millis()
+        );
+    }
+    assert_eq!(unanswered, [""; 0]);
+    assert!(waits[0].0 <= wait_max(), "{:?}", waits[0]);
+}
+
+#[test]
+fn no_request_of_a_user_with_every_right_ends_or_stalls_the_broker() {
+    walk(&Subject::start(), true);
+}
+
+#[test]
+fn no_request_of_a_user_without_rights_ends_or_stalls_the_broker() {
+    let subject = Subject::start();
+    subject.deny_everything();
+    walk(&subject, false);
+}
