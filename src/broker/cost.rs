@@ -46,6 +46,10 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 192 * MIB;
 /// Bytes of all large responses of a broker that are being built or sent.
 pub(crate) const RESPONSE_MEMORY_BYTES: usize = 320 * MIB;
 
+/// While that memory is scarce, a client must read this much of a large response in each such interval.
+const READ_BYTES_PER_CHECK_MIN: usize = 2 * MIB;
+const READ_CHECK_US: u64 = 2_000_000;
+
 /// Smaller responses do not count against [`RESPONSE_MEMORY_BYTES`]: each connection may buffer that much anyway.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = crate::limits::UNSENT_BYTES_MAX;
 
@@ -105,7 +109,13 @@ pub(crate) fn response_limit(bytes_max: usize) -> String {
 
 /// The bytes of large responses that a broker holds. Clones share the count.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ResponseMemory(Arc<AtomicUsize>);
+pub(crate) struct ResponseMemory(Arc<Counters>);
+
+#[derive(Default, Debug)]
+struct Counters {
+    bytes: AtomicUsize,
+    refusals: AtomicUsize,
+}
 
 /// Bytes that count against a [`ResponseMemory`] until they are dropped.
 struct Counted {
@@ -121,7 +131,8 @@ impl ResponseMemory {
     pub(crate) fn hold(&self, bytes: Bytes) -> Result<Bytes, String> {
         let add =
             |held: usize| Some(held + bytes.len()).filter(|sum| *sum <= RESPONSE_MEMORY_BYTES);
-        if self.0.fetch_update(Relaxed, Relaxed, add).is_err() {
+        if self.0.bytes.fetch_update(Relaxed, Relaxed, add).is_err() {
+            self.0.refusals.fetch_add(1, Relaxed);
             return Err(format!(
                 "large responses that clients have not read yet have reached the broker's limit of {} MiB",
                 RESPONSE_MEMORY_BYTES / MIB
@@ -129,6 +140,45 @@ impl ResponseMemory {
         }
         let memory = self.clone();
         Ok(Bytes::from_owner(Counted { bytes, memory }))
+    }
+}
+
+/// Watches a client read a large response, so that one that does not read cannot keep the memory from others.
+#[derive(Debug)]
+pub(crate) struct UnreadResponse {
+    memory: ResponseMemory,
+    /// When the next check is due, in microseconds on the monotonic clock.
+    pub(crate) due_us: u64,
+    /// As of the previous check.
+    unsent_bytes: usize,
+    refusals: usize,
+}
+
+impl UnreadResponse {
+    pub(crate) fn new(memory: ResponseMemory, bytes: usize, now_us: u64) -> UnreadResponse {
+        UnreadResponse {
+            due_us: now_us + READ_CHECK_US,
+            unsent_bytes: bytes,
+            refusals: memory.0.refusals.load(Relaxed),
+            memory,
+        }
+    }
+
+    /// # Errors
+    /// Why the connection is to be closed: memory is scarce, and its client has read too little since the last check.
+    pub(crate) fn check(&mut self, unsent_bytes: usize, now_us: u64) -> Result<(), String> {
+        let next = UnreadResponse::new(self.memory.clone(), unsent_bytes, now_us);
+        let is_scarce = next.refusals != self.refusals
+            || self.memory.0.bytes.load(Relaxed) > RESPONSE_MEMORY_BYTES / 2;
+        let is_slow = self.unsent_bytes.saturating_sub(unsent_bytes) < READ_BYTES_PER_CHECK_MIN;
+        *self = next;
+        if is_scarce && is_slow {
+            return Err(format!(
+                "it does not read a large response, and such responses approach the broker's limit of {} MiB",
+                RESPONSE_MEMORY_BYTES / MIB
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -140,6 +190,6 @@ impl AsRef<[u8]> for Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.memory.0.fetch_sub(self.bytes.len(), Relaxed);
+        self.memory.0.bytes.fetch_sub(self.bytes.len(), Relaxed);
     }
 }

@@ -24,6 +24,9 @@ pub(super) fn begin(
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
     let request: AlterPartitionReassignmentsRequest<'_> = head.decode(&frame)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
     let may_change_factor = request.allow_replication_factor_change;
     let moves = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| Reassignment {

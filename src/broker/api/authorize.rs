@@ -20,6 +20,9 @@ use std::sync::{Arc, LazyLock};
 const DENIALS_LOGGED_MAX: u32 = 100;
 const DENIAL_WINDOW_US: u64 = 10_000_000;
 
+/// A decision is logged with at most this much of the resource's name.
+const LOGGED_NAME_BYTES_MAX: usize = 512;
+
 static NO_ACLS: LazyLock<AclIndex> = LazyLock::new(AclIndex::default);
 
 /// The requests that a voter authorizes by its stored ACLs before it has caught up. The voters need their exchange to
@@ -316,6 +319,7 @@ impl<'a> Context<'a> {
     ) {
         let caller = &self.session.caller;
         let client = || self.requester();
+        let name = &name[..name.floor_char_boundary(LOGGED_NAME_BYTES_MAX)];
         if rule.allows() {
             tracing::debug!(target: AUDIT, "audit: {} was allowed {operation:?} on {resource_type:?} {name:?}: {rule}", client());
             return;

@@ -112,7 +112,9 @@ macro_rules! config_checks {
     ($($name:ident: $request:ident, $response:ident, $result:ident;)*) => {$(
         pub(super) fn $name(head: &Head, frame: &Pieces) -> Checked {
             let wire::$request { resources, .. } = head.decode(frame)?;
-            if fits(&[resources.len(), total(&resources, |resource| resource.configs.len())]) {
+            // After a reassignment, tools delete two throttles of every topic.
+            let pairs = total(&resources, |resource| resource.configs.len()).div_ceil(2);
+            if fits(&[resources.len(), pairs]) {
                 return Ok(None);
             }
             let responses = resources.into_iter().map(|resource| wire::$result {
@@ -209,21 +211,6 @@ pub(super) fn describe_user_scram_credentials(head: &Head, frame: &Pieces) -> Ch
     refuse(
         head,
         &wire::DescribeUserScramCredentialsResponse {
-            error_code: ERROR,
-            error_message: MESSAGE,
-            ..Default::default()
-        },
-    )
-}
-
-pub(super) fn alter_partition_reassignments(head: &Head, frame: &Pieces) -> Checked {
-    let wire::AlterPartitionReassignmentsRequest { topics, .. } = head.decode(frame)?;
-    if fits(&[topics.len(), total(&topics, |topic| topic.partitions.len())]) {
-        return Ok(None);
-    }
-    refuse(
-        head,
-        &wire::AlterPartitionReassignmentsResponse {
             error_code: ERROR,
             error_message: MESSAGE,
             ..Default::default()

@@ -169,6 +169,7 @@ fn answer(
 ) -> Progress {
     let cluster_operations = context.cluster_operations(asked.with_cluster_operations);
     let version = head.version;
+    let operations_ns = usize::from(asked.with_topic_operations) * TOPIC_OPERATIONS_NS;
     if let Some(topics) = asked.topics.take() {
         let (empty, topics) = (
             without_topics(context, cluster_operations),
@@ -180,9 +181,7 @@ fn answer(
             empty,
             topics,
             move |context, listing, (id, name), _| {
-                if asked.with_topic_operations {
-                    listing.spend(TOPIC_OPERATIONS_NS);
-                }
+                listing.spend(operations_ns);
                 listing.push(&match name {
                     Some(name) => named_topic(context, version, name, &asked, &failed),
                     None => match context.topic_by_id(Operation::Describe, *id) {
@@ -202,14 +201,29 @@ fn answer(
         cluster_operations,
     };
     // An answer with a throttle time, or one that ACLs filter, is made for its client alone.
-    let wants_all = head.throttle_time_ms == 0 && context.is_unrestricted();
-    if wants_all && let Some(reply) = context.metadata_cache.find(context.image, key, head) {
+    if head.throttle_time_ms > 0 || !context.is_unrestricted() {
+        let empty = without_topics(context, cluster_operations);
+        let topics = context.image.topics().cloned().collect();
+        return listing::respond(
+            context,
+            head,
+            empty,
+            topics,
+            move |context, listing, topic, _| {
+                if context.may(Operation::Describe, ResourceType::Topic, &topic.name) {
+                    listing.spend(operations_ns);
+                    listing.push(&topic_response(context, version, topic, &asked));
+                }
+            },
+        );
+    }
+    if let Some(reply) = context.metadata_cache.find(context.image, key, head) {
         return Progress::Reply(reply);
     }
+    // It is built in one step, because clients that ask at the same time would otherwise each build it.
     let topics = context
         .image
         .topics()
-        .filter(|topic| context.may(Operation::Describe, ResourceType::Topic, &topic.name))
         .map(|topic| topic_response(context, version, topic, &asked));
     let response = MetadataResponse {
         topics: topics.collect(),
@@ -221,11 +235,9 @@ fn answer(
     };
     let refusal = frame.refusal;
     let bytes = frame.bytes.freeze();
-    if wants_all {
-        context
-            .metadata_cache
-            .keep(context.image, key, bytes.clone());
-    }
+    context
+        .metadata_cache
+        .keep(context.image, key, bytes.clone());
     Progress::Reply(Reply {
         refusal,
         ..Reply::from(bytes)

@@ -168,8 +168,7 @@ pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
         .limited_by(batch_limits::incremental_alter_configs),
     Api::new(ApiKey::ALTER_PARTITION_REASSIGNMENTS, "alter_partition_reassignments", (0, 1),
         alter_partition_reassignments::begin,
-        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded()
-        .limited_by(batch_limits::alter_partition_reassignments),
+        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded(),
     Api::new(ApiKey::LIST_PARTITION_REASSIGNMENTS, "list_partition_reassignments", (0, 0),
         list_partition_reassignments::begin,
         Access::Cluster(Describe, denied::list_partition_reassignments)).forwarded(),

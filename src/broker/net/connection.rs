@@ -28,6 +28,7 @@ use super::link::Link;
 use super::pool::Pool;
 use super::replies::{Reply, SlotId, Slots};
 use super::sender::ColdMode;
+use crate::cost::UnreadResponse;
 use crate::io::{Interest, Operation, Outcome, Pieces, Socket, Task, Token};
 use crate::limits::{
     PIPELINED_REQUESTS_MAX, SLOW_FRAME_BYTES_PER_SECOND, SLOW_FRAME_US, UNSENT_BYTES_MAX,
@@ -101,6 +102,7 @@ pub struct Connection {
     login: Option<Box<PendingLogin>>,
     body: Option<Body>,
     slots: Slots,
+    unread: Option<Box<UnreadResponse>>,
     /// In the budget's line.
     parked: bool,
     /// No new requests until it has migrated to another shard.
@@ -149,6 +151,7 @@ impl Connection {
             login: None,
             body: None,
             slots: Slots::default(),
+            unread: None,
             parked: false,
             is_paused: false,
             held_until_us: None,
@@ -295,6 +298,11 @@ impl Connection {
         self.held_until_us = self.held_until_us.max(Some(until_us));
     }
 
+    /// Its next response counts against the broker's memory for large responses.
+    pub(crate) fn watch_unread(&mut self, unread: UnreadResponse) {
+        self.unread = Some(Box::new(unread));
+    }
+
     /// Whether it has received bytes beyond the requests that it has handed out.
     pub(crate) fn has_buffered_input(&self) -> bool {
         !self.link.frames.is_empty()
@@ -347,7 +355,7 @@ impl Connection {
     /// Whether `handle_timeout` may be due sooner than it was last time: only what is not idleness comes nearer.
     #[inline]
     pub fn may_hurry(&self) -> bool {
-        self.body.is_some() || self.held_until_us.is_some()
+        self.body.is_some() || self.held_until_us.is_some() || self.unread.is_some()
     }
 
     /// When `handle_timeout` is next due, in microseconds of the monotonic clock.
@@ -357,7 +365,8 @@ impl Connection {
         }
         let slow = self.body.as_ref().map(|body| body.check_us);
         let login = self.login.as_ref().map(|login| login.deadline_us);
-        let all = [slow, login, self.idle_at_us(), self.held_until_us];
+        let unread = self.unread.as_ref().map(|unread| unread.due_us);
+        let all = [slow, login, unread, self.idle_at_us(), self.held_until_us];
         let due_us = all.map(|at| at.unwrap_or(u64::MAX)).into_iter().min();
         due_us.filter(|due_us| *due_us < u64::MAX)
     }
@@ -374,6 +383,18 @@ impl Connection {
             .is_some_and(|login| login.deadline_us <= now_us)
         {
             return self.close(self.login_timed_out(), context);
+        }
+        if let Some(unread) = self
+            .unread
+            .as_mut()
+            .filter(|unread| unread.due_us <= now_us)
+        {
+            let unsent_bytes = self.link.sender.unsent_bytes();
+            if unsent_bytes == 0 {
+                self.unread = None;
+            } else if let Err(why) = unread.check(unsent_bytes, now_us) {
+                return self.close(Disconnect::Refused(why), context);
+            }
         }
         if self
             .held_until_us

@@ -52,7 +52,7 @@ fn a_repeated_group_is_described_each_time_until_the_response_is_full() {
 }
 
 #[test]
-fn unread_responses_share_one_limit_and_release_it_with_their_connections() {
+fn clients_that_do_not_read_large_responses_are_disconnected_when_others_need_the_memory() {
     let subject = Subject::start();
     let mut idle = Vec::new();
     for _ in 0..15 {
@@ -61,17 +61,21 @@ fn unread_responses_share_one_limit_and_release_it_with_their_connections() {
         let has_response = client.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0);
         idle.extend(has_response.then_some(client));
     }
-    assert_eq!(idle.len(), 3);
-    subject.expect_log("limit of 320 MiB");
     let small: DescribeGroupsResponse = subject.broker.client().call(5, &describe_big_group(2));
     assert_eq!(small.groups[1].error_code, ErrorCode::NONE);
-    drop(idle);
     let describe = || {
         let mut client = subject.broker.client();
         client.send(5, &describe_big_group(1900));
         skip_response(&mut client)
     };
     until(describe, Option::is_some);
+    subject.expect_log("limit of 320 MiB");
+    // Those that were refused got no byte, and those that did not read get only a part.
+    assert!(idle.len() >= 3);
+    match std::io::copy(&mut idle[0].stream, &mut std::io::sink()) {
+        Ok(bytes) => assert!(bytes < 100_000_000, "{bytes}"),
+        Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Lent, Request, Worker};
 use crate::api::{self, Asks, Pending, Progress, WatchAsk};
-use crate::cost;
+use crate::cost::{self, UnreadResponse};
 use crate::metrics::{Arrival, Meter};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
 use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
@@ -217,7 +217,7 @@ impl Worker {
                 let bytes = reply.len();
                 self.load_estimate.answered(bytes);
                 if bytes >= cost::LARGE_RESPONSE_BYTES as u64
-                    && let Err(limit) = self.count_response_memory(id, &mut reply)
+                    && let Err(limit) = self.count_response_memory(now, id, &mut reply)
                 {
                     return self.disconnect(now, id, slot, limit, out);
                 }
@@ -246,21 +246,34 @@ impl Worker {
 
     /// Counts the large buffers that only this response holds. Replication and the quorum are never refused.
     #[inline(never)]
-    fn count_response_memory(&mut self, id: u64, reply: &mut Reply) -> Result<(), String> {
-        if self
+    fn count_response_memory(
+        &mut self,
+        now: Now,
+        id: u64,
+        reply: &mut Reply,
+    ) -> Result<(), String> {
+        let Some(live) = self
             .connections
             .get_mut(id)
-            .is_none_or(|live| live.session.is_follower)
-        {
+            .filter(|live| !live.session.is_follower)
+        else {
             return Ok(());
-        }
+        };
+        let mut memory_bytes = 0;
         for part in &mut reply.parts {
-            if let Part::Bytes(bytes) = part
-                && bytes.len() >= cost::LARGE_RESPONSE_BYTES
-                && bytes.is_unique()
-            {
+            let Part::Bytes(bytes) = part else { continue };
+            memory_bytes += bytes.len();
+            if bytes.len() >= cost::LARGE_RESPONSE_BYTES && bytes.is_unique() {
                 *bytes = self.response_memory.hold(std::mem::take(bytes))?;
             }
+        }
+        if memory_bytes >= cost::LARGE_RESPONSE_BYTES {
+            let memory = self.response_memory.clone();
+            live.connection.watch_unread(UnreadResponse::new(
+                memory,
+                memory_bytes,
+                now.monotonic_us,
+            ));
         }
         Ok(())
     }
