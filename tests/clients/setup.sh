@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|nftables|prometheus|python|python-older|python-oldest|yaml|node|javascript|chromium|java|java-versions|connect|spring|flink|kafka-versions|lint|cargo-deb|previous-release...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|node|javascript|chromium|java|java-versions|connect|spring|flink|kafka-versions|nftables|xfs|lint|cargo-deb|previous-release...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -37,6 +37,8 @@ setup_debian() {
 }
 
 # For networks with firewalls.
+setup_xfs() { need mkfs.xfs xfsprogs; }
+
 setup_nftables() {
     need ip iproute2
     need nft nftables

@@ -20,7 +20,7 @@ BROKER = "broker"
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink yaml""".split()
-TOOLCHAINS += ["javascript", "chromium", "nftables"]
+TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs"]
 # The sections that also run against Apache Kafka.
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
@@ -178,7 +178,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
-    yield suite("cluster/no-space", DEFAULT, HEAVY, "java", "tests/cluster/no-space")
+    yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", "build/dist")
     yield suite("load", DEFAULT, HEAVY, "go",
                 f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")
