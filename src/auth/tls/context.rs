@@ -10,7 +10,7 @@ use super::mapping::PrincipalMapper;
 use super::session::TlsSession;
 use super::settings::{ClientAuth, TlsSettings};
 use super::store::{self, Identity};
-use super::verify::{self, Trusted};
+use super::verify::{self, Trust, Trusted};
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     Ssl, SslAcceptor, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions,
@@ -87,10 +87,9 @@ impl ListenerTrust {
             }
             Ok(builder.build())
         };
-        let entries = self.trusted.as_deref().unwrap_or_default();
         Ok(TlsConnector {
             context: build().map_err(setup_failure)?,
-            trusted: Some([entries, &self.chain].concat().into()),
+            trust: Trust::new(&self.trusted, &self.chain),
             keys: None,
             verifies_host: settings.verifies_host,
         })
@@ -101,7 +100,7 @@ impl ListenerTrust {
 #[derive(Clone, Debug)]
 pub struct TlsAcceptor {
     context: SslContext,
-    trusted: Trusted,
+    trust: Trust,
     mapper: Arc<PrincipalMapper>,
 }
 
@@ -123,7 +122,7 @@ impl TlsAcceptor {
             .ok_or("a TLS listener needs ssl.keystore.location or ssl.keystore.key")?;
         Ok(TlsAcceptor {
             context: server_context(settings, stores, &identity).map_err(setup_failure)?,
-            trusted: stores.trusted.clone(),
+            trust: Trust::new(&stores.trusted, &[]),
             mapper: Arc::new(PrincipalMapper::parse(&settings.mapping_rules)?),
         })
     }
@@ -135,7 +134,7 @@ impl TlsAcceptor {
     pub fn accept(&self) -> Result<TlsSession, TlsError> {
         let mut ssl = Ssl::new(&self.context)?;
         ssl.set_accept_state();
-        let rejection = verify::install(&mut ssl, self.trusted.clone(), None);
+        let rejection = verify::install(&mut ssl, self.trust.clone(), None);
         TlsSession::new(ssl, Some(self.mapper.clone()), rejection)
     }
 }
@@ -144,7 +143,7 @@ impl TlsAcceptor {
 #[derive(Clone, Debug)]
 pub struct TlsConnector {
     context: SslContext,
-    trusted: Trusted,
+    trust: Trust,
     verifies_host: bool,
     /// Present if there are several. An only key is in the context, and is presented to every server.
     keys: Option<Arc<[Identity]>>,
@@ -168,7 +167,7 @@ impl TlsConnector {
             context: client_builder(settings, stores, &keys)
                 .map_err(setup_failure)?
                 .build(),
-            trusted: stores.trusted.clone(),
+            trust: Trust::new(&stores.trusted, &[]),
             verifies_host: settings.verifies_host,
             keys: (keys.len() > 1).then(|| keys.into()),
         })
@@ -201,7 +200,7 @@ impl TlsConnector {
         if let Some(keys) = &self.keys {
             key_choice::offer(&mut ssl, keys)?;
         }
-        let rejection = verify::install(&mut ssl, self.trusted.clone(), expected);
+        let rejection = verify::install(&mut ssl, self.trust.clone(), expected);
         TlsSession::new(ssl, None, rejection)
     }
 

@@ -1,7 +1,7 @@
-//! Matches a server's name or address against its certificate, as Java does.
+//! Matches a server's name or address against its certificate. It accepts what either Java or OpenSSL accepts.
 //!
-//! OpenSSL's own rules differ: it wants two labels after a wildcard, so `*.service` matches no pod of a headless
-//! service, and it accepts any of several common names.
+//! OpenSSL wants two labels after a wildcard, so `*.service` matches no pod of a headless service. Java considers only
+//! the last of several common names.
 
 use openssl::nid::Nid;
 use openssl::x509::X509Ref;
@@ -14,7 +14,7 @@ pub(super) enum Host {
 }
 
 impl Host {
-    /// With `is_public`, the system's authorities are trusted, and no wildcard may cover a top-level domain.
+    /// With `is_public`, the issuer may be a public authority, and no wildcard may cover a top-level domain.
     pub(super) fn check(&self, certificate: &X509Ref, is_public: bool) -> Result<(), &'static str> {
         let alternatives = certificate.subject_alt_names();
         let mut alternatives = alternatives.iter().flatten();
@@ -33,8 +33,7 @@ impl Host {
                     .collect();
                 if patterns.is_empty() {
                     let common_names = certificate.subject_name().entries_by_nid(Nid::COMMONNAME);
-                    let most_specific = common_names.last();
-                    patterns.extend(most_specific.and_then(|name| name.data().to_string().ok()));
+                    patterns.extend(common_names.filter_map(|name| name.data().to_string().ok()));
                 }
                 let is_named = patterns
                     .iter()
@@ -67,10 +66,7 @@ fn matches(pattern: &str, host: &str, is_public: bool) -> bool {
 
 fn is_label(label: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-    (1..=63).contains(&label.len())
-        && label.bytes().all(is_allowed)
-        && !label.starts_with('-')
-        && !label.ends_with('-')
+    !label.is_empty() && label.bytes().all(is_allowed)
 }
 
 fn matches_label(pattern: &str, label: &str) -> bool {
@@ -98,12 +94,12 @@ mod tests {
             ("node-*.nodes", "node-0.nodes", true),
             ("n*-*0.nodes", "node-10.nodes", true),
             ("*.nodes", "xn--bcher-kva.nodes", true),
+            ("*.nodes.test", "a-.nodes.test", true),
             ("*.nodes", "nodes", false),
             ("*.nodes", "a.b.nodes", false),
             ("*.nodes", "a.nodes.test", false),
             ("*.nodes", "a.other-nodes", false),
             ("*.nodes", "a_b.nodes", false),
-            ("*.nodes", "-a.nodes", false),
             ("*.nodes", "*.nodes", false),
             ("*.nodes.", "a.nodes", false),
             ("*.nodes\0.test", "a.nodes", false),

@@ -6,6 +6,9 @@
 //! - The extended key usage of an authority does not limit the certificates that it issues.
 //! - `anyExtendedKeyUsage` includes TLS.
 //!
+//! The last two never apply while the system's authorities are trusted: public roots rely on the extended key usage to
+//! keep their authorities for e-mail or code signing out of TLS.
+//!
 //! After an overruled error OpenSSL continues with its other checks.
 
 use super::certificate::{self, NAME_CONSTRAINTS, NETSCAPE_CERTIFICATE_TYPE, quote};
@@ -25,16 +28,30 @@ const INVALID_PURPOSE: i32 = 26;
 /// The entries of a trust store. `None` stands for the system's authorities.
 pub(super) type Trusted = Option<Arc<[X509]>>;
 
+/// What a session verifies its peer against.
+#[derive(Clone, Debug)]
+pub(super) struct Trust {
+    anchors: Arc<[X509]>,
+    includes_system: bool,
+}
+
+impl Trust {
+    /// The trust store or else the system's authorities, and further anchors.
+    pub(super) fn new(trusted: &Trusted, further: &[X509]) -> Trust {
+        let entries = trusted.as_deref().unwrap_or_default();
+        Trust {
+            anchors: [entries, further].concat().into(),
+            includes_system: trusted.is_none(),
+        }
+    }
+}
+
 /// Why the peer's certificate was rejected, with its names.
 pub(super) type Rejection = Arc<OnceLock<String>>;
 
 /// Makes the session verify its peer, and that it is `host` if one is given.
-pub(super) fn install(ssl: &mut SslRef, trusted: Trusted, host: Option<Host>) -> Rejection {
-    let verifier = Verifier {
-        trusted,
-        host,
-        is_peer_client: ssl.is_server(),
-    };
+pub(super) fn install(ssl: &mut SslRef, trust: Trust, host: Option<Host>) -> Rejection {
+    let verifier = Verifier { trust, host };
     let rejection = Rejection::default();
     let reported = rejection.clone();
     ssl.set_verify_callback(ssl.verify_mode(), move |is_valid, context| {
@@ -59,9 +76,8 @@ pub(super) fn install(ssl: &mut SslRef, trusted: Trusted, host: Option<Host>) ->
 }
 
 struct Verifier {
-    trusted: Trusted,
+    trust: Trust,
     host: Option<Host>,
-    is_peer_client: bool,
 }
 
 impl Verifier {
@@ -75,13 +91,17 @@ impl Verifier {
             }
         } else if !is_valid && !self.overrules(context) {
             return Err(context.error().error_string());
-        } else if self.is_peer_client && !may_sign(leaf) {
-            return Err("the key usage does not allow digital signatures");
         }
         match &self.host {
-            Some(host) if context.error_depth() == 0 => host.check(leaf, self.trusted.is_none()),
+            Some(host) if context.error_depth() == 0 => host.check(leaf, self.may_be_public(leaf)),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the certificate may owe its trust to the system's authorities.
+    fn may_be_public(&self, leaf: &X509Ref) -> bool {
+        let vouches = |anchor: &X509Ref| anchor == leaf || certificate::is_issued_by(leaf, anchor);
+        self.trust.includes_system && !self.anchors().any(vouches)
     }
 
     fn overrules(&self, context: &X509StoreContextRef) -> bool {
@@ -97,6 +117,7 @@ impl Verifier {
                         .anchors()
                         .any(|anchor| completes_chain(anchor, current, depth))
             }
+            INVALID_PURPOSE if self.trust.includes_system => false,
             INVALID_PURPOSE if depth > 0 => certificate::is_authority(current),
             INVALID_PURPOSE => {
                 let usage = current.extended_key_usage();
@@ -109,8 +130,7 @@ impl Verifier {
     }
 
     fn anchors(&self) -> impl Iterator<Item = &X509Ref> {
-        let anchors = self.trusted.as_deref().unwrap_or_default();
-        anchors.iter().map(|anchor| &**anchor)
+        self.trust.anchors.iter().map(|anchor| &**anchor)
     }
 }
 

@@ -1,13 +1,16 @@
-//! Which chains and names are accepted. Every result is Java's, except in the test of the known differences.
+//! Which chains and names are accepted. Every result is Java's, unless the test says otherwise.
 
+use super::host::Host;
 use super::tests::{connect, settings};
-use super::{ReloadableTls, TlsError, TlsUse};
+use super::verify::{self, Trust};
+use super::{ReloadableTls, TlsAcceptor, TlsError, TlsSession, TlsUse};
 use openssl::asn1::Asn1Time;
 use openssl::bn::BigNum;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
+use openssl::ssl::{Ssl, SslContext, SslMethod, SslVerifyMode};
 use openssl::x509::{X509, X509Extension, X509Name};
 
 const CA: &str = "basicConstraints=CA:true";
@@ -100,6 +103,40 @@ fn verify_server(chain: &[&Party], trusted: &[&Party], host: &str) -> Result<(),
     connect(&client, &key_store(chain), host).map(drop)
 }
 
+/// As [`verify_server`] without a trust store: `root` stands in for the system's authorities, and `own` is the chain
+/// of the console's listener.
+fn verify_public_server(
+    chain: &[&Party],
+    root: &Party,
+    own: &[&Party],
+    host: &str,
+) -> Result<(), TlsError> {
+    let own: Vec<X509> = own.iter().map(|party| party.certificate.clone()).collect();
+    let mut builder = SslContext::builder(SslMethod::tls_client())?;
+    builder.set_verify(SslVerifyMode::PEER);
+    builder
+        .cert_store_mut()
+        .add_cert(root.certificate.clone())?;
+    let mut ssl = Ssl::new(&builder.build())?;
+    ssl.set_connect_state();
+    let rejection = verify::install(
+        &mut ssl,
+        Trust::new(&None, &own),
+        Some(Host::Name(host.into())),
+    );
+    handshake(TlsSession::new(ssl, None, rejection)?, chain)
+}
+
+fn handshake(mut client: TlsSession, server_chain: &[&Party]) -> Result<(), TlsError> {
+    let acceptor = TlsAcceptor::new(&settings(&key_store(server_chain)).unwrap());
+    let mut server = acceptor.unwrap().accept()?;
+    while !(client.handshake()? & server.handshake()?) {
+        server.feed(client.take_output());
+        client.feed(server.take_output());
+    }
+    Ok(())
+}
+
 #[track_caller]
 fn assert_rejected(result: Result<(), TlsError>) {
     assert!(
@@ -138,7 +175,7 @@ fn subject_of_an_authority_replaces_no_other_check() {
     for option in [
         "expired",
         "extendedKeyUsage=serverAuth",
-        "keyUsage=keyAgreement",
+        "keyUsage=keyEncipherment",
         "1.2.3.4=critical,DER:05:00",
     ] {
         let leaf = issue("kafka", Some(&root), &[option]);
@@ -249,6 +286,66 @@ fn extended_key_usage_limits_only_the_certificate_that_has_it() {
     }
 }
 
+/// Java accepts these chains.
+#[test]
+fn extended_key_usage_is_strict_with_the_systems_authorities() {
+    let root = issue("root", None, &[CA]);
+    let web = issue("web", Some(&root), &[CA, "extendedKeyUsage=serverAuth"]);
+    let mail = issue(
+        "mail",
+        Some(&root),
+        &[CA, "extendedKeyUsage=emailProtection"],
+    );
+    let listener = issue("listener", Some(&web), &[]);
+    let own = [&listener, &web, &root];
+    let verify = |issuer: &Party, options: &[&str]| {
+        let leaf = issue("broker", Some(issuer), options);
+        let chain = [&leaf, issuer];
+        assert_eq!(verify_server(&chain, &[&root], "broker"), Ok(()));
+
+        let tls = ReloadableTls::new(settings(&key_store(&own)).unwrap(), TlsUse::Server);
+        tls.refresh().unwrap();
+        let console = tls
+            .anonymous_connector()
+            .unwrap()
+            .connect("broker")
+            .unwrap();
+        [
+            verify_public_server(&chain, &root, &[], "broker"),
+            handshake(console, &chain),
+        ]
+    };
+    assert_eq!(verify(&web, &[]), [Ok(()), Ok(())]);
+    verify(&mail, &[]).into_iter().for_each(assert_rejected);
+    verify(&web, &["extendedKeyUsage=anyExtendedKeyUsage"])
+        .into_iter()
+        .for_each(assert_rejected);
+}
+
+#[test]
+fn only_the_listeners_own_authority_may_cover_a_top_level_domain() {
+    let root = issue("root", None, &[CA]);
+    let [own, other] = ["own", "other"].map(|name| issue(name, Some(&root), &[CA]));
+    let verify = |issuer: &Party| {
+        let leaf = issue("*.nodes", Some(issuer), &[]);
+        verify_public_server(&[&leaf, issuer], &root, &[&own, &root], "a.nodes")
+    };
+    assert_eq!(verify(&own), Ok(()));
+    assert_rejected(verify(&other));
+}
+
+/// Java rejects these certificates, but running clusters may have them.
+#[test]
+fn certificates_that_openssl_accepts_are_accepted() {
+    let root = issue("root", None, &[CA]);
+    let leaf = issue("alice", Some(&root), &["keyUsage=keyAgreement"]);
+    assert_eq!(verify_client(&[&leaf], &[&root]), Ok(()));
+    let leaf = issue("first,last", Some(&root), &[]);
+    assert_eq!(verify_server(&[&leaf], &[&root], "first"), Ok(()));
+    let leaf = issue("first,last", Some(&root), &["subjectAltName=DNS:other"]);
+    assert_rejected(verify_server(&[&leaf], &[&root], "first"));
+}
+
 #[test]
 fn server_names_are_matched_as_in_java() {
     let root = issue("root", None, &[CA]);
@@ -271,7 +368,6 @@ fn server_names_are_matched_as_in_java() {
         ("x", &["subjectAltName=IP:::1"], "[::1]", true),
         ("*.nodes", &[], "node-0.nodes", true),
         ("first,last", &[], "last", true),
-        ("first,last", &[], "first", false),
         ("node\0.test", &[], "node", false),
     ] {
         let result = verify_server(&[&issue(subject, Some(&root), options)], &[&root], host);
