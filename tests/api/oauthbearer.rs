@@ -61,12 +61,18 @@ impl Key {
 
     /// A token for `alice` in which `changes` replace valid claims; null removes one.
     fn sign(&self, algorithm: &str, changes: Value) -> String {
+        self.sign_with_header(algorithm, json!({}), changes)
+    }
+
+    fn sign_with_header(&self, algorithm: &str, mut header: Value, changes: Value) -> String {
+        header["alg"] = algorithm.into();
+        header["kid"] = self.0.into();
         let now = now_ms() / 1000;
         let mut claims = json!({"sub": "alice", "iss": "provider", "aud": ["other", "kafka"], "iat": now, "exp": now + 600});
         let fields = claims.as_object_mut().unwrap();
         fields.extend(changes.as_object().unwrap().clone());
         fields.retain(|_, value| !value.is_null());
-        let parts = [json!({"alg": algorithm, "kid": self.0}), claims];
+        let parts = [header, claims];
         let message = parts.map(|part| BASE64.encode(part.to_string())).join(".");
         let mut signer = match algorithm {
             "none" => return format!("{message}."),
@@ -179,6 +185,21 @@ fn every_algorithm_accepts_its_signature_and_rejects_altered_claims() {
     assert!(log_in(&secured, &keys[1].sign("ES512", json!({}))).is_none());
     // The refresh thread must not take the signal.
     secured.broker.stop();
+}
+
+#[test]
+fn only_the_default_payload_encoding_may_be_critical() {
+    let key = Key::ed25519("ed");
+    let (_directory, secured) = start(&[&key], &[]);
+    for (header, is_accepted) in [
+        (json!({"crit": ["b64"], "b64": true}), true),
+        (json!({"crit": ["b64"], "b64": false}), false),
+        (json!({"crit": ["b64"]}), false),
+        (json!({"crit": ["b64", "other"], "b64": true}), false),
+    ] {
+        let jwt = key.sign_with_header("EdDSA", header.clone(), json!({}));
+        assert_eq!(log_in(&secured, &jwt).is_some(), is_accepted, "{header}");
+    }
 }
 
 #[test]

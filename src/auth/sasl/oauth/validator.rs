@@ -10,7 +10,7 @@ use crate::sasl::{Authenticated, ConfigError};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::HashSet;
 
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -154,8 +154,10 @@ impl Validator {
         let header = decode_object(header).ok_or(UNSUPPORTED)?;
         let algorithm = header["alg"].as_str().and_then(Algorithm::parse);
         let algorithm = algorithm.ok_or(UNSUPPORTED)?;
-        // No extension is understood, so none may be critical (RFC 7515, section 4.1.11).
-        if !header["crit"].is_null() || header["b64"] == false {
+        // Only the default of `b64` is understood, so no other extension may be critical (RFC 7515, section 4.1.11).
+        let is_understood =
+            header["crit"].is_null() || (header["crit"] == json!(["b64"]) && header["b64"] == true);
+        if !is_understood || header["b64"] == false {
             return Err("the token's header requires an unsupported extension".to_owned());
         }
         let signature = BASE64.decode(signature).map_err(|_| MALFORMED)?;
