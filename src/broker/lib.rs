@@ -79,4 +79,13 @@ pub mod internal {
         let tls = listener.tls().ok_or("the listener has no TLS stores")?;
         tls.anonymous_connector()
     }
+
+    /// The SASL mechanisms that a loaded listener currently accepts.
+    pub fn enabled_mechanisms(
+        listener: &crate::config::ListenerSpec,
+    ) -> Vec<millstream_auth::sasl::Mechanism> {
+        let credentials = listener.credentials().ok();
+        let server = credentials.and_then(|credentials| credentials.sasl_server.as_ref());
+        server.map_or_else(Vec::new, |server| server.mechanisms().collect())
+    }
 }

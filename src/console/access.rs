@@ -169,7 +169,7 @@ impl Access {
     fn authenticate(&self, node: &Node, form: &Credentials) -> Result<Arc<Viewer>, Failure> {
         let rejected = |message: &str| Failure::new(StatusCode::UNAUTHORIZED, message);
         let mechanisms = match &self.settings.gate {
-            Gate::Sasl(mechanisms) => mechanisms,
+            Gate::Sasl(sasl) => sasl.mechanisms().map_err(Failure::forbidden)?,
             Gate::Password(password) => {
                 let given = BasicAuth::new("", &form.password).header();
                 return if BasicAuth::new("", password).accepts(&given) {

@@ -1,6 +1,6 @@
 //! The `millstream.console.*` properties, and the choice of the Kafka listener that the console connects to.
 
-use millstream::config::{Address, BrokerConfig};
+use millstream::config::{Address, BrokerConfig, ListenerSpec};
 use millstream_auth::SecurityProtocol;
 use millstream_auth::sasl::Mechanism;
 use millstream_auth::tls::TlsConnector;
@@ -17,8 +17,8 @@ pub enum Gate {
     Loopback,
     /// With `millstream.console.password`.
     Password(String),
-    /// As a Kafka user, with one of these mechanisms.
-    Sasl(Vec<Mechanism>),
+    /// As a Kafka user.
+    Sasl(ListenerSasl),
 }
 
 /// The console's configuration.
@@ -51,6 +51,25 @@ impl ListenerTls {
     /// It never presents the broker's certificate.
     pub fn connector(&self) -> Result<TlsConnector, String> {
         millstream::internal::anonymous_connector(self.config.listener(self.index))
+    }
+}
+
+/// The SASL settings of a listener, which follow its dynamic configuration.
+pub struct ListenerSasl {
+    config: Arc<BrokerConfig>,
+    index: usize,
+}
+
+impl ListenerSasl {
+    /// The enabled mechanisms that take a password, or why nobody can log in. The node must be running.
+    pub fn mechanisms(&self) -> Result<Vec<Mechanism>, String> {
+        let listener = self.config.listener(self.index);
+        let mut mechanisms = millstream::internal::enabled_mechanisms(listener);
+        mechanisms.retain(|mechanism| *mechanism != Mechanism::OAuthBearer);
+        if mechanisms.is_empty() {
+            return Err(unusable(listener, "accepts no passwords"));
+        }
+        Ok(mechanisms)
     }
 }
 
@@ -119,6 +138,13 @@ fn choose_listener(config: &BrokerConfig) -> Result<Option<usize>, String> {
     )
 }
 
+fn unusable(listener: &ListenerSpec, why: &str) -> String {
+    format!(
+        "The console cannot use listener {}, which {why}. Add a listener with SCRAM or PLAIN, or set {LISTENER}.",
+        listener.name
+    )
+}
+
 fn connect_to(
     config: &BrokerConfig,
     index: usize,
@@ -128,12 +154,7 @@ fn connect_to(
     let prefix = format!("listener.name.{}.", listener.name.to_ascii_lowercase());
     let prefixed = |name: &str| config.value(&format!("{prefix}{name}"));
     let value = |name: &str| prefixed(name).or_else(|| config.value(name));
-    let unusable = |why: &str| {
-        format!(
-            "The console cannot use listener {}, which {why}. Add a listener with SCRAM or PLAIN, or set {LISTENER}.",
-            listener.name
-        )
-    };
+    let shared = Arc::new(config.clone());
     let mut tls = None;
     if listener.protocol.uses_tls() {
         // KIP-684: only its own setting makes a SASL listener ask for certificates.
@@ -143,25 +164,18 @@ fn connect_to(
             value("ssl.client.auth")
         };
         if client_auth.is_some_and(|mode| mode.trim().eq_ignore_ascii_case("required")) {
-            return Err(unusable("requires client certificates"));
+            return Err(unusable(listener, "requires client certificates"));
         }
-        let config = Arc::new(config.clone());
-        tls = Some(ListenerTls { config, index });
+        tls = Some(ListenerTls {
+            config: shared.clone(),
+            index,
+        });
     }
     let gate = if listener.protocol.uses_sasl() {
-        let enabled = value("sasl.enabled.mechanisms").unwrap_or_default();
-        let mechanisms: Vec<Mechanism> = enabled
-            .split(',')
-            .filter_map(|name| {
-                let mut known = Mechanism::ALL.into_iter();
-                known.find(|mechanism| mechanism.name().eq_ignore_ascii_case(name.trim()))
-            })
-            .filter(|mechanism| *mechanism != Mechanism::OAuthBearer)
-            .collect();
-        if mechanisms.is_empty() {
-            return Err(unusable("accepts no passwords"));
-        }
-        Gate::Sasl(mechanisms)
+        Gate::Sasl(ListenerSasl {
+            config: shared,
+            index,
+        })
     } else {
         password.map_or(Gate::Loopback, |password| Gate::Password(password.into()))
     };
@@ -194,11 +208,11 @@ mod tests {
         };
         let sasl = "PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";
         let plain = chosen(sasl, ("sasl.enabled.mechanisms", "OAUTHBEARER,PLAIN"));
-        assert!(matches!(plain.gate, Gate::Sasl(found) if found == [Mechanism::Plain]));
+        assert!(matches!(plain.gate, Gate::Sasl(_)));
         assert_eq!(plain.target.unwrap().index, 1);
 
         let oauth = chosen(sasl, ("sasl.enabled.mechanisms", "OAUTHBEARER"));
-        assert!(matches!(oauth.gate, Gate::Closed(_)));
+        assert!(matches!(oauth.gate, Gate::Sasl(sasl) if sasl.mechanisms().is_err()));
         let tls = "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2";
         let mutual = chosen(tls, ("ssl.client.auth", "required"));
         assert!(matches!(mutual.gate, Gate::Closed(_)));

@@ -1,9 +1,9 @@
-//! The HTTP listener under hostile peers, and the console on a listener with TLS.
+//! The HTTP listener under hostile peers, and the console on a listener with TLS or SASL.
 
 use crate::broker::{Broker, Directory, free_port};
 use crate::command_line::run_at;
 use crate::members::until;
-use crate::sasl::{PLAIN_MODULE, wait_until};
+use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, wait_until};
 use millstream_auth::BasicAuth;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, connect, socket};
 use openssl::asn1::Asn1Time;
@@ -62,7 +62,7 @@ fn call(broker: &Broker, name: &str, token: &str, body: &Value) -> (u16, String)
 }
 
 /// Writes a new key with a self-signed certificate, and returns the setting that names the file.
-fn write_key_store(directory: &Directory) -> String {
+pub fn write_key_store(directory: &Directory) -> String {
     let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
     let key = PKey::from_ec_key(EcKey::generate(&group).unwrap()).unwrap();
     let mut name = X509Name::builder().unwrap();
@@ -223,6 +223,36 @@ fn console_trusts_its_listeners_current_certificate_and_audits_failed_logins() {
         &topic,
     );
     assert_eq!(status, 200, "{body}");
+}
+
+#[test]
+fn console_follows_its_listeners_enabled_mechanisms() {
+    const ENABLED: &str = "listener.name.sasl_plaintext.sasl.enabled.mechanisms";
+    let await_mechanisms = |secured: &Secured, expected: Value| {
+        wait_until("the mechanisms", || {
+            let (_, body) = call(&secured.broker, "session", "-", &json!({}));
+            serde_json::from_str::<Value>(&body).unwrap()["mechanisms"] == expected
+        });
+    };
+    let log_in = |secured: &Secured| {
+        let form = json!({ "user": "alice", "password": PASSWORD });
+        call(&secured.broker, "login", "-", &form).0
+    };
+    let settings = ["node.id=1", "sasl.enabled.mechanisms=SCRAM-SHA-512"];
+    let secured = Secured::start(&settings);
+    assert_eq!(log_in(&secured), 401);
+
+    secured.alter(ENABLED, Some("SCRAM-SHA-512,PLAIN")).unwrap();
+    await_mechanisms(&secured, json!(["SCRAM-SHA-512", "PLAIN"]));
+    assert_eq!(log_in(&secured), 200);
+
+    let secured = secured.restart(&settings);
+    await_mechanisms(&secured, json!(["SCRAM-SHA-512", "PLAIN"]));
+    assert_eq!(log_in(&secured), 200);
+
+    secured.alter(ENABLED, None).unwrap();
+    await_mechanisms(&secured, json!(["SCRAM-SHA-512"]));
+    assert_eq!(log_in(&secured), 401);
 }
 
 #[test]

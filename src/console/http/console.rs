@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use millstream::internal::check_metrics_password;
 use millstream::server::http::{Peer, acquire, challenge, respond, run_blocking};
+use millstream_auth::sasl::Mechanism;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -52,6 +53,10 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
         let message = "The broker is starting, or waiting for its controller.";
         return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, message));
     }
+    let mechanisms = match &access.settings.gate {
+        Gate::Sasl(sasl) => sasl.mechanisms().map_err(Failure::forbidden)?,
+        Gate::Loopback | Gate::Password(_) | Gate::Closed(_) => Vec::new(),
+    };
     let token = head.headers[origin::SESSION_HEADER].to_str();
     let token = token.unwrap_or_default();
     let viewer = match access.settings.gate {
@@ -59,7 +64,11 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
         _ => access.resume(token),
     };
     match head.uri.path().rsplit('/').next().unwrap_or_default() {
-        "session" => Ok(document(&describe_session(access, viewer.as_deref()))),
+        "session" => Ok(document(&describe_session(
+            access,
+            &mechanisms,
+            viewer.as_deref(),
+        ))),
         "login" => log_in(server, peer, read(body, LOGIN_BYTES_MAX).await?).await,
         "logout" => {
             access.log_out(token);
@@ -72,12 +81,12 @@ async fn dispatch(server: &Arc<Server>, head: &Parts, body: Body) -> Result<Resp
     }
 }
 
-fn describe_session(access: &Access, viewer: Option<&Viewer>) -> Value {
+fn describe_session(access: &Access, mechanisms: &[Mechanism], viewer: Option<&Viewer>) -> Value {
     let settings = &access.settings;
-    let (login, mechanisms) = match &settings.gate {
-        Gate::Sasl(mechanisms) => ("user", &mechanisms[..]),
-        Gate::Password(_) => ("password", &[][..]),
-        Gate::Loopback | Gate::Closed(_) => ("none", &[][..]),
+    let login = match &settings.gate {
+        Gate::Sasl(_) => "user",
+        Gate::Password(_) => "password",
+        Gate::Loopback | Gate::Closed(_) => "none",
     };
     json!({
         "login": login,
