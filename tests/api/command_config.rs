@@ -2,6 +2,7 @@
 
 use crate::broker::{BINARY, Broker, Directory, free_port};
 use crate::command_line::{Ran, run_at};
+use crate::http_listener::write_key_store;
 use std::fs;
 
 fn write(directory: &Directory, text: &str) -> String {
@@ -59,6 +60,24 @@ fn the_variable_wins_over_the_file_and_each_command_names_what_it_ignores() {
     let log = directory.data().join("t-0").display().to_string();
     let dump = run_at(&broker, &["log", "dump", &log], b"").ok();
     assert!(dump.contains("codec zstd"), "{dump}");
+    broker.stop();
+}
+
+#[test]
+fn trust_store_for_https_metrics_is_not_named() {
+    let directory = Directory::new();
+    let settings = [
+        "num.shards=1",
+        &format!("millstream.metrics.listener=127.0.0.1:{}", free_port()),
+        "millstream.metrics.ssl.enable=true",
+        &write_key_store(&directory),
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let file = write(&directory, &settings[3].replace("keystore", "truststore"));
+    let stats = run(&broker, "stats -n 1 -i 0.1", &file);
+    assert_eq!((stats.code, ignored(&stats)), (0, ""), "{stats:?}");
+    let topics = run(&broker, "topics list", &file);
+    assert_eq!(ignored(&topics), "ssl.truststore.location");
     broker.stop();
 }
 

@@ -119,7 +119,11 @@ impl Connect {
         self.timeout();
         let names = ["ssl.enable", "username", "password"];
         let values = names.map(|name| self.property(&format!("millstream.metrics.{name}")));
-        if values.iter().any(Option::is_some) {
+        // A broker may report that its listener uses HTTPS, which is only known after the warning.
+        let is_store = |name: &String| {
+            name.starts_with("ssl.truststore.") || name.starts_with("ssl.keystore.")
+        };
+        if values.iter().any(Option::is_some) || self.properties().keys().any(is_store) {
             let _ = TlsSettings::from_properties(&|name| self.property(name));
         }
     }
