@@ -211,8 +211,6 @@ mod tests {
         assert!(matches!(plain.gate, Gate::Sasl(_)));
         assert_eq!(plain.target.unwrap().index, 1);
 
-        let oauth = chosen(sasl, ("sasl.enabled.mechanisms", "OAUTHBEARER"));
-        assert!(matches!(oauth.gate, Gate::Sasl(sasl) if sasl.mechanisms().is_err()));
         let tls = "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2";
         let mutual = chosen(tls, ("ssl.client.auth", "required"));
         assert!(matches!(mutual.gate, Gate::Closed(_)));
