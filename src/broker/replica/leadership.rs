@@ -171,8 +171,6 @@ struct Followers {
     changes: InSyncChanges,
     /// At how many checks in a row no active follower had fetched.
     silent_checks: u8,
-    /// Where the leader's log ended at the first of them.
-    silent_end: Offset,
 }
 
 #[derive(Clone, Debug)]
@@ -362,7 +360,6 @@ impl Leadership {
             change: Progress::Settled,
             changes,
             silent_checks: 0,
-            silent_end: Offset::UNKNOWN,
             all,
         };
         followers.register(me, brokers);
@@ -560,17 +557,14 @@ impl Leadership {
     /// resignation, the ISR without it, once all active followers have been silent for [`SILENT_CHECKS`].
     ///
     /// It takes two of them, because one follower's silence may be its own fault. A leader that may commit alone stays
-    /// as long as producers reach it: their records would be lost, and shrinking the ISR is enough.
+    /// while it has uncommitted records: they would be lost, and shrinking the ISR commits them.
     pub(crate) fn check_followers(&mut self, heard: &SortedSet<NodeId>) -> Option<IsrChange> {
-        let commits_alone = self.min_insync() <= 1;
+        let must_stay = self.min_insync() <= 1 && self.high_watermark < self.end;
         let followers = self.followers.as_deref_mut()?;
         let active = || followers.all.iter().filter(|it| it.active);
-        if active().count() < 2 || active().any(|it| heard.contains(&it.id)) {
+        if must_stay || active().count() < 2 || active().any(|it| heard.contains(&it.id)) {
             followers.silent_checks = 0;
             return None;
-        }
-        if followers.silent_checks == 0 || (commits_alone && followers.silent_end < self.end) {
-            (followers.silent_checks, followers.silent_end) = (0, self.end);
         }
         followers.silent_checks = followers.silent_checks.saturating_add(1);
         if followers.silent_checks < SILENT_CHECKS || followers.change != Progress::Settled {

@@ -532,16 +532,40 @@ fn leader_resigns_when_two_active_followers_are_silent() {
     );
 }
 
-#[test]
-fn leader_that_may_commit_alone_stays_while_producers_reach_it() {
+/// An idle leader of three replicas with `min.insync.replicas=1`.
+fn leader_that_may_commit_alone() -> Leadership {
     let mut leader = lead(&partition(&[0, 1, 2]), 0, 0);
     let config = LeadershipConfig {
         min_insync: 1,
         ..CONFIG
     };
     leader.configure(at_ms(0), config);
-    assert_eq!(checks_until_resignation(&mut leader, &[], true), None);
-    assert!(checks_until_resignation(&mut leader, &[], false).is_some());
+    leader
+}
+
+#[test]
+fn leader_that_may_commit_alone_keeps_its_uncommitted_records() {
+    let mut leader = leader_that_may_commit_alone();
+    leader.appended(at_ms(1), Offset(1));
+    assert_eq!(checks_until_resignation(&mut leader, &[], false), None);
+    let change = leader.change_wanted(at_ms(5_000)).unwrap();
+    assert_eq!(ids(&change), [(0, 100)]);
+    assert_eq!(shrink(&mut leader, 5_000, &[0, 1, 2], 1, &[0]), Offset(1));
+    assert_eq!(checks_until_resignation(&mut leader, &[], false), None);
+}
+
+#[test]
+fn leader_that_may_commit_alone_resigns_only_until_a_record_arrives() {
+    let mut leader = leader_that_may_commit_alone();
+    assert_eq!(
+        checks_until_resignation(&mut leader, &[], false),
+        Some(SILENT_CHECKS)
+    );
+    leader.change_answered(at_ms(1), 0, ChangeAnswer::Lost);
+    leader.appended(at_ms(1), Offset(1));
+    assert_eq!(checks_until_resignation(&mut leader, &[], false), None);
+    let change = leader.change_wanted(at_ms(5_000)).unwrap();
+    assert_eq!(ids(&change), [(0, 100)]);
 }
 
 #[test]
