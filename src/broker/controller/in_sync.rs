@@ -163,10 +163,10 @@ impl Draft {
         if !is_resignation {
             return None;
         }
-        sessions.resigning(sender, now);
-        let are_healthy = members
-            .iter()
-            .all(|member| sessions.may_succeed(NodeId(member.broker_id), member.broker_epoch, now));
+        let asked_us = sessions.resigning(sender, now);
+        let are_healthy = members.iter().all(|member| {
+            sessions.may_succeed(NodeId(member.broker_id), member.broker_epoch, asked_us, now)
+        });
         let change = PartitionChange::new(&self.image, topic, index, partition);
         let record = change.after(BrokerEvent::Leaves(sender)).record();
         let elects = matches!(&record, Some(MetadataRecord::PartitionChange(it)) if it.leader >= 0);

@@ -8,7 +8,8 @@ use crate::types::{NodeId, Now, Offset, Uuid};
 /// How often the controller looks within `broker.session.timeout.ms`.
 const LOOKS_IN_A_SESSION: u64 = 8;
 
-/// A heartbeat of at most this age shows that a broker runs, in microseconds.
+/// How long before a leader's first request to resign a successor's last heartbeat may be, in microseconds. The leader
+/// has missed its followers for longer, so one that hangs has no such heartbeat.
 const RECENT_US: u64 = 3_000_000;
 /// For so long after its last request to resign, a broker succeeds no other, in microseconds.
 const RESIGNING_US: u64 = 5_000_000;
@@ -56,8 +57,8 @@ pub(super) struct Session {
     heard_us: u64,
     /// When its last heartbeat arrived, in microseconds. Unlike `heard_us`, it allows for no pause of the controller.
     heartbeat_us: Option<u64>,
-    /// When it last asked to resign, in microseconds.
-    resigning_us: Option<u64>,
+    /// The first and the last of its latest series of requests to resign, in microseconds.
+    resigning_us: Option<(u64, u64)>,
     /// How many rounds of preferred elections leave it out after its last resignation, and how many of them remain.
     skipped_rounds: (u8, u8),
 }
@@ -163,23 +164,33 @@ impl Sessions {
         }
     }
 
-    /// Whether that registration has just sent a heartbeat, and does not miss its own followers.
-    pub(super) fn may_succeed(&self, id: NodeId, epoch: i64, now: Now) -> bool {
-        let is_within =
-            |at_us: Option<u64>, us| at_us.is_some_and(|at_us| now.monotonic_us < at_us + us);
+    /// Whether that registration has sent a heartbeat since shortly before `asked_us`, when the leader first asked to
+    /// resign, and does not miss its own followers.
+    pub(super) fn may_succeed(&self, id: NodeId, epoch: i64, asked_us: u64, now: Now) -> bool {
         self.brokers.get(&id).is_some_and(|session| {
+            let (heartbeat_us, resigning_us) = (session.heartbeat_us, session.resigning_us);
             session.epoch == epoch
                 && !session.is_over
-                && is_within(session.heartbeat_us, RECENT_US)
-                && !is_within(session.resigning_us, RESIGNING_US)
+                && heartbeat_us.is_some_and(|at_us| asked_us < at_us + RECENT_US)
+                && resigning_us
+                    .is_none_or(|(_, last_us)| last_us + RESIGNING_US <= now.monotonic_us)
         })
     }
 
-    /// A broker has asked to resign.
-    pub(super) fn resigning(&mut self, id: NodeId, now: Now) {
-        if let Some(session) = self.brokers.get_mut(&id) {
-            session.resigning_us = Some(now.monotonic_us);
-        }
+    /// A broker has asked to resign. Returns when it first did, in microseconds: it repeats the request until every
+    /// successor has sent a heartbeat, however rare those are. A pause of a third of a session ends the series.
+    pub(super) fn resigning(&mut self, id: NodeId, now: Now) -> u64 {
+        let now_us = now.monotonic_us;
+        let Some(session) = self.brokers.get_mut(&id) else {
+            return now_us;
+        };
+        let pause_us_max = (self.timeout_us / 3).max(RESIGNING_US);
+        let first_us = match session.resigning_us {
+            Some((first_us, last_us)) if now_us.saturating_sub(last_us) < pause_us_max => first_us,
+            _ => now_us,
+        };
+        session.resigning_us = Some((first_us, now_us));
+        first_us
     }
 
     /// A broker has given up a partition because its followers cannot reach it. Only leading again shows whether they

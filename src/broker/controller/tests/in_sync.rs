@@ -158,3 +158,33 @@ fn leader_resigns_only_to_followers_that_send_heartbeats() {
         assert_eq!(balanced.records.len(), elections);
     }
 }
+
+#[test]
+fn repeated_resignation_succeeds_with_rare_heartbeats() {
+    let mut world = World::of(3);
+    world.sessions.set_timeout_ms(30_000);
+    // The two heartbeats are never both recent.
+    for (follower, expected) in [
+        (2, ErrorCode::INELIGIBLE_REPLICA),
+        (3, ErrorCode::NEW_LEADER_ELECTED),
+    ] {
+        world.now.monotonic_us += 4_000_000;
+        assert_eq!(resign(&mut world, &[2, 3]), ErrorCode::INELIGIBLE_REPLICA);
+        world.beat(follower, |_| {}).expect("heard");
+        world.now.monotonic_us += 6_000_000;
+        assert_eq!(resign(&mut world, &[2, 3]), expected);
+    }
+}
+
+#[test]
+fn heartbeats_after_an_earlier_resignation_do_not_count() {
+    let mut world = World::of(3);
+    world.sessions.set_timeout_ms(30_000);
+    world.now.monotonic_us += 4_000_000;
+    assert_eq!(resign(&mut world, &[2, 3]), ErrorCode::INELIGIBLE_REPLICA);
+    for follower in [2, 3] {
+        world.beat(follower, |_| {}).expect("heard");
+    }
+    world.now.monotonic_us += 15_000_000;
+    assert_eq!(resign(&mut world, &[2, 3]), ErrorCode::INELIGIBLE_REPLICA);
+}
