@@ -202,6 +202,14 @@ impl BrokerConfig {
             })
     }
 
+    /// Whether the voter listener is advertised by that host, explicitly or because it has a wildcard address.
+    pub(crate) fn advertises_voter_as(&self, host: &str) -> bool {
+        self.voter_listener().is_ok_and(|index| {
+            let advertised = &self.advertised_controller_listeners[index];
+            advertised.host.eq_ignore_ascii_case(host)
+        })
+    }
+
     /// Makes this node a voter among the controllers at the addresses of its [`BrokerConfig::bootstrap_name`]. `own` is
     /// the address at which they reach it.
     ///
@@ -223,12 +231,13 @@ impl BrokerConfig {
             servers.push(name.clone());
         }
         // The shared name would lead to any controller.
+        let needs_address = self.advertises_voter_as(&name.host);
         let advertised = &mut self.advertised_controller_listeners[index];
-        if advertised.host.eq_ignore_ascii_case(&name.host) {
+        if needs_address {
             let own = own.ok_or_else(|| {
                 format!(
-                    "{SERVERS}: {name} does not resolve, so this node's own address is unknown: add {} to \
-                     advertised.listeners",
+                    "{SERVERS}: there is no route to {name}, so this node's own address is unknown: give {} that \
+                     address in advertised.listeners",
                     advertised.name
                 )
             })?;
@@ -242,7 +251,7 @@ impl BrokerConfig {
         let others = servers.iter().filter(|server| **server != own).cloned();
         self.controllers =
             Controllers::Others(std::iter::once(own.clone()).chain(others).collect());
-        self.add_controller_client(index, &name.host, addresses);
+        self.add_controller_client(index, &name.host);
         self.voter = Some(VoterConfig {
             static_voters: Vec::new(),
             servers,

@@ -46,8 +46,8 @@ pub struct ListenerSpec {
     pub role: ListenerRole,
     pub(super) usage: TlsUse,
     credentials: OnceLock<Credentials>,
-    /// A bootstrap name and its addresses, whose certificates are checked against that name.
-    resolved: OnceLock<(String, Vec<IpAddr>)>,
+    /// The name that the controllers share. Certificates at IP addresses are checked against it, listed or not.
+    shared_name: OnceLock<String>,
 }
 
 /// What a listener's protocol needs on this node.
@@ -100,14 +100,14 @@ impl ListenerSpec {
             role,
             usage,
             credentials,
-            resolved: OnceLock::new(),
+            shared_name: OnceLock::new(),
         })
     }
 
     /// The name that the certificate of that host must have.
     pub(crate) fn server_name<'a>(&'a self, host: &'a str) -> &'a str {
-        match (self.resolved.get(), host.parse()) {
-            (Some((name, addresses)), Ok(address)) if addresses.contains(&address) => name,
+        match (self.shared_name.get(), host.parse::<IpAddr>()) {
+            (Some(name), Ok(_)) => name,
             _ => host,
         }
     }
@@ -332,11 +332,10 @@ impl BrokerConfig {
     }
 
     /// Lets a node connect by the controller listener with that index to the addresses of a bootstrap name.
-    pub(super) fn add_controller_client(&mut self, index: usize, name: &str, addresses: &[IpAddr]) {
+    pub(super) fn add_controller_client(&mut self, index: usize, name: &str) {
         let opened = self.listener(self.listeners.len() + index);
         let spec = ListenerSpec::new(&opened.name, opened.protocol, opened.role, TlsUse::Client);
-        spec.resolved
-            .get_or_init(|| (name.to_owned(), addresses.to_vec()));
+        spec.shared_name.get_or_init(|| name.to_owned());
         self.listener_specs.push(spec);
     }
 

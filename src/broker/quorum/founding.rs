@@ -13,6 +13,10 @@ use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 use crate::wire::{ControlRecord, LeaderChangeMessage, LeaderChangeVoter};
 use std::cmp::Reverse;
 
+/// The advice to a new controller that waits for others behind a shared name.
+pub(crate) const FOUND_ALONE: &str = "To found a cluster with this controller alone, put its IP address in that setting, \
+                                      or format its directory with `kafka-storage format --standalone`";
+
 /// What `kafka-storage format` has left for a new log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Format {
@@ -84,13 +88,12 @@ pub(super) fn plan(
                 .into(),
         );
     }
-    // A directory that is formatted without initial controllers is meant to join others, which the name may not list yet.
-    if config.has_shared_name
-        && nodes.len() == 1
-        && found.voters.is_empty()
-        && own.format == Format::Bootstrap
-    {
-        return Err("waiting for another controller: the name in controller.quorum.bootstrap.servers lists only this one".into());
+    // The name may not list the other controllers yet. Only stored voters show that this node is meant to be alone.
+    if config.has_shared_name && nodes.len() == 1 && found.voters.is_empty() {
+        return Err(format!(
+            "waiting for another controller: the name in controller.quorum.bootstrap.servers led only to this one. Restart \
+             this node once it lists the others. {FOUND_ALONE}"
+        ));
     }
     let mut voters = vec![own];
     for node in nodes.iter().filter(|node| **node != own.member.node) {
@@ -261,4 +264,66 @@ pub(super) fn leader_change(leader: NodeId, members: &[Member]) -> ControlRecord
             .collect(),
         granting_voters: vec![voter(leader)],
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Address;
+    use crate::types::{Timestamp, Uuid};
+
+    /// The plan of a new controller that has found only itself behind a shared name.
+    fn plan_alone(format: Format, voters: &[NodeId]) -> Result<(Vec<Member>, u64), String> {
+        let config = VoterConfig {
+            static_voters: Vec::new(),
+            servers: vec![Address::parse("127.0.0.1:9093").unwrap()],
+            listener: "CONTROLLER".into(),
+            election_timeout_ms: 1_000,
+            auto_join: false,
+            has_shared_name: true,
+            bytes_between_snapshots: 1 << 20,
+            snapshot_interval_ms: 60_000,
+        };
+        let state = State::new();
+        let own = Status {
+            member: Member {
+                id: 1,
+                node: NodeId(1),
+                directory: Uuid::ZERO,
+                endpoints: Vec::new(),
+                role: Role::Observer,
+            },
+            incarnation: Uuid::ZERO,
+            features: Vec::new(),
+            quorum_id: None,
+            epoch: 0,
+            log: state.position,
+            format,
+            has_partitions: false,
+            auto_join: false,
+            leader: Vec::new(),
+        };
+        let found = FoundLog {
+            voters: voters.to_vec(),
+            format,
+            ..FoundLog::default()
+        };
+        let mut peers = Peers::new(&config);
+        peers.servers[0].1 = Probe::Answered(own.member.id);
+        let now = Now {
+            monotonic_us: 0,
+            wall: Timestamp(0),
+        };
+        plan(now, &own, &state, &found, &config, &peers)
+    }
+
+    #[test]
+    fn only_a_stored_voter_founds_alone_behind_a_shared_name() {
+        for format in [Format::None, Format::Bootstrap] {
+            let waiting = plan_alone(format, &[]).unwrap_err();
+            assert!(waiting.contains("--standalone"), "{waiting}");
+        }
+        let (members, _) = plan_alone(Format::InitialVoters, &[NodeId(1)]).unwrap();
+        assert_eq!(members.len(), 1);
+    }
 }

@@ -31,6 +31,7 @@ mod writer;
 
 pub use admission::{ReplicaView, VoterChange};
 pub use codec::Reassembly;
+pub(crate) use founding::FOUND_ALONE;
 pub use founding::{Format, FoundLog, duplicate_id};
 pub use journal::{JOURNAL_NAME, Journal};
 pub use members::{Member, MemberId};

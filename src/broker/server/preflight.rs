@@ -6,12 +6,15 @@
 use super::StartError;
 use super::voter_start::{Owner, owner};
 use crate::config::{Address, BrokerConfig};
+use crate::quorum::FOUND_ALONE;
 use crate::sys::{self, Files};
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
-/// The pause between two lookups of a name that has no address yet.
+const OWN_ADDRESS_UNKNOWN: &str = "does not resolve, so this node's own address is unknown. To start without the name, \
+                                   give the controller listener that address in advertised.listeners";
+/// The pause between two lookups of a name whose addresses are awaited.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 /// How often the wait for a name is logged, in microseconds.
 const WARN_AGAIN_US: u64 = 60_000_000;
@@ -38,15 +41,15 @@ fn find_controllers(
     config: &BrokerConfig,
     server: &Address,
 ) -> Result<Option<Vec<IpAddr>>, StartError> {
-    let resolved = resolve(&server.host);
-    let addresses = of_one_family(&resolved, server, config);
-    let is_other = |address: &IpAddr| !is_own(*address, server, config);
-    let are_several = addresses.len() > 1 && addresses.iter().any(is_other);
+    let addresses = of_one_family(&resolve(&server.host), server, config);
+    let has_other = |addresses: &[IpAddr]| addresses.iter().any(|it| !is_own(*it, server, config));
+    let are_several = addresses.len() > 1 && has_other(&addresses);
     // The name by which the node advertises itself need not resolve here.
-    if !are_several && config.unrecognized_bootstrap_server().is_none() {
-        return Ok(None);
-    }
-    match owner(config, &Files) {
+    let is_shared = are_several
+        || config.unrecognized_bootstrap_server().is_some()
+            && (addresses.is_empty() || config.joins_automatically());
+    let owner = owner(config, &Files);
+    let knows_voters = match owner {
         Owner::SingleController => {
             if are_several {
                 tracing::warn!(
@@ -54,35 +57,48 @@ fn find_controllers(
                      runs alone. To form a quorum, list each controller in that setting"
                 );
             }
-            Ok(None)
+            return Ok(None);
         }
-        Owner::Quorum => Ok(Some(addresses)),
-        Owner::Nobody if addresses.is_empty() => {
-            config.voter_listener().map_err(StartError)?;
-            let resolved = wait_for_addresses(config, server)?;
-            Ok(Some(of_one_family(&resolved, server, config)))
-        }
-        Owner::Nobody => Ok((are_several || config.joins_automatically()).then_some(addresses)),
+        Owner::Nobody { .. } if !is_shared => return Ok(None),
+        Owner::Nobody { has_voter } => has_voter,
+        Owner::NewVoter => false,
+        Owner::Quorum => true,
+    };
+    config.voter_listener().map_err(StartError)?;
+    // A voter keeps the addresses that it starts with, so it has to wait for them here.
+    let needs_address = config.advertises_voter_as(&server.host);
+    let incomplete = |what| format!("{what}, and may stand for other controllers. {FOUND_ALONE}");
+    let obstacle = |addresses: &[IpAddr]| match (addresses, &owner) {
+        ([], Owner::Quorum) => needs_address.then(|| OWN_ADDRESS_UNKNOWN.to_owned()),
+        ([], _) => Some(incomplete("does not resolve")),
+        _ if knows_voters || has_other(addresses) => None,
+        _ => Some(incomplete("lists only this node")),
+    };
+    if obstacle(&addresses).is_none() {
+        return Ok(Some(addresses));
     }
+    wait_for_addresses(config, server, obstacle).map(Some)
 }
 
-/// Waits until two lookups in a row give the same addresses: the records of nodes that start together appear one by one.
-fn wait_for_addresses(config: &BrokerConfig, server: &Address) -> Result<Vec<IpAddr>, StartError> {
+/// Waits until `obstacle` finds nothing wrong with the addresses, and two lookups in a row give the same: the records of
+/// nodes that start together appear one by one.
+fn wait_for_addresses(
+    config: &BrokerConfig,
+    server: &Address,
+    obstacle: impl Fn(&[IpAddr]) -> Option<String>,
+) -> Result<Vec<IpAddr>, StartError> {
     const TIMEOUT: &str = "initial.broker.registration.timeout.ms";
     let deadline_us = (config.is_broker() && config.is_set(TIMEOUT))
         .then(|| sys::monotonic_us() + config.replication.registration_timeout_ms * 1000);
     let (mut last, mut warn_us) = (Vec::new(), 0);
     loop {
-        let addresses = resolve(&server.host);
-        if addresses.is_empty() {
-            let why = format!(
-                "{SERVERS}: {server} does not resolve, and may stand for other controllers. To run this node alone, name its \
-                 own address there, or remove the setting"
-            );
+        let addresses = of_one_family(&resolve(&server.host), server, config);
+        if let Some(obstacle) = obstacle(&addresses) {
+            let why = format!("{SERVERS}: {server} {obstacle}");
             if deadline_us.is_some_and(|deadline_us| sys::monotonic_us() >= deadline_us) {
                 return Err(StartError(format!("{TIMEOUT} has passed: {why}")));
             }
-            if sys::monotonic_us() >= warn_us {
+            if addresses != last || sys::monotonic_us() >= warn_us {
                 warn_us = sys::monotonic_us() + WARN_AGAIN_US;
                 tracing::warn!("waiting for the other controllers: {why}");
             }
@@ -107,17 +123,19 @@ fn of_one_family(addresses: &[IpAddr], server: &Address, config: &BrokerConfig) 
 fn own_address(addresses: &[IpAddr], server: &Address, config: &BrokerConfig) -> Option<IpAddr> {
     let mut all = addresses.iter().copied();
     all.find(|address| is_own(*address, server, config))
-        .or_else(|| {
-            let other = *addresses.first()?;
-            let any: IpAddr = match other {
-                IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-                IpAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
-            };
-            // Connecting a datagram socket chooses a route and sends nothing.
-            let socket = UdpSocket::bind((any, 0)).ok()?;
-            socket.connect((other, server.port)).ok()?;
-            Some(socket.local_addr().ok()?.ip())
-        })
+        .or_else(|| source_address(*addresses.first()?, server.port))
+}
+
+/// The address from which this machine reaches that one.
+fn source_address(destination: IpAddr, port: u16) -> Option<IpAddr> {
+    let any: IpAddr = match destination {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => std::net::Ipv6Addr::UNSPECIFIED.into(),
+    };
+    // Connecting a datagram socket chooses a route and sends nothing.
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((destination, port)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// A controller that is pointed at another node was meant to join that node's cluster, and must not found its own.
@@ -145,9 +163,21 @@ fn check_bootstrap_server(config: &BrokerConfig) -> Result<(), StartError> {
     Err(StartError(message))
 }
 
+/// Whether this machine has the address. A bind does not tell: with `ip_nonlocal_bind` it succeeds for any.
+fn is_local(address: IpAddr, port: u16) -> bool {
+    let address = address.to_canonical();
+    if address.is_loopback() || address.is_unspecified() {
+        return true;
+    }
+    match sys::interface_addresses() {
+        Ok(addresses) => addresses.contains(&address),
+        // Listing them takes a netlink socket, which a sandbox may refuse.
+        Err(_) => source_address(address, port) == Some(address),
+    }
+}
+
 fn is_own(address: IpAddr, server: &Address, config: &BrokerConfig) -> bool {
-    // Only an address of this machine can be bound.
-    if UdpSocket::bind((address, 0)).is_err() {
+    if !is_local(address, server.port) {
         return false;
     }
     // Nodes that share a machine and a port each listen at one address.

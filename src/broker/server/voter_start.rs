@@ -66,8 +66,13 @@ pub(super) fn read(
 
 /// Who has written the metadata log of a controller's node.
 pub(super) enum Owner {
-    Nobody,
+    /// The directory is new. It names a voter if it was formatted with `--standalone`.
+    Nobody {
+        has_voter: bool,
+    },
     SingleController,
+    /// A voter that has yet to found or join a quorum, and knows no voters.
+    NewVoter,
     Quorum,
 }
 
@@ -81,21 +86,18 @@ pub(super) fn owner(config: &BrokerConfig, disk: &dyn Disk) -> Owner {
             return Some(Owner::Quorum);
         }
         let state = read_state(disk, &path).ok()?.state;
-        let voters = [
-            state.quorum.voters.as_ref().map_or(0, Vec::len),
-            quorum_state
-                .and_then(|it| it.voters)
-                .map_or(0, |it| it.len()),
-            state.image.controllers().count(),
-        ];
-        Some(if voters.iter().any(|count| *count > 1) {
+        let voters = stored_voters(&state, quorum_state);
+        let has_voter = !voters.is_empty();
+        Some(if voters.len() > 1 {
             Owner::Quorum
         } else if state.position.end > Offset(0) {
             Owner::SingleController
-        } else if journal.is_some() {
+        } else if journal.is_none() {
+            Owner::Nobody { has_voter }
+        } else if has_voter {
             Owner::Quorum
         } else {
-            Owner::Nobody
+            Owner::NewVoter
         })
     };
     read().unwrap_or(Owner::SingleController)
@@ -167,7 +169,13 @@ fn read_files(
         };
     }
     found.epoch = quorum_state.as_ref().map_or(0, |state| state.epoch);
-    found.voters = match (
+    found.voters = stored_voters(&state, quorum_state);
+    Ok((journal, state, found))
+}
+
+/// The voters of the quorum that wrote the log, or that the directory was formatted for.
+fn stored_voters(state: &State, quorum_state: Option<QuorumState>) -> Vec<NodeId> {
+    match (
         &state.quorum.voters,
         quorum_state.and_then(|state| state.voters),
     ) {
@@ -178,8 +186,7 @@ fn read_files(
             .controllers()
             .map(|controller| controller.id)
             .collect(),
-    };
-    Ok((journal, state, found))
+    }
 }
 
 const REJOIN: &str = "if a majority of the other voters is intact, remove this directory and start again, and the quorum refills it; \

@@ -56,6 +56,7 @@ pub use kernel::{Kernel, KernelConfig};
 pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;
+pub(crate) use socket::interface_addresses;
 pub use socket::{connect_with_default_buffers as connect, listen, local_address};
 pub(crate) use tasks::PoolSizes;
 pub use tasks::TaskThreads;

@@ -62,6 +62,16 @@ pub fn local_address(socket: &Socket) -> Result<SocketAddr> {
     }
 }
 
+/// The addresses of this machine's network interfaces.
+pub(crate) fn interface_addresses() -> Result<Vec<IpAddr>> {
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+    });
+    Ok(addresses.collect())
+}
+
 fn stream_socket(address: SocketAddr) -> Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::Inet,
