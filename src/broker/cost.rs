@@ -5,7 +5,8 @@
 //!   `api::batch_limits`.
 //! - **Output.** Encoding enforces [`ENCODED_AT_ONCE_BYTES_MAX`]. A handler that expands each name into a description
 //!   uses `api::listing`, which works in turns of [`TURN_NS`] and stops at [`RESPONSE_BYTES_MAX`].
-//! - **All connections.** Large responses share [`RESPONSE_MEMORY_BYTES`] until they are sent.
+//! - **All connections.** Large requests share [`WAITING_REQUEST_BYTES`] until they are answered, large responses
+//!   [`RESPONSE_MEMORY_BYTES`] until they are sent, and large group members [`MEMBER_MEMORY_BYTES`] until they leave.
 //!
 //! Shards read no clock, so time is estimated from the work done. `tests/api/request_costs` holds every API to these
 //! limits.
@@ -36,6 +37,18 @@ pub(crate) const PAGE_UNDESCRIBED_NAMES_MAX: usize = 2000;
 
 /// A request of this size may take long, so its connection begins no other in the same round of the event loop.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 16 * 1024;
+
+/// Estimated memory of a shard's large requests that have begun and wait. Further ones begin when there is room.
+pub(crate) const WAITING_REQUEST_BYTES: usize = 64 * MIB;
+
+/// What a waiting request keeps for one array element, besides copies of its bytes.
+pub(crate) const ELEMENT_BYTES: usize = 100;
+
+/// Partitions beyond all of the cluster's that a fetch may keep in its session, or while it waits for records.
+pub(crate) const SURPLUS_FETCH_PARTITIONS_MAX: usize = 5000;
+
+/// Bytes of the JoinGroup requests of [`LARGE_REQUEST_BYTES`] or more whose members a broker keeps.
+pub(crate) const MEMBER_MEMORY_BYTES: usize = 256 * MIB;
 
 /// Bytes that are encoded without a pause: one entry of a listing, or any other response without its record batches.
 pub(crate) const ENCODED_AT_ONCE_BYTES_MAX: usize = 64 * MIB;
@@ -107,46 +120,73 @@ pub(crate) fn response_limit(bytes_max: usize) -> String {
     )
 }
 
-/// The bytes of large responses that a broker holds. Clones share the count.
+/// The memory that a broker holds for large responses and large group members. Clones share the counts.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ResponseMemory(Arc<Counters>);
+pub(crate) struct ClientMemory(Arc<Counters>);
 
 #[derive(Default, Debug)]
 struct Counters {
-    bytes: AtomicUsize,
+    responses: Arc<AtomicUsize>,
+    members: Arc<AtomicUsize>,
+    /// Responses for which there was no room.
     refusals: AtomicUsize,
 }
 
-/// Bytes that count against a [`ResponseMemory`] until they are dropped.
+/// Bytes that keep a counter raised until they are dropped.
 struct Counted {
     bytes: Bytes,
-    memory: ResponseMemory,
+    amount: usize,
+    counter: Arc<AtomicUsize>,
 }
 
-impl ResponseMemory {
-    /// Returns the same bytes, counted for as long as any part of them is held.
+fn count(counter: &Arc<AtomicUsize>, limit: usize, amount: usize, bytes: Bytes) -> Option<Bytes> {
+    let add = |held: usize| Some(held + amount).filter(|sum| *sum <= limit);
+    counter.fetch_update(Relaxed, Relaxed, add).ok()?;
+    let counter = counter.clone();
+    Some(Bytes::from_owner(Counted {
+        bytes,
+        amount,
+        counter,
+    }))
+}
+
+impl ClientMemory {
+    /// Returns the same part of a response, counted for as long as any of it is held.
     ///
     /// # Errors
-    /// The limit, if they would exceed it.
-    pub(crate) fn hold(&self, bytes: Bytes) -> Result<Bytes, String> {
-        let add =
-            |held: usize| Some(held + bytes.len()).filter(|sum| *sum <= RESPONSE_MEMORY_BYTES);
-        if self.0.bytes.fetch_update(Relaxed, Relaxed, add).is_err() {
+    /// The limit, if it would exceed it.
+    pub(crate) fn hold_response(&self, bytes: Bytes) -> Result<Bytes, String> {
+        count(&self.0.responses, RESPONSE_MEMORY_BYTES, bytes.len(), bytes).ok_or_else(|| {
             self.0.refusals.fetch_add(1, Relaxed);
-            return Err(format!(
+            format!(
                 "large responses that clients have not read yet have reached the broker's limit of {} MiB",
                 RESPONSE_MEMORY_BYTES / MIB
-            ));
-        }
-        let memory = self.clone();
-        Ok(Bytes::from_owner(Counted { bytes, memory }))
+            )
+        })
+    }
+
+    /// Returns the same metadata. For as long as it is held, its member counts as `member_bytes`.
+    ///
+    /// # Errors
+    /// The limit, if the member would exceed it.
+    pub(crate) fn hold_member(
+        &self,
+        metadata: Bytes,
+        member_bytes: usize,
+    ) -> Result<Bytes, String> {
+        count(&self.0.members, MEMBER_MEMORY_BYTES, member_bytes, metadata).ok_or_else(|| {
+            format!(
+                "the metadata of large group members has reached the broker's limit of {} MiB",
+                MEMBER_MEMORY_BYTES / MIB
+            )
+        })
     }
 }
 
 /// Watches a client read a large response, so that one that does not read cannot keep the memory from others.
 #[derive(Debug)]
 pub(crate) struct UnreadResponse {
-    memory: ResponseMemory,
+    memory: ClientMemory,
     /// When the next check is due, in microseconds on the monotonic clock.
     pub(crate) due_us: u64,
     /// As of the previous check.
@@ -155,7 +195,7 @@ pub(crate) struct UnreadResponse {
 }
 
 impl UnreadResponse {
-    pub(crate) fn new(memory: ResponseMemory, bytes: usize, now_us: u64) -> UnreadResponse {
+    pub(crate) fn new(memory: ClientMemory, bytes: usize, now_us: u64) -> UnreadResponse {
         UnreadResponse {
             due_us: now_us + READ_CHECK_US,
             unsent_bytes: bytes,
@@ -169,7 +209,7 @@ impl UnreadResponse {
     pub(crate) fn check(&mut self, unsent_bytes: usize, now_us: u64) -> Result<(), String> {
         let next = UnreadResponse::new(self.memory.clone(), unsent_bytes, now_us);
         let is_scarce = next.refusals != self.refusals
-            || self.memory.0.bytes.load(Relaxed) > RESPONSE_MEMORY_BYTES / 2;
+            || self.memory.0.responses.load(Relaxed) > RESPONSE_MEMORY_BYTES / 2;
         let is_slow = self.unsent_bytes.saturating_sub(unsent_bytes) < READ_BYTES_PER_CHECK_MIN;
         *self = next;
         if is_scarce && is_slow {
@@ -190,6 +230,6 @@ impl AsRef<[u8]> for Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.memory.0.bytes.fetch_sub(self.bytes.len(), Relaxed);
+        self.counter.fetch_sub(self.amount, Relaxed);
     }
 }

@@ -2,7 +2,8 @@
 //! stays a member until its session ends, as in Kafka.
 
 use super::{Context, Head, Progress, group_calls};
-use crate::group::{Call, Join, JoinedMember, Protocol, Reply};
+use crate::cost;
+use crate::group::{Call, Join, Joined, JoinedMember, Protocol, Reply};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, ErrorCode, JoinGroupMember, JoinGroupRequest, JoinGroupResponse};
 use bytes::Bytes;
@@ -19,6 +20,26 @@ pub(super) fn begin(
         name: protocol.name.into_owned(),
         metadata: Bytes::from(protocol.metadata.into_owned()),
     });
+    let mut protocols: Vec<Protocol> = protocols.collect();
+    let member_bytes = frame.len() + protocols.len() * cost::ELEMENT_BYTES;
+    // The coordinator keeps the first protocol for as long as it keeps any.
+    if let Some(first) = protocols
+        .first_mut()
+        .filter(|_| frame.len() >= cost::LARGE_REQUEST_BYTES)
+    {
+        match context
+            .session
+            .client_memory
+            .hold_member(std::mem::take(&mut first.metadata), member_bytes)
+        {
+            Ok(metadata) => first.metadata = metadata,
+            Err(limit) => {
+                let refused =
+                    Joined::refused(ErrorCode::GROUP_MAX_SIZE_REACHED, &request.member_id);
+                return Ok(head.refuse(&response(head.version, &refused), limit));
+            }
+        }
+    }
     let join = Join {
         group: request.group_id.into_owned(),
         member: request.member_id.into_owned(),
@@ -31,7 +52,7 @@ pub(super) fn begin(
             _ => request.rebalance_timeout_ms,
         },
         protocol_type: request.protocol_type.into_owned(),
-        protocols: protocols.collect(),
+        protocols,
         reason: request.reason.map(Into::into),
         requires_member_id: head.version >= 4,
         supports_skipping_assignment: head.version >= 9,
@@ -48,26 +69,29 @@ fn respond(head: &Head, reply: Reply) -> Progress {
     let Reply::Joined(joined) = reply else {
         unreachable!("a join is answered by Joined")
     };
+    head.reply(&response(head.version, &joined))
+}
+
+fn response(version: i16, joined: &Joined) -> JoinGroupResponse<'_> {
     let protocol_name = joined.protocol_name.as_deref();
-    let response = JoinGroupResponse {
+    JoinGroupResponse {
         error_code: joined.error,
         generation_id: joined.generation,
         protocol_type: joined.protocol_type.as_deref().map(Into::into),
-        protocol_name: match head.version {
+        protocol_name: match version {
             7.. => protocol_name.filter(|name| !name.is_empty()),
             _ => Some(protocol_name.unwrap_or_default()),
         }
         .map(Into::into),
         leader: joined.leader.as_ref().into(),
-        skip_assignment: head.version >= 9 && joined.skip_assignment,
+        skip_assignment: version >= 9 && joined.skip_assignment,
         member_id: match joined.error {
             ErrorCode::GROUP_AUTHORIZATION_FAILED => "".into(),
             _ => joined.member.as_ref().into(),
         },
         members: joined.members.iter().map(member).collect(),
         ..Default::default()
-    };
-    head.reply(&response)
+    }
 }
 
 fn member(member: &JoinedMember) -> JoinGroupMember<'_> {

@@ -4,11 +4,11 @@
 //! between which the shard serves its other connections.
 
 use super::{Context, Head, Pending, Progress};
-use crate::cost::{self, ResponseMemory};
+use crate::cost::{self, ClientMemory};
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
 use crate::shard::Answer;
-use crate::wire::{Body, ErrorCode, Field};
+use crate::wire::{self, Body, ErrorCode, Field};
 use bytes::BytesMut;
 use millstream_formats::internal::ArrayEncoder;
 
@@ -93,13 +93,13 @@ where
                     move |context: &mut Context<'_>, answer| self.resume(context, Some(answer));
                 return Progress::Wait(Pending::boxed(resume));
             }
-            listing.end_item(&context.session.response_memory);
+            listing.end_item(&context.session.client_memory);
             if let Some(failure) = listing.failure.take() {
                 return failure;
             }
             self.items.next();
         }
-        let memory = &context.session.response_memory;
+        let memory = &context.session.client_memory;
         let reply = self.listing.finish(memory, &self.empty);
         reply.map_or_else(Progress::Disconnect, Progress::Reply)
     }
@@ -138,7 +138,7 @@ impl Listing {
         self.failure = Some(failure);
     }
 
-    fn end_item(&mut self, memory: &ResponseMemory) {
+    fn end_item(&mut self, memory: &ClientMemory) {
         self.spend(ITEM_NS);
         if self.encoder.chunk_bytes() >= CHUNK_BYTES && self.failure.is_none() {
             let (chunk, total) = (self.encoder.take_chunk(), self.encoder.total_bytes());
@@ -149,7 +149,7 @@ impl Listing {
         }
     }
 
-    fn finish(self, memory: &ResponseMemory, empty: &impl Body<'static>) -> Result<Reply, String> {
+    fn finish(self, memory: &ClientMemory, empty: &impl Body<'static>) -> Result<Reply, String> {
         let (head, total) = (self.head, self.encoder.total_bytes());
         let finished = self.encoder.finish(head.correlation_id, empty);
         let (start, last) = finished.map_err(|error| head.unencodable(error))?;
@@ -160,7 +160,11 @@ impl Listing {
             parts.push(part(memory, last, total)?);
         }
         let refusal = match self.has_refused {
-            true => Some(head.refusal(cost::response_limit(cost::RESPONSE_BYTES_MAX))),
+            true => Some(Box::new(wire::Refusal {
+                api: head.key,
+                code: ErrorCode::POLICY_VIOLATION,
+                texts: vec![cost::response_limit(cost::RESPONSE_BYTES_MAX)],
+            })),
             false => start.refusal,
         };
         Ok(Reply { parts, refusal })
@@ -168,12 +172,12 @@ impl Listing {
 }
 
 /// A chunk of a response that has `total_bytes` so far.
-fn part(memory: &ResponseMemory, chunk: BytesMut, total_bytes: usize) -> Result<Part, String> {
+fn part(memory: &ClientMemory, chunk: BytesMut, total_bytes: usize) -> Result<Part, String> {
     if total_bytes < cost::LARGE_RESPONSE_BYTES {
         return Ok(Part::Bytes(chunk.freeze()));
     }
     // Growth by doubling has left up to half of the chunk unused.
     let mut chunk = Vec::from(chunk);
     chunk.shrink_to_fit();
-    memory.hold(chunk.into()).map(Part::Bytes)
+    memory.hold_response(chunk.into()).map(Part::Bytes)
 }

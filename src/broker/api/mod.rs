@@ -115,7 +115,7 @@ use crate::shard::{Ask, TopicOwners};
 use crate::types::{Few, Now, Offset, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     ApiKey, Body, DecodeError, EncodeError, ErrorCode, Frame, Message, Obstacle, Problem,
-    QuorumRequest, Reader, Refusal, RequestHeader, SingleHead, SingleTopic,
+    QuorumRequest, Reader, RequestHeader, SingleHead, SingleTopic,
 };
 use affinity::by_owner;
 use bytes::BytesMut;
@@ -407,21 +407,13 @@ impl Head {
         respond_with(self.encode(body))
     }
 
-    /// A response whose error stands for one of the limits in [`cost`], which the log names.
+    /// A response whose error needs an explanation in the log, such as one of the limits in [`cost`].
     fn refuse<'a, B: Body<'a>>(&self, body: &B, limit: String) -> Progress {
         let mut frame = self.encode(body);
-        if let Ok(frame) = &mut frame {
-            frame.refusal = Some(self.refusal(limit));
+        if let Some(refusal) = frame.as_mut().ok().and_then(|frame| frame.refusal.as_mut()) {
+            refusal.texts = vec![limit];
         }
         respond_with(frame)
-    }
-
-    fn refusal(&self, limit: String) -> Box<Refusal> {
-        Box::new(Refusal {
-            api: self.key,
-            code: ErrorCode::POLICY_VIOLATION,
-            texts: vec![limit],
-        })
     }
 
     /// The same for the answers that are given all the time: their bytes lie in the shard's pieces.

@@ -526,14 +526,11 @@ fn seal(head: &Head, client: Box<OriginalClient>, progress: Progress) -> Progres
         Progress::Reply(reply) => reply,
         // One client's malformed request must not close the connection that all clients of its broker share.
         Progress::Disconnect(why) => {
-            let mut frame = head.encode(&EnvelopeResponse {
+            let response = EnvelopeResponse {
                 error_code: ErrorCode::UNSUPPORTED_VERSION,
                 ..Default::default()
-            });
-            if let Some(refusal) = frame.as_mut().ok().and_then(|frame| frame.refusal.as_mut()) {
-                refusal.texts = vec![why];
-            }
-            return super::respond_with(frame);
+            };
+            return head.refuse(&response, why);
         }
         end => return end,
     };

@@ -5,7 +5,7 @@ use super::authorize::Caller;
 use super::fetch::FetchSession;
 use super::login::Login;
 use super::throttle::QuotaCache;
-use crate::cost::ResponseMemory;
+use crate::cost::ClientMemory;
 use crate::metrics::{Activity, FETCH_OF_FOLLOWER};
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
@@ -68,7 +68,7 @@ pub struct Session {
     pub(crate) activity: Activity,
     /// The latest heartbeat or status that another node has sent over it.
     pub(crate) pulse: Option<Box<Pulse>>,
-    pub(crate) response_memory: ResponseMemory,
+    pub(crate) client_memory: ClientMemory,
 }
 
 impl Session {
@@ -89,7 +89,7 @@ impl Session {
             affinity: Affinity::default(),
             activity: Activity::default(),
             pulse: None,
-            response_memory: ResponseMemory::default(),
+            client_memory: ClientMemory::default(),
             login: Login::NOT_REQUIRED,
             caller: Caller::new(Principal::anonymous()),
         }

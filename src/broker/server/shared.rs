@@ -2,7 +2,7 @@
 
 use super::utilization::Utilization;
 use crate::config::BrokerConfig;
-use crate::cost::ResponseMemory;
+use crate::cost::ClientMemory;
 use crate::io::Semaphore;
 use crate::limits;
 use crate::net::Budget;
@@ -21,8 +21,7 @@ pub(super) struct Shared {
     pub(super) requests: SharedBudget,
     /// For the responses of other brokers.
     pub(super) responses: SharedBudget,
-    /// For this broker's own responses.
-    pub(super) response_memory: ResponseMemory,
+    pub(super) client_memory: ClientMemory,
     pub(super) limits: SharedLimits,
     pub(super) utilization: Utilization,
 }
@@ -45,7 +44,7 @@ impl Shared {
         Shared {
             requests: SharedBudget::new(requests, config.socket_request_bytes_max as usize, shards),
             responses: SharedBudget::new(responses, limits::PEER_BUDGET_BYTES, shards),
-            response_memory: ResponseMemory::default(),
+            client_memory: ClientMemory::default(),
             limits: SharedLimits::new(config),
             utilization: Utilization::new(config.shards),
         }

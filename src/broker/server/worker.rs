@@ -13,7 +13,7 @@ use super::utilization::Utilization;
 use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
-use crate::cost::ResponseMemory;
+use crate::cost::ClientMemory;
 use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
@@ -89,6 +89,7 @@ macro_rules! context_of {
 mod connections;
 mod console;
 mod diagnostics;
+mod large_requests;
 mod lifecycle;
 mod migration;
 mod refusals;
@@ -111,7 +112,7 @@ pub struct Worker {
     connections: Places<Live>,
     pool: Pool,
     budget: Budget,
-    response_memory: ResponseMemory,
+    client_memory: ClientMemory,
     /// When loans are checked next, if any is awaited.
     loan_poll_us: u64,
     utilization: Utilization,
@@ -135,6 +136,7 @@ pub struct Worker {
     deadlines: SortedSet<(u64, u64)>,
     timers: SortedSet<(u64, u64)>,
     frames: Vec<Frame>,
+    large_requests: large_requests::LargeRequests,
     /// Connections with answers that have not been given to the socket.
     answered: Vec<u64>,
     /// The tickets of fetches that have records now. They resume after all events at hand, so that one response carries
@@ -220,7 +222,7 @@ impl Worker {
             connections: Places::default(),
             pool: Pool::new(pool_pieces(shards)),
             budget: shared.requests.for_shard(limits::REQUEST_HEADROOM_BYTES),
-            response_memory: shared.response_memory,
+            client_memory: shared.client_memory,
             loan_poll_us: 0,
             utilization: shared.utilization,
             metrics: Requests::default(),
@@ -238,6 +240,7 @@ impl Worker {
             deadlines: SortedSet::new(),
             timers: SortedSet::new(),
             frames: Vec::new(),
+            large_requests: Default::default(),
             answered: Vec::new(),
             woken: VecDeque::new(),
             post: Post::new(shards),

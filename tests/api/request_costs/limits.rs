@@ -4,13 +4,14 @@ use super::{BIG, MEMBER_METADATA_BYTES, PRODUCERS, Subject, skip_response, wait_
 use crate::broker::Topic;
 use crate::client::{fetch_request, produce_request};
 use crate::consumers::Consumer;
-use crate::members::until;
+use crate::members::{JOIN, Member, until};
 use crate::records::{batch_at, now_ms};
 use crate::transactor::Transactor;
 use millstream::batch::Codec;
 use millstream::metadata::{Acl, Resource};
 use millstream::security::{AclFilter, ResourceType};
 use millstream::wire::*;
+use std::io::Write;
 
 fn describe_big_group(times: usize) -> DescribeGroupsRequest<'static> {
     DescribeGroupsRequest {
@@ -75,6 +76,80 @@ fn clients_that_do_not_read_large_responses_are_disconnected_when_others_need_th
     match std::io::copy(&mut idle[0].stream, &mut std::io::sink()) {
         Ok(bytes) => assert!(bytes < 100_000_000, "{bytes}"),
         Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+    }
+}
+
+#[test]
+fn large_requests_of_many_connections_wait_for_memory_and_are_all_answered() {
+    let subject = Subject::start();
+    subject.deny_everything();
+    let request = DescribeGroupsRequest {
+        groups: vec!["g".into(); 30_000],
+        ..Default::default()
+    };
+    let resident_bytes = subject.broker.resident_bytes();
+    let mut clients: Vec<_> = (0..100).map(|_| subject.broker.client()).collect();
+    let frame = encode_request(5, 1, None, &request).unwrap().bytes;
+    let (start, last_byte) = frame.split_at(frame.len() - 1);
+    for part in [start, last_byte] {
+        clients
+            .iter_mut()
+            .for_each(|client| client.stream.write_all(part).unwrap());
+    }
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| skip_response(client).is_some())
+    );
+    let status = std::fs::read_to_string(format!("/proc/{}/status", subject.broker.pid())).unwrap();
+    let peak = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .unwrap();
+    let peak_kib: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
+    // Their 3,000,000 names would take 56 bytes each at once.
+    assert!(peak_kib * 1024 < resident_bytes + (110 << 20), "{peak}");
+}
+
+#[test]
+fn large_group_members_share_one_limit_until_they_leave() {
+    let subject = Subject::start();
+    let member = |index: usize| {
+        let mut member = Member::of(&subject.broker, &format!("group-{index}"));
+        member.session_timeout_ms = 1_800_000;
+        member.get_id();
+        member.metadata = vec![0; 7 << 20];
+        member
+    };
+    let join = |member: &mut Member| {
+        member.send_join();
+        member
+            .client
+            .receive::<JoinGroupResponse>(JOIN)
+            .0
+            .error_code
+    };
+    let mut members: Vec<Member> = (0..37).map(member).collect();
+    let errors: Vec<_> = members.iter_mut().map(join).collect();
+    assert_eq!(errors[..36], [ErrorCode::NONE; 36]);
+    assert_eq!(errors[36], ErrorCode::GROUP_MAX_SIZE_REACHED);
+    subject.expect_log("limit of 256 MiB");
+    assert_eq!(members[0].leave(), ErrorCode::NONE);
+    assert_eq!(join(&mut members[36]), ErrorCode::NONE);
+}
+
+#[test]
+fn a_fetch_of_far_more_partitions_than_exist_neither_waits_nor_gets_a_session() {
+    let subject = Subject::start();
+    for (count, max_wait_ms, has_session) in [(5204, 0, true), (5205, i32::MAX, false)] {
+        let partitions: Vec<_> = (1..=count).map(|partition| (partition, 0)).collect();
+        let request = FetchRequest {
+            session_epoch: 0,
+            max_wait_ms,
+            ..fetch_request(&subject.topic, &partitions)
+        };
+        let response: FetchResponse = subject.broker.client().call(12, &request);
+        assert_eq!(response.session_id != 0, has_session);
     }
 }
 

@@ -24,6 +24,7 @@ use super::{
     Context, Event, Head, Pending, Progress, WatchAsk, by_owner, isolation, partition_of, repeats,
     throttle,
 };
+use crate::cost;
 use crate::io::{AppendedBytes, FileRange, Pieces};
 use crate::limits;
 use crate::log::Isolation;
@@ -202,7 +203,7 @@ pub(super) fn begin(
             session: SessionPart::default(),
         }
     });
-    let parts = parts.collect();
+    let parts: Few<FetchPart> = parts.collect();
     let terms = Terms {
         isolation,
         replicas: match &*request.rack_id {
@@ -215,11 +216,22 @@ pub(super) fn begin(
         access,
         bytes_max,
         min_bytes: request.min_bytes,
-        max_wait_ms: request.max_wait_ms,
+        max_wait_ms: if exceeds_cluster(context.image, parts.len()) {
+            0
+        } else {
+            request.max_wait_ms
+        },
         session_id,
         incremental,
     };
     Ok(terms.begin(context, head, parts))
+}
+
+/// Whether that many distinct partitions include too many unknown ones to keep them in memory.
+#[inline]
+fn exceeds_cluster(image: &Image, partitions: usize) -> bool {
+    partitions > cost::SURPLUS_FETCH_PARTITIONS_MAX
+        && partitions - cost::SURPLUS_FETCH_PARTITIONS_MAX > image.partition_count()
 }
 
 /// Whom a client reads that speaks this version. Since 11 it can be told where else to read.
@@ -392,7 +404,10 @@ fn enter_session(
             Ok((0, false, wanted))
         }
         INITIAL_EPOCH => {
-            if wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX || has_invalid_name() {
+            if wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX
+                || exceeds_cluster(context.image, wanted.len())
+                || has_invalid_name()
+            {
                 return Ok((0, false, wanted));
             }
             let id = session.next_fetch_session_id();
@@ -420,6 +435,10 @@ fn enter_session(
                     partition: *partition,
                 })
             }));
+            if exceeds_cluster(context.image, open.len()) {
+                session.fetch_session = None;
+                return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+            }
             if open.is_empty() {
                 // As in Kafka: the session is over, and what the request names is answered outside of one.
                 session.fetch_session = None;

@@ -36,7 +36,7 @@ impl Worker {
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         let mut session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
-        session.response_memory = self.response_memory.clone();
+        session.client_memory = self.client_memory.clone();
         let connection = Connection::new(id, socket, peer, settings, now);
         let mut live = Live {
             connection,
@@ -115,6 +115,7 @@ impl Worker {
         if let Some(timer) = live.timer {
             self.timers.remove(&(timer, id));
         }
+        self.large_requests.connection_closed(id);
         for ticket in std::mem::take(&mut live.tickets) {
             let request = self
                 .pending
@@ -122,6 +123,8 @@ impl Worker {
                 .expect("its requests are pending");
             if let Some(deadline) = request.pending.deadline_us() {
                 self.deadlines.remove(&(deadline, ticket));
+                // Any other request has left copies with the shards that it asked, until they answer.
+                self.large_requests.end(ticket, &mut self.frames);
             }
             if let Some(lent) = request.lent {
                 self.orphans.insert(ticket, lent);

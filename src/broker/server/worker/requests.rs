@@ -1,5 +1,6 @@
 //! A request from its frame to its response: runs the handler, sends its asks, and resumes it.
 
+use super::large_requests::LargeRequests;
 use super::{Lent, Request, Worker};
 use crate::api::{self, Asks, Pending, Progress, WatchAsk};
 use crate::cost::{self, UnreadResponse};
@@ -11,12 +12,7 @@ use crate::wire::ApiKey;
 
 impl Worker {
     pub(super) fn begin(&mut self, now: Now, frame: Frame, out: &mut Outbox) {
-        let Frame {
-            connection: id,
-            slot,
-            pieces,
-            came_us,
-        } = frame;
+        let (id, slot) = (frame.connection, frame.slot);
         let mut asks = Asks::default();
         let Some(live) = self.connections.get_mut(id) else {
             return;
@@ -25,6 +21,19 @@ impl Worker {
         if !live.connection.awaits(slot) {
             return;
         }
+        // Other nodes' requests to the controller are limited where they come from.
+        let mut waiting_bytes = None;
+        if frame.pieces.len() >= cost::LARGE_REQUEST_BYTES
+            && live.session.listener < self.config.listeners.len()
+        {
+            waiting_bytes = LargeRequests::estimate(&frame);
+            if waiting_bytes.is_some() && !self.large_requests.has_room() {
+                return self.large_requests.defer(frame);
+            }
+        }
+        let Frame {
+            pieces, came_us, ..
+        } = frame;
         let bytes = pieces.len();
         self.load_estimate.expect(bytes as u64);
         let ticket = self.pending.open();
@@ -45,6 +54,9 @@ impl Worker {
             live.connection.hold_back(now.monotonic_us + 1);
         }
         let waits = matches!(progress, Progress::Wait(_));
+        if let Some(bytes) = waiting_bytes.filter(|_| waits) {
+            self.large_requests.wait(ticket, bytes);
+        }
         let reservation = live.connection.begun(slot, meter, waits);
         let lent = match (&progress, reservation) {
             (Progress::Wait(pending), Some(reservation)) if pending.lends_pieces() => Some(Lent {
@@ -182,6 +194,7 @@ impl Worker {
     }
 
     fn answered_orphan(&mut self, ticket: u64, event: &api::Event) {
+        self.large_requests.end(ticket, &mut self.frames);
         if let Some(lent) = self.orphans.get_mut(&ticket)
             && matches!(event, api::Event::Answer(_))
         {
@@ -205,6 +218,7 @@ impl Worker {
             Progress::Wait(_) => lent,
             _ => {
                 self.pending.close(ticket);
+                self.large_requests.end(ticket, &mut self.frames);
                 if let Some(lent) = lent {
                     self.budget.release(lent.reservation);
                 }
@@ -264,11 +278,11 @@ impl Worker {
             let Part::Bytes(bytes) = part else { continue };
             memory_bytes += bytes.len();
             if bytes.len() >= cost::LARGE_RESPONSE_BYTES && bytes.is_unique() {
-                *bytes = self.response_memory.hold(std::mem::take(bytes))?;
+                *bytes = self.client_memory.hold_response(std::mem::take(bytes))?;
             }
         }
         if memory_bytes >= cost::LARGE_RESPONSE_BYTES {
-            let memory = self.response_memory.clone();
+            let memory = self.client_memory.clone();
             live.connection.watch_unread(UnreadResponse::new(
                 memory,
                 memory_bytes,

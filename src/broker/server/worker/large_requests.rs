@@ -1,0 +1,74 @@
+//! Limits the memory of the large requests that a shard has begun and not yet answered.
+//!
+//! A request gives its bytes back to `queued.max.request.bytes` when it begins, although it then holds many times as
+//! much. One that has to wait for room stays a frame, and so stays within that budget.
+
+use crate::cost::{ELEMENT_BYTES, WAITING_REQUEST_BYTES};
+use crate::limits::REQUEST_ELEMENTS_MAX;
+use crate::net::Frame;
+use crate::sorted::SortedMap;
+use crate::wire::ApiKey;
+
+/// A request's bytes are held decoded, and a forwarded one's also in its Envelope.
+const COPIES: usize = 3;
+
+/// These wait for other clients' requests, which therefore must not wait for them. Each has a limit of its own.
+const EXEMPT: [ApiKey; 4] = [
+    ApiKey::PRODUCE,
+    ApiKey::FETCH,
+    ApiKey::JOIN_GROUP,
+    ApiKey::SYNC_GROUP,
+];
+
+#[derive(Default)]
+pub(super) struct LargeRequests {
+    /// Estimated bytes by ticket.
+    waiting: SortedMap<u64, usize>,
+    waiting_bytes: usize,
+    deferred: Vec<Frame>,
+}
+
+impl LargeRequests {
+    /// The memory that a large request may hold while it waits, or `None` if it is exempt.
+    pub(super) fn estimate(frame: &Frame) -> Option<usize> {
+        let key = ApiKey(i16::from_be_bytes(
+            [0, 1].map(|at| frame.pieces.byte_at(at)),
+        ));
+        let bytes = frame.pieces.len();
+        (!EXEMPT.contains(&key))
+            .then(|| bytes * COPIES + bytes.min(REQUEST_ELEMENTS_MAX) * ELEMENT_BYTES)
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.waiting_bytes < WAITING_REQUEST_BYTES
+    }
+
+    pub(super) fn defer(&mut self, frame: Frame) {
+        self.deferred.push(frame);
+    }
+
+    pub(super) fn wait(&mut self, ticket: u64, bytes: usize) {
+        self.waiting.insert(ticket, bytes);
+        self.waiting_bytes += bytes;
+    }
+
+    /// A request has ended. If it was a large one, the deferred frames get another try, in their order.
+    #[inline]
+    pub(super) fn end(&mut self, ticket: u64, frames: &mut Vec<Frame>) {
+        if self.waiting_bytes > 0 {
+            self.release(ticket, frames);
+        }
+    }
+
+    #[cold]
+    fn release(&mut self, ticket: u64, frames: &mut Vec<Frame>) {
+        if let Some(bytes) = self.waiting.remove(&ticket) {
+            self.waiting_bytes -= bytes;
+            frames.append(&mut self.deferred);
+        }
+    }
+
+    pub(super) fn connection_closed(&mut self, connection: u64) {
+        self.deferred.retain(|frame| frame.connection != connection);
+    }
+}
