@@ -36,13 +36,25 @@ impl ClientFile {
             let is_public = misread.key == "client.id" || misread.key.ends_with(".location");
             (misread.line, misread.warning(is_public))
         });
+        let lines: BTreeMap<String, usize> = pairs
+            .iter()
+            .map(|pair| (pair.key.clone(), pair.line))
+            .collect();
+        let overridden = pairs
+            .iter()
+            .filter(|pair| pair.value.trim() != raw[pair.key.as_str()])
+            .map(|pair| {
+                let last = lines[&pair.key];
+                (
+                    pair.line,
+                    format!("this line has no effect, because line {last} sets the same key"),
+                )
+            });
+        let warnings = warnings.chain(overridden).collect();
         Ok(ClientFile {
             properties: resolved.collect::<Result<_, String>>()?,
-            lines: pairs
-                .iter()
-                .map(|pair| (pair.key.clone(), pair.line))
-                .collect(),
-            warnings: warnings.collect(),
+            lines,
+            warnings,
         })
     }
 }

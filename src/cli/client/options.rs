@@ -207,6 +207,16 @@ mod tests {
     }
 
     /// What a command prints before its first connection.
+    #[test]
+    fn a_shell_script_does_not_fall_back_to_the_default_and_an_overridden_line_is_named() {
+        let script = b"export KAFKA_BOOTSTRAP_SERVERS=staging:9092\nexport OTHER=1\n";
+        assert!(connect(&[], script).servers().is_err());
+        let twice = connect(&[], b"bootstrap.servers=a:1\nbootstrap.servers=b:1\n");
+        assert_eq!(twice.servers().ok(), Some(vec!["b:1".to_owned()]));
+        let expected = "f:1: this line has no effect, because line 2 sets the same key";
+        assert_eq!(warnings(&twice), expected);
+    }
+
     fn warnings(connect: &Connect) -> String {
         connect.admin().map_err(|error| error.to_string()).unwrap();
         connect

@@ -235,7 +235,10 @@ fn seems_to_name_servers(key: &str) -> bool {
         "brokerlist",
         "brokers",
     ];
-    !key.starts_with("controller.quorum.") && endings.iter().any(|ending| letters.ends_with(ending))
+    // Every line `export NAME=VALUE` of a shell script reads as the same key.
+    key == "export"
+        || !key.starts_with("controller.quorum.")
+            && endings.iter().any(|ending| letters.ends_with(ending))
 }
 
 /// As in Kafka's clients, a listener name in front is ignored. As in librdkafka, the port defaults to 9092.
