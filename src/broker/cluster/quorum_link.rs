@@ -70,6 +70,8 @@ pub(super) struct QuorumLink {
     /// Which of them is asked next.
     next_server: usize,
     leader: Option<Leader>,
+    /// The leader that was logged last. A controller that cannot serve is forgotten and named again and again.
+    logged_leader: Option<Leader>,
     absent: Absent,
     log: PeerId,
     /// When the log may be asked for again, after a refusal.
@@ -105,6 +107,7 @@ impl QuorumLink {
             next_server: 0,
             servers,
             leader: None,
+            logged_leader: None,
             absent: Absent::default(),
             log,
             log_again_us: 0,
@@ -373,7 +376,8 @@ impl QuorumLink {
         self.observer.turn_to_another();
         peers.turn(self.log, &leader.address, context);
         self.turn_channels(&leader.address, peers, context);
-        if self.leader.as_ref() != Some(&leader) && self.rejection.is_none() {
+        if self.logged_leader.as_ref() != Some(&leader) && self.rejection.is_none() {
+            self.logged_leader = Some(leader.clone());
             let (node, epoch) = (leader.node, leader.epoch);
             tracing::info!(
                 "controller {node} leads at {}, epoch {epoch}",

@@ -7,12 +7,14 @@ use crate::config::{Address, VoterConfig};
 use crate::metadata::{Endpoint, LogPosition, registered_endpoints, registered_features};
 use crate::sorted::SortedMap;
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
-use crate::wire::{QuorumStatus, RegisteredFeature};
+use crate::wire::{Message, QuorumStatus, Reader, RegisteredFeature};
 
 /// How long a status counts as current, in microseconds.
 const CURRENT_US: u64 = 2_000_000;
 /// How large a status may be.
 const STATUS_BYTES_MAX: usize = 16 * 1024;
+/// A bit in the optional byte of flags that follows a [`QuorumStatus`]. Releases that do not know it ignore that byte.
+const DISK_FULL: u8 = 1;
 
 /// What a controller says of itself with every request and response.
 #[derive(Clone, PartialEq, Debug)]
@@ -28,6 +30,7 @@ pub struct Status {
     pub(super) format: Format,
     pub(super) has_partitions: bool,
     pub(super) auto_join: bool,
+    pub(super) is_disk_full: bool,
     pub(super) leader: Vec<Endpoint>,
 }
 
@@ -41,7 +44,7 @@ impl Status {
                 min_supported_version: *min,
                 max_supported_version: *max,
             });
-        codec::encode(&QuorumStatus {
+        let mut bytes = codec::encode(&QuorumStatus {
             member: self.member.to_wire(),
             incarnation_id: self.incarnation,
             features: features.collect(),
@@ -53,12 +56,15 @@ impl Status {
             has_partitions: self.has_partitions,
             auto_join: self.auto_join,
             leader: members::endpoints_to_wire(&self.leader),
-        })
+        });
+        bytes.extend(self.is_disk_full.then_some(DISK_FULL));
+        bytes
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Status> {
-        let status: QuorumStatus<'_> =
-            codec::decode(bytes).filter(|_| bytes.len() <= STATUS_BYTES_MAX)?;
+        let mut reader = (bytes.len() <= STATUS_BYTES_MAX).then(|| Reader::new([bytes]))?;
+        let status = QuorumStatus::decode(&mut reader, 0).ok()?;
+        let flags = bytes.get(reader.position());
         Some(Status {
             member: Member::from_wire(&status.member)?,
             incarnation: status.incarnation_id,
@@ -73,6 +79,7 @@ impl Status {
                 .get(usize::try_from(status.format).ok()?)?,
             has_partitions: status.has_partitions,
             auto_join: status.auto_join,
+            is_disk_full: flags.is_some_and(|flags| flags & DISK_FULL != 0),
             leader: registered_endpoints(&status.leader),
         })
     }

@@ -84,6 +84,8 @@ pub struct Voter {
     early_campaign: Option<(u64, u64)>,
     /// The leader has shown that this journal lacks entries that it once had.
     is_outdated: bool,
+    /// The journal is about to grow into its reserve, or does.
+    is_disk_full: bool,
     /// The last warning, and when it is next logged.
     warning: Option<(String, u64)>,
     failure: Option<String>,
@@ -138,6 +140,7 @@ impl Voter {
             election_ticks: ELECTION_TICKS,
             early_campaign: None,
             is_outdated: false,
+            is_disk_full: false,
             warning: None,
             failure: None,
         }
@@ -245,6 +248,7 @@ impl Voter {
             format: self.found.format,
             has_partitions: self.found.has_partitions,
             auto_join: self.config.auto_join,
+            is_disk_full: self.is_disk_full,
             leader: self
                 .leader()
                 .map(|leader| leader.endpoints.clone())
@@ -257,6 +261,41 @@ impl Voter {
         self.peers
             .current(now)
             .filter(|status| members::find(self.members(), status.member.id).is_some())
+    }
+
+    pub(crate) fn set_disk_full(&mut self, is_full: bool) {
+        match (std::mem::replace(&mut self.is_disk_full, is_full), is_full) {
+            (false, true) => tracing::warn!(
+                "the metadata disk is full, so this controller writes into its reserve: delete a topic, lower a \
+                 topic's retention or add disk space"
+            ),
+            (true, false) => tracing::info!("the metadata disk has room again"),
+            _ => {}
+        }
+    }
+
+    /// The voters with a full disk, unless this node and enough running voters for a majority have room.
+    pub(crate) fn full_voters(&self, now: Now) -> Vec<NodeId> {
+        let (mut full, mut with_room) = (Vec::new(), 0);
+        for voter in self.voters() {
+            let is_full = if voter.id == self.own.id {
+                Some(self.is_disk_full)
+            } else {
+                let mut statuses = self.peers.current(now);
+                let status = statuses.find(|status| status.member.id == voter.id);
+                status.map(|status| status.is_disk_full)
+            };
+            match is_full {
+                Some(true) => full.push(voter.node),
+                Some(false) => with_room += 1,
+                None => {}
+            }
+        }
+        if !self.is_disk_full && 2 * with_room > self.voters().count() {
+            full.clear();
+        }
+        full.sort();
+        full
     }
 
     /// Whether the member with that node id runs as that process.

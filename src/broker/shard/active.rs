@@ -9,6 +9,7 @@ use super::admin::{AdminAnswer, AdminAsk, Alteration, MutationBuckets, TopicDele
 use super::controller::{Record, Then};
 use super::random::Random;
 use super::settings;
+use super::shortage::Shortage;
 use crate::config::{self, BrokerConfig};
 use crate::controller::{self, Cluster, Sessions};
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
@@ -36,6 +37,7 @@ pub(super) struct ActiveController {
     pub(super) mutation_buckets: MutationBuckets,
     /// The other members of its quorum.
     pub(super) other_controllers: Vec<NodeId>,
+    pub(super) shortage: Shortage,
 }
 
 impl ActiveController {
@@ -61,6 +63,7 @@ impl ActiveController {
             fencing: Vec::new(),
             mutation_buckets: MutationBuckets::default(),
             other_controllers: Vec::new(),
+            shortage: Shortage::default(),
         }
     }
 
@@ -78,8 +81,19 @@ impl ActiveController {
         from: ReturnTo,
         ask: AdminAsk,
     ) -> (Vec<Record>, Then) {
+        let is_from_client = !matches!(ask, AdminAsk::Broker(_));
         let (records, then) = self.decide(now, config, from, ask);
-        self.limit(records, then)
+        // Replicas that their brokers could not open are refused, and so is what can wait for a full disk.
+        let mut checked = self.cluster().check_capacity(&records);
+        if is_from_client {
+            checked = checked.and_then(|()| self.shortage.admit(now, &self.state, &records));
+        }
+        match (checked, then) {
+            (Err(why), Then::Answer(to, response)) => {
+                (Vec::new(), Then::Answer(to, all_refused(response, &why)))
+            }
+            (_, then) => (records, then),
+        }
     }
 
     /// Schedules unclean elections if these records may enable them.
@@ -210,16 +224,6 @@ impl ActiveController {
         let interval_us = config.token_expiry_check_interval_ms().saturating_mul(1000);
         self.token_sweep_us = now.monotonic_us.saturating_add(interval_us);
         metadata::remove_expired_tokens(&self.state.image, now.wall)
-    }
-
-    /// Refuses replicas that their brokers could not open.
-    fn limit(&self, records: Vec<Record>, then: Then) -> (Vec<Record>, Then) {
-        match (self.cluster().check_capacity(&records), then) {
-            (Err(why), Then::Answer(to, response)) => {
-                (Vec::new(), Then::Answer(to, all_refused(response, &why)))
-            }
-            (_, then) => (records, then),
-        }
     }
 
     fn alter(

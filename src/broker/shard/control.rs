@@ -85,6 +85,7 @@ pub(super) enum ControlTask {
     MetadataSnapshot(LogPosition, Timestamp),
     MetadataCut,
     MetadataReserve,
+    VoterSpace,
     VoterWrite,
     Checkpoint(checkpoints::FileId),
     Farewell,
@@ -190,6 +191,7 @@ impl ControlPlane {
                 self.metadata_snapshotted(partitions, now, (position, made), outcome, out);
             }
             ControlTask::MetadataReserve => self.reserve_allocated(now, &outcome),
+            ControlTask::VoterSpace => self.voter_space_measured(outcome),
             ControlTask::VoterWrite => self.voter_written(partitions, now, outcome, out),
             ControlTask::MetadataCut => partitions.metadata_cut(outcome),
             ControlTask::Checkpoint(file) => {

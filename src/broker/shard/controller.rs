@@ -4,14 +4,16 @@
 //! (Kafka's quorum syncs every append), replayed and published. Brokers get their response at the commit. A client's
 //! response is held until this node's shards have applied the change, so that the client finds it on any connection.
 //!
-//! A failed append is repeated in the [`Reserve`]. Without one it changes nothing, sessions included, and its request
-//! gets KAFKA_STORAGE_ERROR. After a failed sync every request does, because what the disk holds is unknown until the next start.
+//! A failed append is repeated in the [`Reserve`], unless the change can wait. Otherwise it changes nothing, sessions
+//! included, and its request gets KAFKA_STORAGE_ERROR. After a failed sync every request does, because what the disk
+//! holds is unknown until the next start.
 
 use super::active::{ActiveController, all_refused, refused, unclean_election};
 use super::admin::{AdminAnswer, AdminAsk};
 use super::mail::Answer;
 use super::published::Published;
 use super::reserve::Reserve;
+use super::shortage::{self, Urgency};
 use super::{
     ControlPlane, ControlTask, Outbox, Partitions, QuorumState, ReplicaNews, ReturnTo, Shard,
     Waiting,
@@ -174,6 +176,14 @@ impl Controller {
         }
     }
 
+    /// Whether the change under way is a client's, and must not use the reserve.
+    fn can_change_wait(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| {
+            matches!(&current.then, Then::Answer(_, answer) if !matches!(answer, AdminAnswer::Broker(_)))
+                && Urgency::of(&self.active.state.image, &current.records) == Urgency::CanWait
+        })
+    }
+
     /// Whether no change is under way or waits.
     pub(super) fn is_idle(&self) -> bool {
         self.current.is_none() && self.queue.is_empty()
@@ -319,6 +329,8 @@ impl ControlPlane {
                 out.answer(from, Answer::Admin(refused(&ask, &storage_failure())));
                 continue;
             }
+            let full_node = controller.reserve.is_in_use().then_some(config.node_id);
+            controller.active.shortage.update(Vec::from_iter(full_node));
             let (records, then) = controller
                 .active
                 .decide_within_limits(now, &config, from, ask);
@@ -386,7 +398,7 @@ impl ControlPlane {
             .append(&checked, pieces, controller.epoch, now);
         controller.store.drive(now, &mut out.operations);
         if appended.is_err() {
-            self.change_failed(partitions, now, out);
+            self.change_failed(partitions, now, &storage_failure(), out);
         }
     }
 
@@ -425,8 +437,12 @@ impl ControlPlane {
                 self.metadata_segments_deleted(partitions, segments, out);
             }
             Some(Event::AppendsFailed { .. }) => {
+                if controller.can_change_wait() {
+                    let why = shortage::disk_full(&[controller.active.rules.node]);
+                    return self.change_failed(partitions, now, &why, out);
+                }
                 if controller.current.is_none() || !controller.reserve.take(now) {
-                    return self.change_failed(partitions, now, out);
+                    return self.change_failed(partitions, now, &storage_failure(), out);
                 }
                 tracing::warn!("the metadata log continues in its reserve: free space on its disk");
                 controller.store.continue_in_reserve();
@@ -503,10 +519,16 @@ impl ControlPlane {
         self.controller().failed = true;
         self.fail(format!("the metadata log has failed: {why}"));
         partitions.metadata_disk_failed(why, out);
-        self.change_failed(partitions, now, out);
+        self.change_failed(partitions, now, &storage_failure(), out);
     }
 
-    fn change_failed(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+    fn change_failed(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        why: &Refusal,
+        out: &mut Outbox,
+    ) {
         let Some(failed) = self.controller().current.take() else {
             return;
         };
@@ -527,7 +549,7 @@ impl ControlPlane {
                 controller.paused_until_us = now.monotonic_us + RETRY_US;
             }
             Then::Answer(to, answer) => {
-                let answer = all_refused(answer, &storage_failure());
+                let answer = all_refused(answer, why);
                 out.answer(to, Answer::Admin(answer));
             }
             Then::Leave(_) => return self.metadata_closed(partitions, out),

@@ -121,6 +121,7 @@ impl Leadership {
         while let Some((from, ask)) = self.next_request(voter) {
             let nodes = voter.members().iter().map(|member| member.node);
             self.active.other_controllers = nodes.filter(|node| *node != config.node_id).collect();
+            self.active.shortage.update(voter.full_voters(now));
             let broker = match &ask {
                 AdminAsk::Broker(BrokerAsk::Beat(heartbeat)) => Some(NodeId(heartbeat.broker_id)),
                 AdminAsk::Broker(BrokerAsk::Register(registration)) => {

@@ -52,6 +52,7 @@ mod roster;
 mod runtime;
 mod settings;
 mod shared_limits;
+mod shortage;
 mod silence;
 mod slot_set;
 mod snapshots;

@@ -1,4 +1,5 @@
-//! The size of the metadata's [reserve](crate::store::reserve), and when a single controller renews its own.
+//! The size of the metadata's [reserve](crate::store::reserve), when a voter measures its disk, and when a single
+//! controller renews its reserve.
 //!
 //! That reserve is an empty file. It becomes the next segment when an append fails, also at a start. Snapshots wait
 //! while it is missing, because each ends the segment, which then loses its allocated space.
@@ -6,19 +7,24 @@
 use crate::metadata::Image;
 use crate::store::{Task, VoterWrite};
 use crate::types::Now;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const BASE_BYTES: u64 = 4 << 20;
 /// The leader and ISR changes of some restarts and handovers.
 const REPLICA_BYTES: u64 = 2048;
-/// The delay before the reserve follows a metadata change, and before a failed allocation is retried.
+/// The delay before the reserve follows a metadata change.
 const DELAY_US: u64 = 10_000_000;
+/// How often a voter measures its disk, and a single controller tries to replace a reserve that is in use.
+const CHECK_INTERVAL_US: u64 = 1_000_000;
+/// A voter also measures its disk whenever it has appended this much.
+const CHECK_INTERVAL_BYTES: usize = 16 << 10;
 
 #[derive(Default)]
 pub(crate) struct Reserve {
     /// The metadata log's directory; `None` if the controller keeps no reserve.
     directory: Option<PathBuf>,
     may_exist: bool,
+    is_in_use: bool,
     allocated_bytes: u64,
     /// The size of the allocation in flight.
     allocating_bytes: Option<u64>,
@@ -47,15 +53,20 @@ impl Reserve {
         self.directory.is_some() && self.allocated_bytes == 0
     }
 
+    /// Whether the metadata log may be writing into the reserve, and there has been no room for another.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.is_in_use
+    }
+
     /// Gives the reserve to the metadata log. Returns whether there may have been one.
     pub(super) fn take(&mut self, now: Now) -> bool {
         if !std::mem::take(&mut self.may_exist) {
             return false;
         }
-        self.allocated_bytes = 0;
+        (self.allocated_bytes, self.is_in_use) = (0, true);
         // An allocation in flight may end before or after the file is renamed, so it does not count.
         self.allocating_bytes = self.allocating_bytes.and(Some(0));
-        self.due_us = Some(now.monotonic_us + DELAY_US);
+        self.due_us = Some(now.monotonic_us + CHECK_INTERVAL_US);
         true
     }
 
@@ -90,9 +101,50 @@ impl Reserve {
     pub(super) fn on_allocated(&mut self, now: Now, lacks_space: bool) {
         match self.allocating_bytes.take() {
             Some(bytes @ 1..) if !lacks_space => {
-                (self.allocated_bytes, self.may_exist) = (bytes, true)
+                (self.allocated_bytes, self.may_exist, self.is_in_use) = (bytes, true, false)
+            }
+            _ if self.is_missing() => {
+                self.is_in_use = true;
+                self.due_us = Some(now.monotonic_us + CHECK_INTERVAL_US);
             }
             _ => self.review_later(now),
         }
+    }
+}
+
+/// Schedules a voter's measurements of its free space. Writes into its reserve succeed, so they do not show a full disk.
+#[derive(Default)]
+pub(super) struct SpaceCheck {
+    due_us: u64,
+    appended_bytes: usize,
+    is_in_flight: bool,
+}
+
+impl SpaceCheck {
+    pub(super) fn on_append(&mut self, bytes: usize) {
+        self.appended_bytes += bytes;
+    }
+
+    /// The measurement that is due, if any. The voter's ticks call this often enough.
+    pub(super) fn poll_task(&mut self, now: Now, directory: &Path, image: &Image) -> Option<Task> {
+        let is_due = self.due_us <= now.monotonic_us || self.appended_bytes >= CHECK_INTERVAL_BYTES;
+        if self.is_in_flight || !is_due {
+            return None;
+        }
+        *self = SpaceCheck {
+            due_us: now.monotonic_us + CHECK_INTERVAL_US,
+            appended_bytes: 0,
+            is_in_flight: true,
+        };
+        Some(Task::WriteVoterFiles(Box::new(VoterWrite {
+            directory: directory.to_owned(),
+            reserve_bytes: Reserve::bytes_for(image),
+            checks_room: true,
+            ..VoterWrite::default()
+        })))
+    }
+
+    pub(super) fn on_measured(&mut self) {
+        self.is_in_flight = false;
     }
 }

@@ -4,6 +4,7 @@
 use super::active::refused;
 use super::leadership::{Leadership, not_controller};
 use super::published::Published;
+use super::reserve::SpaceCheck;
 use super::{
     AdminAsk, Answer, ControlPlane, ControlTask, LogAsk, LogReader, Outbox, Partitions, Random,
     ReaderProgress, ReplicaNews, Reserve, ReturnTo, Shard, Waiting,
@@ -123,6 +124,7 @@ pub(crate) struct VoterHost {
     ended: SortedMap<NodeId, i64>,
     /// A controller has started since the connections last looked.
     has_new_peer: bool,
+    space_check: SpaceCheck,
     phase: Phase,
     due_us: Option<u64>,
     unclean_elections: u64,
@@ -158,6 +160,7 @@ impl VoterHost {
             reassembly: Reassembly::default(),
             ended: SortedMap::new(),
             has_new_peer: false,
+            space_check: SpaceCheck::default(),
             phase: Phase::Running,
             due_us: Some(0),
             unclean_elections: 0,
@@ -318,6 +321,18 @@ impl VoterHost {
         };
         if phase == Phase::Closing && self.voter.is_settled() {
             (self.phase, write) = (Phase::Closed, self.voter.last_write());
+        }
+        if let Some(JournalWrite::Append(_, frame)) =
+            write.as_ref().and_then(|write| write.journal.as_ref())
+        {
+            self.space_check.on_append(frame.len());
+        }
+        if self.is_open()
+            && let Some(task) =
+                self.space_check
+                    .poll_task(now, &partitions.config.metadata_log_dir, &self.image)
+        {
+            partitions.submit_task(Waiting::Control(ControlTask::VoterSpace), task, out);
         }
         if let Some(write) = write {
             let task = Task::WriteVoterFiles(Box::new(VoterWrite {
@@ -593,6 +608,14 @@ impl ControlPlane {
             }
         }
         self.with_voter(partitions, now, out, |_, _| {});
+    }
+
+    pub(super) fn voter_space_measured(&mut self, outcome: TaskOutcome) {
+        let (TaskOutcome::Finished(room), Some(host)) = (outcome, &mut self.voter) else {
+            unreachable!("the voter has measured its disk")
+        };
+        host.space_check.on_measured();
+        host.voter.set_disk_full(room.is_err());
     }
 
     /// The figures of the active controller, if this node is that.

@@ -32,9 +32,7 @@ pub(super) fn allocate(
     end: u64,
     bytes: u64,
 ) -> Result<()> {
-    if !has_room(disk, directory, bytes) {
-        return Err(Error::from_raw_os_error(ENOSPC));
-    }
+    check_room(disk, directory, bytes)?;
     match allocate_in_steps(disk, directory, file, end, bytes) {
         Err(error) if is_disk_full(&error) => Err(error),
         // The next write reports a disk that has failed.
@@ -47,10 +45,15 @@ pub(super) fn top_up(disk: &dyn Disk, directory: &Path, file: &File, end: u64, b
     let _ = allocate_in_steps(disk, directory, file, end, bytes);
 }
 
-/// Whether a new reserve would take at most half of the free space.
-fn has_room(disk: &dyn Disk, directory: &Path, bytes: u64) -> bool {
-    space(disk, directory)
-        .is_none_or(|space| space.usable / 2 >= bytes.min(space.total / DISK_SHARE))
+/// # Errors
+/// A new reserve would take more than half of the free space.
+pub(super) fn check_room(disk: &dyn Disk, directory: &Path, bytes: u64) -> Result<()> {
+    match space(disk, directory) {
+        Some(space) if space.usable / 2 < bytes.min(space.total / DISK_SHARE) => {
+            Err(Error::from_raw_os_error(ENOSPC))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn allocate_in_steps(

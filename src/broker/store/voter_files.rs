@@ -29,6 +29,8 @@ pub struct VoterWrite {
     pub(crate) requires_reserve: bool,
     /// Allocates the reserve file of a single controller, which has no journal, and writes nothing else.
     pub(crate) renews_reserve_file: bool,
+    /// Fails unless the disk has room for another reserve, and writes nothing.
+    pub(crate) checks_room: bool,
     /// A journal that is replaced atomically.
     pub(crate) replace: Option<(&'static str, Bytes)>,
     /// A journal that is truncated to that length and synced.
@@ -86,6 +88,9 @@ impl WriteStage {
 
 impl VoterWrite {
     pub(super) fn run(mut self, disk: &dyn Disk) -> Result<()> {
+        if self.checks_room {
+            return reserve::check_room(disk, &self.directory, self.reserve_bytes);
+        }
         if self.renews_reserve_file {
             let file = disk.open(&self.directory.join(reserve::NAME), OpenMode::Create)?;
             return reserve::allocate(disk, &self.directory, &file, 0, self.reserve_bytes);
