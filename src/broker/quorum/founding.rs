@@ -301,6 +301,7 @@ mod tests {
             format,
             has_partitions: false,
             auto_join: false,
+            is_disk_full: false,
             leader: Vec::new(),
         };
         let found = FoundLog {
