@@ -129,9 +129,9 @@ mod tests {
         assert_eq!(positions(r"a[b-y]\.\b"), Ok(4));
         assert_eq!(positions("a|b*"), Ok(4));
         assert_eq!(positions("x(ab{2,5}){10}"), Ok(61));
-        assert_eq!(positions("(.{1000}){16}"), Ok(16_000));
+        assert_eq!(positions("(a{1000}){16}"), Ok(16_000));
         for pattern in [
-            "(.{1000}){17}",
+            "(a{1000}){17}",
             "((){1000}){1000}",
             "((((((a{999}){999}){999}){999}){999}){999}){999}",
         ] {
