@@ -41,6 +41,18 @@ pub(crate) const LARGE_REQUEST_BYTES: usize = 16 * 1024;
 /// Estimated memory of a shard's large requests that have begun and wait. Further ones begin when there is room.
 pub(crate) const WAITING_REQUEST_BYTES: usize = 64 * MIB;
 
+/// How long further ones wait while none of those ends, in microseconds.
+pub(crate) const DEFERRED_US_MAX: u64 = 10_000_000;
+
+/// The longest timeout of a large DeleteRecords request, which holds that memory while it waits for followers.
+pub(crate) const LARGE_REQUEST_TIMEOUT_MS_MAX: i32 = 30_000;
+
+/// What an Envelope adds to a request at most. The request budget's headroom must take the largest Envelope, because the
+/// frames that fill the budget may be waiting for its answer.
+pub(crate) const ENVELOPE_BYTES_MAX: usize = 128 * 1024;
+
+const _: () = assert!(REQUEST_BYTES_MAX <= crate::limits::REQUEST_HEADROOM_BYTES);
+
 /// What a waiting request keeps for one array element, besides copies of its bytes.
 pub(crate) const ELEMENT_BYTES: usize = 100;
 
@@ -109,6 +121,15 @@ pub(crate) fn request_limit() -> String {
 pub(crate) fn topic_limit() -> String {
     format!(
         "the request exceeds the limit of {SURPLUS_TOPICS_MAX} more topics than the cluster has partitions"
+    )
+}
+
+/// Why a request is not begun.
+pub(crate) fn waiting_limit() -> String {
+    format!(
+        "large requests in progress have stayed at the shard's limit of {} MiB for {} s",
+        WAITING_REQUEST_BYTES / MIB,
+        DEFERRED_US_MAX / 1_000_000
     )
 }
 

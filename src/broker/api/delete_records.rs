@@ -2,6 +2,7 @@
 
 use super::scatter_gather::{Gathered, ScatterGather};
 use super::{Context, Head, Progress, internal_topics, partition_of, repeats};
+use crate::cost;
 use crate::io::Pieces;
 use crate::security::Operation;
 use crate::shard::{Answer, Ask, DeletePart};
@@ -76,7 +77,11 @@ pub(super) fn begin(
             scatter.end_topic(&asked.name);
         }
     }
-    let message = |parts: Few<_>| Ask::DeleteRecords(parts.into_vec(), request.timeout_ms);
+    let timeout_ms = match frame.len() >= cost::LARGE_REQUEST_BYTES {
+        true => request.timeout_ms.min(cost::LARGE_REQUEST_TIMEOUT_MS_MAX),
+        false => request.timeout_ms,
+    };
+    let message = |parts: Few<_>| Ask::DeleteRecords(parts.into_vec(), timeout_ms);
     let unpack = |answer| match answer {
         Answer::RecordsDeleted(outcomes) => Some(outcomes),
         _ => None,

@@ -33,11 +33,8 @@ pub(super) fn begin(
             .hold_member(std::mem::take(&mut first.metadata), member_bytes)
         {
             Ok(metadata) => first.metadata = metadata,
-            Err(limit) => {
-                let refused =
-                    Joined::refused(ErrorCode::GROUP_MAX_SIZE_REACHED, &request.member_id);
-                return Ok(head.refuse(&response(head.version, &refused), limit));
-            }
+            // Clients give up at an error that means a limit, but retry after a disconnect.
+            Err(limit) => return Ok(Progress::Disconnect(limit)),
         }
     }
     let join = Join {

@@ -13,7 +13,7 @@ use super::utilization::Utilization;
 use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
-use crate::cost::ClientMemory;
+use crate::cost::{ClientMemory, ENVELOPE_BYTES_MAX};
 use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
 use crate::limits;
@@ -221,7 +221,9 @@ impl Worker {
             leave_until_us: None,
             connections: Places::default(),
             pool: Pool::new(pool_pieces(shards)),
-            budget: shared.requests.for_shard(limits::REQUEST_HEADROOM_BYTES),
+            budget: shared
+                .requests
+                .for_shard(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX),
             client_memory: shared.client_memory,
             loan_poll_us: 0,
             utilization: shared.utilization,
@@ -281,6 +283,7 @@ impl Worker {
             self.cluster.poll_timeout(),
             (self.budget.awaits_loan() || self.cluster.awaits_loan()).then_some(self.loan_poll_us),
             self.leave_until_us,
+            self.large_requests.stalled_us,
             self.draining.filter(|at| *at != DRAIN_IS_OVER),
             self.shard.poll_timeout(),
         ]
@@ -415,6 +418,7 @@ impl Worker {
                 connection.handle_timeout(context)
             });
         }
+        self.refuse_stalled_requests(now, out);
         self.loan_poll_us = now.monotonic_us + LOAN_POLL_US;
         self.budget.release_unused_loan();
         let due_us = self.cluster.poll_timeout();

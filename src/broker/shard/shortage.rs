@@ -3,7 +3,7 @@
 //! Brokers' requests always pass. A client's change is judged by its records, so one that changes nothing passes too.
 
 use super::controller::Record;
-use crate::metadata::{Image, Refusal, State};
+use crate::metadata::{Image, OFFSETS_TOPIC_NAME, Refusal, State, TRANSACTIONS_TOPIC_NAME};
 use crate::types::{NodeId, Now, PartitionIndex};
 use crate::wire::ErrorCode;
 
@@ -36,6 +36,16 @@ pub(super) enum Urgency {
 impl Urgency {
     /// The urgency of a client's change, which is that of its least urgent record.
     pub(super) fn of(image: &Image, records: &[Record]) -> Urgency {
+        // No group or transaction works without its topic, which is created once.
+        let mut topics = records.iter().filter_map(|record| match record {
+            Record::Topic(topic) => Some(&*topic.name),
+            _ => None,
+        });
+        if let (Some(OFFSETS_TOPIC_NAME | TRANSACTIONS_TOPIC_NAME), None) =
+            (topics.next(), topics.next())
+        {
+            return Urgency::Essential;
+        }
         let each = records.iter().map(|record| Urgency::of_one(image, record));
         each.min().unwrap_or(Urgency::Essential)
     }
@@ -133,4 +143,27 @@ pub(super) fn disk_full(nodes: &[NodeId]) -> Refusal {
              retention or add disk space, and try again."
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::TopicRecord;
+
+    #[test]
+    fn only_the_coordinators_topics_are_created_on_a_full_disk() {
+        let urgency = |names: &[&'static str]| {
+            let topics = names.iter().map(|name| {
+                Record::Topic(TopicRecord {
+                    name: (*name).into(),
+                    ..Default::default()
+                })
+            });
+            Urgency::of(&Image::new(), &topics.collect::<Vec<_>>())
+        };
+        assert_eq!(urgency(&[OFFSETS_TOPIC_NAME]), Urgency::Essential);
+        assert_eq!(urgency(&[TRANSACTIONS_TOPIC_NAME]), Urgency::Essential);
+        assert_eq!(urgency(&["orders"]), Urgency::CanWait);
+        assert_eq!(urgency(&[OFFSETS_TOPIC_NAME, "orders"]), Urgency::CanWait);
+    }
 }

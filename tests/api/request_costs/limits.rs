@@ -5,7 +5,8 @@ use crate::broker::Topic;
 use crate::client::{fetch_request, produce_request};
 use crate::consumers::Consumer;
 use crate::members::{JOIN, Member, until};
-use crate::records::{batch_at, now_ms};
+use crate::records::{batch, batch_at, now_ms};
+use crate::three::Three;
 use crate::transactor::Transactor;
 use millstream::batch::Codec;
 use millstream::metadata::{Acl, Resource};
@@ -112,6 +113,34 @@ fn large_requests_of_many_connections_wait_for_memory_and_are_all_answered() {
 }
 
 #[test]
+fn a_deferred_request_is_refused_if_those_in_progress_do_not_end() {
+    let three = Three::start(&["num.shards=1"]);
+    let topic = three.topic_on("t", &[1, 2]);
+    three.client(1).append(&topic, 0, batch(&["a"]));
+    three.broker(2).pause();
+    let partitions = (0..10_000).map(|partition_index| DeleteRecordsPartition {
+        partition_index,
+        offset: 1,
+    });
+    let request = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: "t".into(),
+            partitions: partitions.collect(),
+        }],
+        timeout_ms: i32::MAX,
+    };
+    // Seven fill the shard's memory for requests, and wait for the follower.
+    let mut clients: Vec<_> = (0..8).map(|_| three.client(1)).collect();
+    clients
+        .iter_mut()
+        .for_each(|client| client.send(1, &request));
+    let is_refused = || three.broker(1).said().contains("limit of 64 MiB for 10 s");
+    crate::sasl::wait_until("the refusal", is_refused);
+    three.broker(2).resume();
+    assert_eq!(clients.iter_mut().filter_map(skip_response).count(), 7);
+}
+
+#[test]
 fn large_group_members_share_one_limit_until_they_leave() {
     let subject = Subject::start();
     let member = |index: usize| {
@@ -122,20 +151,17 @@ fn large_group_members_share_one_limit_until_they_leave() {
         member
     };
     let join = |member: &mut Member| {
-        member.send_join();
-        member
-            .client
-            .receive::<JoinGroupResponse>(JOIN)
-            .0
-            .error_code
+        let request = member.join_request();
+        let response = member.client.try_call::<JoinGroupResponse>(JOIN, &request);
+        response.map(|response| response.error_code)
     };
     let mut members: Vec<Member> = (0..37).map(member).collect();
     let errors: Vec<_> = members.iter_mut().map(join).collect();
-    assert_eq!(errors[..36], [ErrorCode::NONE; 36]);
-    assert_eq!(errors[36], ErrorCode::GROUP_MAX_SIZE_REACHED);
+    assert_eq!(errors[..36], [Some(ErrorCode::NONE); 36]);
+    assert_eq!(errors[36], None);
     subject.expect_log("limit of 256 MiB");
     assert_eq!(members[0].leave(), ErrorCode::NONE);
-    assert_eq!(join(&mut members[36]), ErrorCode::NONE);
+    assert_eq!(join(&mut member(37)), Some(ErrorCode::NONE));
 }
 
 #[test]

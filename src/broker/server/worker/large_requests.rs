@@ -3,10 +3,11 @@
 //! A request gives its bytes back to `queued.max.request.bytes` when it begins, although it then holds many times as
 //! much. One that has to wait for room stays a frame, and so stays within that budget.
 
-use crate::cost::{ELEMENT_BYTES, WAITING_REQUEST_BYTES};
+use crate::cost::{DEFERRED_US_MAX, ELEMENT_BYTES, WAITING_REQUEST_BYTES};
 use crate::limits::REQUEST_ELEMENTS_MAX;
 use crate::net::Frame;
 use crate::sorted::SortedMap;
+use crate::types::Now;
 use crate::wire::ApiKey;
 
 /// A request's bytes are held decoded, and a forwarded one's also in its Envelope.
@@ -26,6 +27,8 @@ pub(super) struct LargeRequests {
     waiting: SortedMap<u64, usize>,
     waiting_bytes: usize,
     deferred: Vec<Frame>,
+    /// When the deferred frames are refused unless a request ends first, in microseconds.
+    pub(super) stalled_us: Option<u64>,
 }
 
 impl LargeRequests {
@@ -43,7 +46,19 @@ impl LargeRequests {
         self.waiting_bytes < WAITING_REQUEST_BYTES
     }
 
-    pub(super) fn defer(&mut self, frame: Frame) {
+    pub(super) fn take_stalled(&mut self, now: Now) -> Vec<Frame> {
+        match self
+            .stalled_us
+            .take_if(|due_us| *due_us <= now.monotonic_us)
+        {
+            Some(_) => std::mem::take(&mut self.deferred),
+            None => Vec::new(),
+        }
+    }
+
+    pub(super) fn defer(&mut self, now: Now, frame: Frame) {
+        self.stalled_us
+            .get_or_insert(now.monotonic_us + DEFERRED_US_MAX);
         self.deferred.push(frame);
     }
 
@@ -64,6 +79,7 @@ impl LargeRequests {
     fn release(&mut self, ticket: u64, frames: &mut Vec<Frame>) {
         if let Some(bytes) = self.waiting.remove(&ticket) {
             self.waiting_bytes -= bytes;
+            self.stalled_us = None;
             frames.append(&mut self.deferred);
         }
     }

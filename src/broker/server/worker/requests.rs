@@ -28,7 +28,7 @@ impl Worker {
         {
             waiting_bytes = LargeRequests::estimate(&frame);
             if waiting_bytes.is_some() && !self.large_requests.has_room() {
-                return self.large_requests.defer(frame);
+                return self.large_requests.defer(now, frame);
             }
         }
         let Frame {
@@ -47,9 +47,13 @@ impl Worker {
             }
             None => Meter::default(),
         };
-        // Requests that are pipelined or large would otherwise add up within one round of the event loop.
+        // Requests that are pipelined or large would otherwise add up within one round of the event loop. A fetch that
+        // opens a session is large, but the next ones are not.
+        let is_large = bytes >= cost::LARGE_REQUEST_BYTES
+            && !matches!(api, Some((ApiKey::FETCH, _)))
+            && !live.session.is_follower;
         if !matches!(api, Some((ApiKey::PRODUCE, _)))
-            && (bytes >= cost::LARGE_REQUEST_BYTES || live.connection.has_buffered_input())
+            && (is_large || live.connection.has_buffered_input())
         {
             live.connection.hold_back(now.monotonic_us + 1);
         }
@@ -248,6 +252,19 @@ impl Worker {
                 });
             }
             Progress::Disconnect(why) => self.disconnect(now, id, slot, why, out),
+        }
+    }
+
+    /// Deferred frames fill the request budget, so they must not wait for requests that do not end.
+    pub(super) fn refuse_stalled_requests(&mut self, now: Now, out: &mut Outbox) {
+        for frame in self.large_requests.take_stalled(now) {
+            self.disconnect(
+                now,
+                frame.connection,
+                frame.slot,
+                cost::waiting_limit(),
+                out,
+            );
         }
     }
 
