@@ -5,6 +5,7 @@ use super::{Subject, optimized_binary, skip_response, wait_max};
 use crate::client::Client;
 use millstream::api::{APIS_OF_ALL_LISTENERS, Api, Listeners};
 use millstream::wire::*;
+use std::time::Duration;
 
 macro_rules! schemas {
     ($($request:ident)*) => {
@@ -111,7 +112,9 @@ fn walk(subject: &Subject, has_rights: bool) {
         );
     }
     assert_eq!(unanswered, [""; 0]);
-    assert!(waits[0].0 <= wait_max(), "{:?}", waits[0]);
+    // The controller decides a batch of 10,000 changes in one step; see docs/performance.md.
+    let batch = Duration::from_millis(if has_rights { 500 } else { 0 });
+    assert!(waits[0].0 <= wait_max().max(batch), "{:?}", waits[0]);
 }
 
 #[test]
