@@ -79,6 +79,8 @@ impl TailSession {
         };
         let (reader, producer) = (machine.connect(), machine.connect());
         let topic = requests::created(&machine.ask(producer, &requests::frame(7, &create)));
+        // After a large request, its connection resumes in a later round.
+        machine.advance(1);
         let mut session = TailSession {
             machine,
             topic,
