@@ -1,4 +1,4 @@
-//! Finds the names and partitions that a request repeats. Sorting once takes a tenth of the time of filling a map.
+//! Finds the names and partitions that a request repeats. It sorts them once, which avoids a map insertion for each.
 
 use twox_hash::XxHash3_64;
 
