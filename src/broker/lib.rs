@@ -69,7 +69,10 @@ pub mod store;
 pub mod internal {
     pub use crate::config::client_file::ClientFile;
     pub use crate::config::shard_cpus::listed_cpus;
+    pub use crate::mutation::bug::Bug;
     pub use crate::server::http::password::check_metrics_password;
+    pub use crate::server::round::{Batch, Command, Host, Round};
+    pub use crate::store::Task;
     pub use crate::sys::tls::enable_key_choice;
 
     /// A TLS client for the current stores of a loaded listener, which presents no certificate.

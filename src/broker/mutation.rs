@@ -92,28 +92,52 @@ pub enum Mutation {
     ShrunkBeforeImage,
 }
 
-#[cfg(feature = "mutations")]
-mod switch {
-    use super::Mutation;
-    use std::cell::Cell;
+pub(crate) mod bug {
+    /// The successor of [`Mutation`](super::Mutation), which is released and cannot grow.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum Bug {
+        /// One of the released bugs.
+        Released(super::Mutation),
+        /// A shard handles the messages of a batch last to first.
+        BatchReversed,
+        /// A flush trims its segment to the length that it has just read, which cuts off an append in between.
+        TrimmedToStaleLength,
+    }
 
+    #[cfg(feature = "mutations")]
     thread_local! {
-        static PLANTED: Cell<Option<Mutation>> = const { Cell::new(None) };
+        static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
     }
 
-    /// Switches one bug on, or all off, for this thread.
-    pub fn plant(mutation: Option<Mutation>) {
-        PLANTED.with(|planted| planted.set(mutation));
-    }
+    impl Bug {
+        /// Switches one bug on, or all off, for this thread.
+        #[cfg(feature = "mutations")]
+        pub fn plant(bug: Option<Bug>) {
+            PLANTED.set(bug);
+        }
 
-    /// Whether this bug is switched on.
-    pub fn planted(mutation: Mutation) -> bool {
-        PLANTED.with(|planted| planted.get() == Some(mutation))
+        /// Whether this bug is switched on.
+        #[inline(always)]
+        pub(crate) fn is_planted(self) -> bool {
+            #[cfg(feature = "mutations")]
+            return PLANTED.get() == Some(self);
+            #[cfg(not(feature = "mutations"))]
+            false
+        }
     }
 }
 
+/// Switches one bug on, or all off, for this thread.
 #[cfg(feature = "mutations")]
-pub use switch::{plant, planted};
+pub fn plant(mutation: Option<Mutation>) {
+    bug::Bug::plant(mutation.map(bug::Bug::Released));
+}
+
+/// Whether this bug is switched on.
+#[cfg(feature = "mutations")]
+pub fn planted(mutation: Mutation) -> bool {
+    bug::Bug::Released(mutation).is_planted()
+}
 
 /// Whether this bug is switched on: never, in this build.
 #[cfg(not(feature = "mutations"))]

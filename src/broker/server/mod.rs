@@ -26,6 +26,7 @@ mod post;
 mod preflight;
 mod progress;
 mod recent_metadata;
+pub(crate) mod round;
 mod security;
 mod serve;
 mod shared;

@@ -5,6 +5,7 @@ use super::HeldSegment;
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
+use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp, TopicId};
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
@@ -97,6 +98,9 @@ pub fn seal(
 /// failed has left its pages in the page cache as if they were on disk, and the next one, of another process
 /// too, passes them over. So they are written again, in place.
 pub fn write_again(disk: &dyn Disk, file: &File, bytes: Range<u64>) -> Result<()> {
+    if Bug::TrimmedToStaleLength.is_planted() {
+        disk.truncate(file, disk.info(file)?.length)?;
+    }
     let mut buffer = vec![0; WRITE_AGAIN_BYTES.min((bytes.end - bytes.start) as usize)];
     let mut position = bytes.start;
     while position < bytes.end {

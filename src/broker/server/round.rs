@@ -1,0 +1,261 @@
+//! One round of a shard's event loop: passes completions and messages to its worker, and the worker's operations and
+//! messages to its host. The broker, the simulation and the benchmarks run the same rounds on different hosts.
+
+use super::worker::{Event, Worker};
+use crate::io::{Completion, Operation, Outcome, Token};
+use crate::limits;
+use crate::mutation::bug::Bug;
+use crate::shard::{Mail, Outbox};
+use crate::store::{Task, TaskOutcome};
+use crate::types::{Now, ShardId};
+
+/// A shard's clock, kernel and inbox. No method blocks.
+pub trait Host {
+    /// Reads both clocks.
+    fn now(&self) -> Now;
+    /// Reads the monotonic clock alone.
+    fn monotonic_us(&self) -> u64;
+    /// Starts an operation.
+    fn submit(&mut self, token: Token, operation: Operation<Task>);
+    /// Appends the completions of the operations that finished within [`Host::submit`].
+    fn take_done(&mut self, completions: &mut Vec<Completion<TaskOutcome>>);
+    /// Puts a batch into another shard's inbox, and queues a wake-up if that shard sleeps.
+    fn send(&mut self, to: ShardId, batch: Batch);
+    /// Delivers the queued wake-ups without waiting for the end of the round.
+    fn flush(&mut self);
+    /// The oldest batch in the inbox, with its sender.
+    fn next_batch(&mut self) -> Option<(ShardId, Batch)>;
+    /// The oldest command that waits.
+    fn next_command(&mut self) -> Option<Command>;
+}
+
+/// Messages from one shard to another, in order.
+#[derive(Debug)]
+pub struct Batch(Vec<Mail>);
+
+impl Batch {
+    /// The number of messages.
+    #[expect(clippy::len_without_is_empty, reason = "a batch is never empty")]
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// One batch for each message.
+    #[cfg(feature = "mutations")]
+    pub fn split(self) -> impl Iterator<Item = Batch> {
+        self.0.into_iter().map(|mail| Batch(vec![mail]))
+    }
+}
+
+/// A request from outside the shards: from the console or the signal handler.
+#[derive(Debug)]
+pub struct Command(pub(super) Event);
+
+impl Command {
+    /// Stops the broker. It is for shard 0.
+    pub fn stop() -> Command {
+        Command(Event::Stop)
+    }
+}
+
+impl From<Event> for Command {
+    fn from(event: Event) -> Command {
+        Command(event)
+    }
+}
+
+/// A shard's worker, between two polls.
+///
+/// What a few events ask for is submitted before the next events are looked at, and what that brings at
+/// once is dealt with, too: so requests are parsed and checked while their bytes are in the cache, and
+/// where many come at once only few of their buffers are under way. Appends wait for the end of the round,
+/// or until they are worth a write of their own.
+///
+/// Up to [`limits::TOGETHER_EVENTS_MAX`] events are taken together: one by one, small requests take more
+/// processor time. Large record sets gain nothing by it, and fill the cache. So fewer of those are taken
+/// together ([`limits::TOGETHER_BYTES`]).
+///
+/// Messages for other shards leave in batches: before this shard's appends, so that all append in parallel, and when the
+/// round ends.
+pub struct Round {
+    worker: Worker,
+    /// As of the last operation that was done at once.
+    now: Now,
+    out: Outbox,
+    /// What was done at once, on its way to the worker.
+    done: Vec<Completion<TaskOutcome>>,
+    /// Events whose operations have not been submitted.
+    taken: usize,
+    /// What a receive brings of late, smoothed: an eighth of the newest.
+    received_bytes: usize,
+}
+
+impl Round {
+    /// Starts the worker, which is its first round.
+    pub fn start(mut worker: Worker, host: &mut impl Host) -> Round {
+        worker.batch_mail();
+        let began = host.now();
+        let mut round = Round {
+            worker,
+            now: began,
+            out: Outbox::default(),
+            done: Vec::new(),
+            taken: 0,
+            received_bytes: limits::TOGETHER_BYTES,
+        };
+        round.worker.start(began, &mut round.out);
+        round.end_round(host);
+        round
+            .worker
+            .worked(host.monotonic_us() - began.monotonic_us);
+        round
+    }
+
+    /// The shard's worker.
+    pub fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    /// Runs a round on the completions of a poll, which it drains. `deadline` is the [`Worker::poll_timeout`] that
+    /// bounded the poll. Batches and commands may be left for the next round.
+    #[inline]
+    pub fn run(
+        &mut self,
+        host: &mut impl Host,
+        deadline: Option<u64>,
+        completions: &mut Vec<Completion<TaskOutcome>>,
+    ) {
+        let began = host.now();
+        self.now = began;
+        self.worker.begin_round(began);
+        let mut events = completions.drain(..);
+        loop {
+            for completion in events.by_ref().take(limits::EVENTS_BETWEEN_MAIL) {
+                self.take(host, Event::Completion(completion));
+            }
+            self.receive_mail(host);
+            if events.len() == 0 {
+                break;
+            }
+            self.send_mail(host);
+        }
+        if let Some(Command(event)) = host.next_command() {
+            self.take(host, event);
+        }
+        if deadline.is_some_and(|at| at <= began.monotonic_us) {
+            self.take(host, Event::Timeout);
+        }
+        self.perform_taken(host);
+        self.end_round(host);
+        self.worker.worked(host.monotonic_us() - began.monotonic_us);
+    }
+
+    /// Takes an event. With enough of them does all that they lead to and that need not wait.
+    fn take(&mut self, host: &mut impl Host, event: Event) {
+        self.worker.handle(self.now, event, &mut self.out);
+        self.count_taken(host, 1);
+    }
+
+    fn receive_mail(&mut self, host: &mut impl Host) {
+        let mut received = 0;
+        while received < limits::MAIL_AT_ONCE
+            && let Some((from, Batch(mut batch))) = host.next_batch()
+        {
+            // Another shard may have received the request after this one last read the clock.
+            self.now = host.now();
+            let count = batch.len();
+            if Bug::BatchReversed.is_planted() {
+                batch.reverse();
+            }
+            self.worker
+                .handle_batch(self.now, from, batch, &mut self.out);
+            self.count_taken(host, count);
+            received += count;
+        }
+    }
+
+    /// Sends each shard its batch, and queues a wake-up for those that sleep. Returns whether there was any batch.
+    fn queue_mail(&mut self, host: &mut impl Host) -> bool {
+        let mut has_sent = false;
+        self.worker.flush_mail(&mut self.out, |to, batch| {
+            host.send(to, Batch(batch));
+            has_sent = true;
+        });
+        has_sent
+    }
+
+    /// The same ahead of more work on this shard, which the wake-ups must not wait for.
+    fn send_mail(&mut self, host: &mut impl Host) {
+        if self.queue_mail(host) {
+            host.flush();
+        }
+    }
+
+    fn count_taken(&mut self, host: &mut impl Host, events: usize) {
+        self.taken += events;
+        let enough = limits::TOGETHER_BYTES / self.received_bytes.max(1);
+        if self.taken >= enough.min(limits::TOGETHER_EVENTS_MAX) {
+            self.perform_taken(host);
+        }
+    }
+
+    /// Does what events lead to that were taken before.
+    fn perform_taken(&mut self, host: &mut impl Host) {
+        self.taken = 0;
+        self.perform(host);
+        if self.worker.is_worth_a_write() {
+            self.send_mail(host);
+            self.drive(host);
+        }
+    }
+
+    /// Begins the appends that have gathered, and does all that they lead to.
+    fn drive(&mut self, host: &mut impl Host) {
+        self.worker.drive(self.now, &mut self.out);
+        self.perform(host);
+    }
+
+    fn end_round(&mut self, host: &mut impl Host) {
+        if self.worker.wants_drive() {
+            self.send_mail(host);
+        }
+        self.now = host.now();
+        self.worker.end_round(self.now, &mut self.out);
+        self.perform(host);
+        while self.worker.wants_drive() {
+            self.drive(host);
+        }
+        self.queue_mail(host);
+    }
+
+    fn perform(&mut self, host: &mut impl Host) {
+        for _ in 0..limits::STEPS_AT_ONCE_MAX {
+            self.submit(host);
+            host.take_done(&mut self.done);
+            if self.done.is_empty() {
+                return;
+            }
+            // The wall clock too: a request that was received just now must not get an earlier LogAppendTime.
+            self.now = host.now();
+            for completion in self.done.drain(..) {
+                if let Outcome::Received {
+                    result: Ok(count), ..
+                } = &completion.outcome
+                {
+                    self.received_bytes = (self.received_bytes * 7 + count) / 8;
+                }
+                let event = Event::Completion(completion);
+                self.worker.handle(self.now, event, &mut self.out);
+            }
+        }
+        // There is always more: it comes with the next poll, among the others.
+        self.submit(host);
+    }
+
+    fn submit(&mut self, host: &mut impl Host) {
+        self.worker.send_answers(self.now, &mut self.out);
+        for (token, operation) in self.out.operations.drain(..) {
+            host.submit(token, operation);
+        }
+    }
+}
