@@ -71,6 +71,8 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
+    yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
+    yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
     yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
                nice=IDLE, reads="dist")
