@@ -73,7 +73,7 @@ fn a_waiting_fetch_gets_all_partitions_of_a_produce_in_one_response_without_a_re
         session.machine.send(session.producer, &produce);
         let frame = session.machine.ask(session.reader, &[]);
         assert_eq!(record_sets(&frame), partitions.map(|it| (it, &stored[..])));
-        assert_eq!(session.machine.reads, 0, "{reader:?}");
+        assert_eq!(session.machine.take_reads(), 0, "{reader:?}");
     }
 }
 
@@ -98,7 +98,7 @@ fn a_session_reads_the_file_only_for_what_no_single_small_append_holds() {
                 (2, &both)
             ]
         );
-        assert_eq!(session.machine.reads, 2);
+        assert_eq!(session.machine.take_reads(), 2);
     }
 }
 
@@ -115,7 +115,7 @@ fn the_copies_that_wait_for_a_session_are_bounded() {
         let expected = Vec::from_iter(partitions.iter().map(|it| (*it, &stored[..])));
         assert!(record_sets(&frame) == expected);
         let copies = (SESSION_COPIED_BYTES_MAX / batch.len()) as u64;
-        assert_eq!(std::mem::take(&mut session.machine.reads), 40 - copies);
+        assert_eq!(session.machine.take_reads(), 40 - copies);
         let confirmed = Vec::from_iter(partitions.iter().map(|it| (*it, offset + 1)));
         let fetch = session.fetch(&confirmed, 0);
         session.machine.ask(session.reader, &fetch);

@@ -1,4 +1,4 @@
-//! A broker without a kernel: its workers on one thread, every operation done at once and in memory.
+//! A broker without a kernel: production's rounds on one thread, every operation done at once and in memory.
 //!
 //! What runs between an event and the operations it leads to is the broker's own work and nothing
 //! else, so its instructions and its allocations can be counted to the last one. Sends go to a
@@ -9,12 +9,12 @@ mod peer;
 use bytes::BytesMut;
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
+use millstream::internal::{Batch, Command, Host, Round, Task};
 use millstream::io::{
-    Closer, Completion, Disk as _, File, Interest, Operation, Outcome, Socket, Task as _, Token,
+    self, Closer, Completion, Disk as _, File, Interest, Operation, Outcome, Socket, Task as _,
+    Token,
 };
-use millstream::server::{Event, Listening, Progress, Worker, boot};
-use millstream::shard::{Mail, Outbox};
-use millstream::store::{Task, TaskOutcome};
+use millstream::server::{Listening, Progress, boot};
 use millstream::sys::Files;
 use millstream::sys::{monotonic_ns, prefetch};
 use millstream::types::{Now, PartitionId, PartitionIndex, ShardId, Timestamp, Uuid};
@@ -24,26 +24,41 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-type Op = Operation<Task>;
+type TaskOutcome = <Task as io::Task>::Outcome;
 
-/// The workers and what is under way between them and their kernel.
+/// The time that each round takes.
+const ROUND_US: u64 = 10;
+
+/// The shards and their kernel.
 pub struct Machine {
-    workers: Vec<Worker>,
-    outboxes: Vec<Outbox>,
-    completions: Vec<VecDeque<Completion<TaskOutcome>>>,
-    mail: Vec<VecDeque<(ShardId, Vec<Mail>)>>,
+    rounds: Vec<Round>,
+    kernel: Kernel,
+    /// What the round that runs was given.
+    polled: Vec<Completion<TaskOutcome>>,
+    next_socket: i32,
+    directory: PathBuf,
+}
+
+/// The host of all shards, and what is under way between it and them.
+struct Kernel {
+    /// The shard whose round runs.
+    shard: usize,
+    now: Now,
+    /// What that round has done at once.
+    done: Vec<Completion<TaskOutcome>>,
+    /// By shard: what its next poll brings.
+    completions: Vec<Vec<Completion<TaskOutcome>>>,
+    mail: Vec<VecDeque<(ShardId, Batch)>>,
+    /// For the next round that runs.
+    command: Option<Command>,
     /// By socket.
     sockets: BTreeMap<i32, Wire>,
     listener: Option<(usize, Token)>,
-    next_socket: i32,
     files: Files,
-    directory: PathBuf,
-    now_us: u64,
     /// Shards that have something to do, a bit each: looking at all of them would cost a request more the
     /// more shards there are, and the broker is what is to be counted.
     awake: u64,
-    /// Reads of files that shards have asked for.
-    pub reads: u64,
+    reads: u64,
 }
 
 /// What shards have sent each other.
@@ -100,26 +115,34 @@ impl Machine {
         let workers =
             boot(&config, &Files, 1, vec![listener], 1, now, &progress).expect("it starts");
         let shards = workers.len();
-        let mut machine = Machine {
-            workers,
-            outboxes: (0..shards).map(|_| Outbox::default()).collect(),
-            completions: (0..shards).map(|_| VecDeque::new()).collect(),
+        let kernel = Kernel {
+            shard: 0,
+            now,
+            done: Vec::new(),
+            completions: (0..shards).map(|_| Vec::new()).collect(),
             mail: (0..shards).map(|_| VecDeque::new()).collect(),
+            command: None,
             sockets: BTreeMap::new(),
             listener: None,
-            next_socket: 1,
             files: Files,
-            directory,
-            now_us: now.monotonic_us,
-            // What the start puts out is to be done.
-            awake: u64::MAX >> (64 - shards),
+            awake: 0,
             reads: 0,
         };
-        for shard in 0..shards {
-            machine.workers[shard].batch_mail();
-            machine.workers[shard].measure_with(monotonic_ns);
-            machine.workers[shard].prefetch_with(prefetch);
-            machine.workers[shard].start(now, &mut machine.outboxes[shard]);
+        let mut machine = Machine {
+            rounds: Vec::new(),
+            kernel,
+            polled: Vec::new(),
+            next_socket: 1,
+            directory,
+        };
+        for (shard, mut worker) in workers.into_iter().enumerate() {
+            worker.measure_with(monotonic_ns);
+            worker.prefetch_with(prefetch);
+            machine.kernel.shard = shard;
+            machine
+                .rounds
+                .push(Round::start(worker, &mut machine.kernel));
+            machine.kernel.keep_leftovers();
         }
         machine.run();
         machine
@@ -129,38 +152,46 @@ impl Machine {
     pub fn connect(&mut self) -> i32 {
         let number = self.next_socket;
         self.next_socket += 1;
-        self.sockets.insert(number, Wire::default());
-        let (shard, token) = self.listener.take().expect("it listens");
+        self.kernel.sockets.insert(number, Wire::default());
+        let (shard, token) = self.kernel.listener.take().expect("it listens");
         let socket = Socket::new(number, Arc::new(Nobody));
         let peer = ([127, 0, 0, 1], 40_000).into();
         let outcome = Outcome::Accepted(Ok((socket, peer)));
-        self.complete(shard, token, outcome);
+        self.kernel.complete(shard, token, outcome);
         self.run();
         number
     }
 
     /// The client sends these bytes; nothing happens before [`Machine::run`].
     pub fn send(&mut self, socket: i32, bytes: &[u8]) {
-        let wire = self.sockets.get_mut(&socket).expect("it is connected");
+        let wire = self
+            .kernel
+            .sockets
+            .get_mut(&socket)
+            .expect("it is connected");
         wire.input.extend(bytes);
         if let Some(token) = wire.waits.take() {
             let shard = wire.shard;
-            self.complete(shard, token, Outcome::Ready(Interest::Readable));
+            self.kernel
+                .complete(shard, token, Outcome::Ready(Interest::Readable));
         }
-    }
-
-    fn complete(&mut self, shard: usize, token: Token, outcome: Outcome<TaskOutcome>) {
-        self.completions[shard].push_back(Completion { token, outcome });
-        self.awake |= 1 << shard;
     }
 
     /// Sends a request and returns the answer's bytes, without what came from files.
     pub fn ask(&mut self, socket: i32, request: &[u8]) -> Vec<u8> {
-        let wire = self.sockets.get_mut(&socket).expect("it is connected");
+        let wire = self
+            .kernel
+            .sockets
+            .get_mut(&socket)
+            .expect("it is connected");
         wire.keeps_output = true;
         self.send(socket, request);
         self.run();
-        let wire = self.sockets.get_mut(&socket).expect("it is connected");
+        let wire = self
+            .kernel
+            .sockets
+            .get_mut(&socket)
+            .expect("it is connected");
         wire.keeps_output = false;
         std::mem::take(&mut wire.output)
     }
@@ -169,13 +200,13 @@ impl Machine {
     /// there. There are as many partitions as shards.
     #[allow(dead_code)] // not every user of the machine has several shards
     pub fn partition_on_shard_of(&self, socket: i32, topic: Uuid, shards: u16) -> i32 {
-        let owner = ShardId(self.sockets[&socket].shard as u16);
+        let owner = ShardId(self.kernel.sockets[&socket].shard as u16);
         let index_of = |index| PartitionId {
             topic,
             index: PartitionIndex(index),
         };
         let mut indexes = 0..i32::from(shards);
-        let local = indexes.find(|index| self.workers[0].owner(index_of(*index)) == owner);
+        let local = indexes.find(|index| self.rounds[0].worker().owner(index_of(*index)) == owner);
         local.expect("consecutive partitions lie on different shards")
     }
 
@@ -193,66 +224,107 @@ impl Machine {
     /// Moves the clock forward, and fires the timers that are due.
     #[allow(dead_code)] // not every user of the machine lets time pass
     pub fn advance(&mut self, us: u64) {
-        self.now_us += us;
-        for (shard, worker) in self.workers.iter_mut().enumerate() {
-            if worker
-                .poll_timeout()
-                .is_some_and(|due_us| due_us <= self.now_us)
-            {
-                worker.handle(at(self.now_us), Event::Timeout, &mut self.outboxes[shard]);
-                self.awake |= 1 << shard;
+        self.kernel.pass(us);
+        for shard in 0..self.rounds.len() {
+            let deadline = self.rounds[shard].worker().poll_timeout();
+            if deadline.is_some_and(|due_us| due_us <= self.kernel.now.monotonic_us) {
+                self.round(shard, deadline);
             }
         }
         self.run();
     }
 
-    /// Runs until nobody has anything to do: round after round, as the event loop does.
+    /// How many reads of files shards have asked for since the last call.
+    #[allow(dead_code)] // not every user of the machine asks
+    pub fn take_reads(&mut self) -> u64 {
+        std::mem::take(&mut self.kernel.reads)
+    }
+
+    /// Runs until nobody has anything to do, shard after shard. No timer fires.
     pub fn run(&mut self) {
-        while self.round() {}
-    }
-
-    fn round(&mut self) -> bool {
-        self.now_us += 10;
-        let now = at(self.now_us);
-        let mut any = false;
-        let mut awake = std::mem::take(&mut self.awake);
-        while awake != 0 {
-            let shard = awake.trailing_zeros() as usize;
-            awake &= awake - 1;
-            let worker = &mut self.workers[shard];
-            let out = &mut self.outboxes[shard];
-            worker.begin_round(now);
-            while let Some(completion) = self.completions[shard].pop_front() {
-                work(|| worker.handle(now, Event::Completion(completion), out));
-                any = true;
+        while self.kernel.awake != 0 {
+            self.kernel.pass(ROUND_US);
+            let mut turns = self.kernel.awake;
+            while turns != 0 {
+                self.round(turns.trailing_zeros() as usize, None);
+                turns &= turns - 1;
             }
-            while let Some((from, mail)) = self.mail[shard].pop_front() {
-                work(|| worker.handle_batch(now, from, mail, out));
-                any = true;
-            }
-            work(|| worker.end_round(now, out));
-            work(|| worker.worked(10));
-            worker.flush_mail(out, |to, batch| {
-                let mut traffic = TRAFFIC.get();
-                traffic.messages += batch.len() as u64;
-                traffic.wakeups += u64::from((self.awake | awake) & (1 << to.0) == 0);
-                TRAFFIC.set(traffic);
-                self.mail[to.0 as usize].push_back((ShardId(shard as u16), batch));
-                // A shard whose turn in this round is still to come finds the batch then.
-                self.awake |= (1 << to.0) & !awake;
-                any = true;
-            });
-            let mut operations = std::mem::take(&mut self.outboxes[shard].operations);
-            for (token, operation) in operations.drain(..) {
-                self.perform(shard, token, operation);
-                any = true;
-            }
-            self.outboxes[shard].operations = operations;
         }
-        any
     }
 
-    fn perform(&mut self, shard: usize, token: Token, operation: Op) {
+    fn round(&mut self, shard: usize, deadline: Option<u64>) {
+        let kernel = &mut self.kernel;
+        kernel.shard = shard;
+        kernel.awake &= !(1 << shard);
+        std::mem::swap(&mut self.polled, &mut kernel.completions[shard]);
+        AT_WORK.set(true);
+        self.rounds[shard].run(kernel, deadline, &mut self.polled);
+        AT_WORK.set(false);
+        kernel.keep_leftovers();
+    }
+}
+
+impl Host for Kernel {
+    fn now(&self) -> Now {
+        self.now
+    }
+
+    /// A round reads this clock only at its end.
+    fn monotonic_us(&self) -> u64 {
+        self.now.monotonic_us + ROUND_US
+    }
+
+    fn submit(&mut self, token: Token, operation: Operation<Task>) {
+        outside_the_broker(|| self.perform(token, operation));
+    }
+
+    fn take_done(&mut self, completions: &mut Vec<Completion<TaskOutcome>>) {
+        outside_the_broker(|| completions.append(&mut self.done));
+    }
+
+    fn send(&mut self, to: ShardId, batch: Batch) {
+        let mut traffic = TRAFFIC.get();
+        traffic.messages += batch.len() as u64;
+        traffic.wakeups += u64::from(self.awake & (1 << to.0) == 0);
+        TRAFFIC.set(traffic);
+        let from = ShardId(self.shard as u16);
+        outside_the_broker(|| self.mail[usize::from(to.0)].push_back((from, batch)));
+        self.awake |= 1 << to.0;
+    }
+
+    fn flush(&mut self) {}
+
+    fn next_batch(&mut self) -> Option<(ShardId, Batch)> {
+        self.mail[self.shard].pop_front()
+    }
+
+    fn next_command(&mut self) -> Option<Command> {
+        self.command.take()
+    }
+}
+
+impl Kernel {
+    fn pass(&mut self, us: u64) {
+        self.now = at(self.now.monotonic_us + us);
+    }
+
+    /// The completion comes with that shard's next poll.
+    fn complete(&mut self, shard: usize, token: Token, outcome: Outcome<TaskOutcome>) {
+        self.completions[shard].push(Completion { token, outcome });
+        self.awake |= 1 << shard;
+    }
+
+    /// What a round has not taken waits for its shard's next one.
+    fn keep_leftovers(&mut self) {
+        if !self.done.is_empty() || !self.mail[self.shard].is_empty() {
+            self.completions[self.shard].splice(..0, self.done.drain(..));
+            self.awake |= 1 << self.shard;
+        }
+    }
+
+    /// As on Linux, polls and tasks complete with the next poll, and all else within the round.
+    fn perform(&mut self, token: Token, operation: Operation<Task>) {
+        let shard = self.shard;
         let outcome = match operation {
             Operation::Accept { .. } => {
                 self.listener = Some((shard, token));
@@ -265,7 +337,7 @@ impl Machine {
                     wire.waits = Some(token);
                     return;
                 }
-                Outcome::Ready(interest)
+                return self.complete(shard, token, Outcome::Ready(interest));
             }
             Operation::Receive {
                 socket,
@@ -332,9 +404,11 @@ impl Machine {
                 let result = read(&file, position, length, &mut buffer);
                 Outcome::Read { buffer, result }
             }
-            Operation::Task(task) => Outcome::Done(task.run(&self.files)),
+            Operation::Task(task) => {
+                return self.complete(shard, token, Outcome::Done(task.run(&self.files)));
+            }
         };
-        self.complete(shard, token, outcome);
+        self.done.push(Completion { token, outcome });
     }
 }
 
@@ -362,10 +436,10 @@ pub fn is_at_work() -> bool {
     AT_WORK.get()
 }
 
-fn work(act: impl FnOnce()) {
-    AT_WORK.set(true);
+fn outside_the_broker(act: impl FnOnce()) {
+    let was_at_work = AT_WORK.replace(false);
     act();
-    AT_WORK.set(false);
+    AT_WORK.set(was_at_work);
 }
 
 fn at(monotonic_us: u64) -> Now {

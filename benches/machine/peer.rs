@@ -2,7 +2,7 @@
 
 #![allow(dead_code)] // not every user of the machine replicates
 
-use super::{Machine, at};
+use super::Machine;
 use millstream::controller::Registration;
 use millstream::metadata::Image;
 use millstream::server::Event;
@@ -13,7 +13,7 @@ use millstream::wire::BrokerHeartbeatRequest;
 impl Machine {
     /// The committed metadata.
     pub fn metadata(&self) -> &Image {
-        self.workers[0].image()
+        self.rounds[0].worker().image()
     }
 
     /// Registers and unfences a broker without listeners next to broker `own`. Returns its broker epoch.
@@ -23,7 +23,7 @@ impl Machine {
         broker.endpoints = Default::default();
         broker.log_dirs = vec![Uuid([7; 16])];
         self.send_to_controller(BrokerAsk::Register(Box::new(Registration {
-            cluster_id: self.workers[0].cluster_id().to_string(),
+            cluster_id: self.rounds[0].worker().cluster_id().to_string(),
             previous_epoch: -1,
             is_migrating: false,
             broker,
@@ -44,12 +44,8 @@ impl Machine {
             from: Desk::Console.of(ShardId(0)),
             ask: Ask::Admin(AdminAsk::Broker(request)),
         };
-        self.workers[0].handle(
-            at(self.now_us),
-            Event::Mail(ShardId(0), mail),
-            &mut self.outboxes[0],
-        );
-        self.awake |= 1;
+        self.kernel.command = Some(Event::Mail(ShardId(0), mail).into());
+        self.round(0, None);
         self.run();
     }
 }
