@@ -2,6 +2,8 @@
 
 mod basic;
 mod client;
+#[doc(hidden)]
+pub mod internal;
 mod protocol;
 pub mod sasl;
 pub mod tls;

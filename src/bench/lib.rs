@@ -49,7 +49,24 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 /// Java properties by name.
 pub type Properties = BTreeMap<String, String>;
 
-type ReportApplied = Box<dyn Fn(&[String])>;
+/// Takes the names of the properties that the run applies, and warns of the others in `--command-config`.
+type ReportApplied<'a> = &'a dyn Fn(&[String]);
+
+/// What the command line needs beyond the released API. It is unstable: any release may change it.
+#[doc(hidden)]
+pub mod internal {
+    use super::{Environment, Options, ReportApplied, Result, StageProbe};
+
+    /// Like [`Options::run`], but leaves the warning about unused properties to the caller.
+    pub fn run(
+        options: Options,
+        environment: &Environment,
+        probe: &mut dyn StageProbe,
+        report_applied: ReportApplied<'_>,
+    ) -> Result<()> {
+        options.run_with(environment, probe, Some(report_applied))
+    }
+}
 
 /// What the command line provides.
 pub struct Environment {
@@ -61,8 +78,6 @@ pub struct Environment {
     pub timeout: Duration,
     /// The contents of `--command-config`.
     pub properties: Properties,
-    /// Takes the names of the properties that the run applies, and warns of the others in `--command-config`.
-    pub report_applied: ReportApplied,
     /// Whether to print JSON in place of text.
     pub json: bool,
     /// Parses the text of a properties file.
@@ -126,6 +141,15 @@ enum Command {
 impl Options {
     /// Runs the command. Call it before the process starts any thread, because it blocks signals.
     pub fn run(self, environment: &Environment, probe: &mut dyn StageProbe) -> Result<()> {
+        self.run_with(environment, probe, None)
+    }
+
+    fn run_with(
+        self,
+        environment: &Environment,
+        probe: &mut dyn StageProbe,
+        report_applied: Option<ReportApplied<'_>>,
+    ) -> Result<()> {
         match &self.command {
             Some(Command::Compare { runs, output }) => {
                 return print(&report::compare(runs, output.as_deref(), environment)?);
@@ -133,7 +157,7 @@ impl Options {
             Some(Command::TemporaryBroker { overrides }) => return temporary::exec(overrides),
             None => {}
         }
-        let plan = Plan::new(&self, environment)?;
+        let plan = Plan::new(&self, environment, report_applied)?;
         plan.notes
             .iter()
             .for_each(|note| progress(&format!("warning: {note}")));

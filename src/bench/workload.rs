@@ -3,7 +3,7 @@
 
 use crate::payload::Payloads;
 use crate::settings::{Mode, Settings, share};
-use crate::{Environment, Options, Properties, Result};
+use crate::{Environment, Options, Properties, ReportApplied, Result};
 use clap::{ArgMatches, FromArgMatches};
 use millstream_client::{ClientSecurity, Config, clock};
 use std::cell::RefCell;
@@ -81,7 +81,11 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn new(options: &Options, environment: &Environment) -> Result<Plan> {
+    pub(crate) fn new(
+        options: &Options,
+        environment: &Environment,
+        report_applied: Option<ReportApplied<'_>>,
+    ) -> Result<Plan> {
         let mut merged = Merged {
             options,
             environment,
@@ -99,9 +103,15 @@ impl Plan {
                 .add_driver(path)
                 .map_err(|error| format!("{}: {error}", path.display()))?;
         }
-        merged
+        let unused = merged
             .add_properties(environment.properties.clone())
             .map_err(|error| format!("--command-config: {error}"))?;
+        if report_applied.is_none() {
+            merged.note(
+                "--command-config: these client properties have no effect",
+                &unused,
+            );
+        }
         let applied = CLIENT_PROPERTIES
             .iter()
             .filter(|(_, flag, _)| !merged.has_flag(&[flag]));
@@ -137,7 +147,9 @@ impl Plan {
                 properties.get(name).cloned()
             })?,
         };
-        (environment.report_applied)(&applied.borrow());
+        if let Some(report_applied) = report_applied {
+            report_applied(&applied.borrow());
+        }
         let bootstrap = bootstrap(environment, &properties, &settings, &client.security)?;
         let output_name = options.output.as_deref().and_then(|path| {
             Some(

@@ -80,7 +80,7 @@ pub mod internal {
         listener: &crate::config::ListenerSpec,
     ) -> Result<millstream_auth::tls::TlsConnector, String> {
         let tls = listener.tls().ok_or("the listener has no TLS stores")?;
-        tls.anonymous_connector()
+        millstream_auth::internal::anonymous_connector(tls)
     }
 
     /// The SASL mechanisms that a loaded listener currently accepts.

@@ -40,17 +40,17 @@ impl Bench {
         let connect = self.connect;
         connect.expect_metrics();
         let reporter = connect.clone();
+        let report_applied = |names: &[String]| {
+            for name in names {
+                reporter.property(name);
+            }
+            reporter.report_ignored();
+        };
         let environment = Environment {
             bootstrap: connect.named_servers()?,
             client_id: connect.client_id(),
             timeout: connect.timeout(),
             properties: connect.properties(),
-            report_applied: Box::new(move |names| {
-                for name in names {
-                    reporter.property(name);
-                }
-                reporter.report_ignored();
-            }),
             json: connect.json,
             // Without a byte order mark, properties are read as ISO-8859-1.
             parse_properties: |text| {
@@ -65,8 +65,7 @@ impl Bench {
             connect,
             brokers: Vec::new(),
         };
-        self.options
-            .run(&environment, &mut probe)
+        millstream_bench::internal::run(self.options, &environment, &mut probe, &report_applied)
             .map_err(|error| Failure::new(error.to_string()))
     }
 }

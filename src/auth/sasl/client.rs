@@ -116,7 +116,7 @@ impl ClientConfig {
     }
 
     /// The user and a credential with which a server accepts this login, if it is a SCRAM password.
-    pub fn scram_credential(&self) -> Option<(String, ScramMechanism, ScramCredential)> {
+    pub(crate) fn scram_credential(&self) -> Option<(String, ScramMechanism, ScramCredential)> {
         match &self.0 {
             Credentials::Scram(scram, login) if !login.is_token => {
                 let (salt, iterations) =

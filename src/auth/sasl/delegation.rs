@@ -23,6 +23,11 @@ impl TokenKey {
             .hash()
             .hmac(&self.0, token_id.as_bytes())
     }
+
+    /// Whether `hmac` belongs to the token.
+    pub fn verify(&self, token_id: &str, hmac: &[u8]) -> bool {
+        constant_time_eq(&self.hmac(token_id), hmac)
+    }
 }
 
 /// The HMACs of a node's tokens, so that each is computed once and not once per request.
@@ -133,6 +138,7 @@ mod tests {
         assert_eq!(after.len(), ids.len());
         for (id, hmac) in ids.iter().zip(&*after) {
             assert!(hmac.matches(&key.hmac(id)) && !hmac.matches(&key.hmac("a")));
+            assert!(key.verify(id, hmac.bytes()) && !key.verify("a", hmac.bytes()));
         }
         assert!(Arc::ptr_eq(&after, &hmacs.of(&key, &ids)));
     }

@@ -5,7 +5,7 @@
 //! failed one cannot be resumed. No error and no `Debug` output contains a secret.
 
 mod client;
-mod delegation;
+pub(crate) mod delegation;
 mod gs2;
 pub mod jaas;
 mod oauth;
@@ -17,7 +17,7 @@ mod settings;
 mod tests;
 
 pub use client::{ClientConfig, ClientExchange, ClientStep};
-pub use delegation::{TokenHmac, TokenHmacs, TokenKey};
+pub use delegation::TokenKey;
 pub use scram::{ScramCredential, ScramMechanism};
 pub use server::{
     Authenticated, CredentialStore, Rejection, ServerConfig, ServerExchange, ServerStep, TokenOwner,

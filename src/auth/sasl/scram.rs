@@ -80,12 +80,6 @@ pub struct ScramCredential {
     pub iterations: i32,
 }
 
-impl std::fmt::Debug for ScramCredential {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("ScramCredential")
-    }
-}
-
 /// The functions of RFC 5802, section 2.2. OpenSSL fails them only when it is out of memory.
 #[derive(Clone, Copy)]
 pub(super) struct Hash(MessageDigest);

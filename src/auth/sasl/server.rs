@@ -126,7 +126,7 @@ impl ServerConfig {
     ///
     /// # Errors
     /// As [`ServerConfig::load`], or if OAUTHBEARER would be enabled or disabled.
-    pub fn successor(
+    pub(crate) fn successor(
         &self,
         listener: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
@@ -142,7 +142,7 @@ impl ServerConfig {
     }
 
     /// Makes this configuration and its clones start their exchanges as `next` does.
-    pub fn replace(&self, next: &ServerConfig) {
+    pub(crate) fn replace(&self, next: &ServerConfig) {
         let enabled = next.enabled();
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = enabled;
     }
@@ -174,7 +174,7 @@ impl ServerConfig {
     }
 
     /// Whether the client is known to be rejected: its mechanism is disabled, or PLAIN lacks its account.
-    pub fn rejects(&self, client: &ClientConfig) -> bool {
+    pub(crate) fn rejects(&self, client: &ClientConfig) -> bool {
         let Some(exchange) = self.start(client.mechanism().name()) else {
             return true;
         };

@@ -12,7 +12,7 @@ mod distinguished_name;
 mod error;
 mod host;
 mod jks;
-mod key_choice;
+pub(crate) mod key_choice;
 mod mapping;
 mod pem;
 mod pkcs12;
@@ -30,9 +30,7 @@ mod verify_tests;
 
 pub use context::{TlsAcceptor, TlsConnector};
 pub use error::TlsError;
-pub use key_choice::{CertificateRequestHook, choose_key, set_certificate_request_hook};
 pub use mapping::PrincipalMapper;
-pub use openssl::ssl::SslRef;
 pub use reload::{ReloadableTls, TlsUse};
 pub use session::{KeyUpdates, RECORD_BYTES_MAX, RawSession, TlsSession};
 pub use settings::TlsSettings;

@@ -128,15 +128,15 @@ impl ReloadableTls {
     }
 
     /// What is probably a mistake in the stores in use, for the log.
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<&'static str> {
+        let mut warnings = Vec::new();
         let Some(loaded) = self.loaded() else {
-            return Vec::new();
+            return warnings;
         };
-        let mut warnings = loaded.trust_store_warnings.clone();
         if let (Some(certificate), Ok(now)) = (&loaded.certificate, Asn1Time::days_from_now(0))
             && certificate.not_after() < now
         {
-            warnings.push("its certificate has expired, so peers reject it".into());
+            warnings.push("its certificate has expired, so peers reject it");
         }
         if loaded.acceptor.is_some()
             && loaded.settings.client_auth != ClientAuth::None
@@ -144,11 +144,19 @@ impl ReloadableTls {
         {
             warnings.push(
                 "it accepts client certificates from every authority that the system trusts: \
-                 set ssl.truststore.location"
-                    .into(),
+                 set ssl.truststore.location",
             );
         }
         warnings
+    }
+
+    /// The warnings that name certificates of the trust store, and then the others.
+    pub(crate) fn all_warnings(&self) -> Vec<String> {
+        let named = self
+            .loaded()
+            .map(|loaded| loaded.trust_store_warnings.clone());
+        let others = self.warnings().into_iter().map(str::to_owned);
+        named.into_iter().flatten().chain(others).collect()
     }
 
     /// Starts a session with a client.
@@ -171,7 +179,7 @@ impl ReloadableTls {
     ///
     /// # Errors
     /// The stores are not loaded.
-    pub fn anonymous_connector(&self) -> Result<TlsConnector, String> {
+    pub(crate) fn anonymous_connector(&self) -> Result<TlsConnector, String> {
         let loaded = self
             .loaded()
             .ok_or("the listener's stores are not loaded")?;

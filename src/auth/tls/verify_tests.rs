@@ -407,7 +407,7 @@ fn known_differences_are_rejected_with_the_subject_and_announced() {
         );
         let tls = ReloadableTls::new(settings(&text).unwrap(), TlsUse::Server);
         tls.refresh().unwrap();
-        tls.warnings()
+        tls.all_warnings()
     };
     let valid = issue("valid", None, &[CA]);
     assert!(warnings(&[&valid]).is_empty());

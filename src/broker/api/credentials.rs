@@ -6,7 +6,7 @@ use crate::metadata::{CredentialChange, DelegationToken, Refusal};
 use crate::security::{AUDIT, Principal};
 use crate::shard::{AdminAsk, Alteration, Answer, Ask};
 use crate::wire::ErrorCode;
-use millstream_auth::sasl::TokenHmac;
+use millstream_auth::internal::TokenHmac;
 use std::sync::Arc;
 
 /// Submits changes to the local controller; `respond` gets one result for each.

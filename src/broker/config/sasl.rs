@@ -8,9 +8,8 @@ use super::dynamic::listener_property;
 use super::security::{Credentials, ListenerRole, ListenerSpec, is_security_property};
 use crate::sorted::SortedMap;
 use millstream_auth::SecurityProtocol;
-use millstream_auth::sasl::{
-    ClientConfig, Mechanism, ScramCredential, ServerConfig, TokenHmac, TokenKey,
-};
+use millstream_auth::internal::{self as auth, TokenHmac};
+use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ServerConfig, TokenKey};
 use millstream_auth::tls::TlsUse;
 use std::sync::{Arc, PoisonError};
 use std::{fmt, mem};
@@ -21,12 +20,18 @@ const JAAS: &str = "sasl.jaas.config";
 pub(crate) type ScramUsers = SortedMap<(i8, String), ScramCredential>;
 
 /// The SCRAM users that a voter's controller listeners accept until it has caught up.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct InitialUsers {
     /// Its own login, which takes precedence over a stored credential.
     pub(crate) own: ScramUsers,
     /// Those of `kafka-storage format`, while it has no metadata at all.
     pub(crate) formatted: ScramUsers,
+}
+
+impl std::fmt::Debug for InitialUsers {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("InitialUsers")
+    }
 }
 
 /// The `delegation.token.*` properties.
@@ -68,7 +73,7 @@ impl BrokerConfig {
         if spec.protocol.uses_sasl() && spec.usage != TlsUse::Client {
             logins.server = Some(
                 match running.and_then(|running| running.sasl_server.as_ref()) {
-                    Some(server) => server.successor(&spec.name, &lookup)?,
+                    Some(server) => auth::successor(server, &spec.name, &lookup)?,
                     None => ServerConfig::load(&spec.name, &lookup)?,
                 },
             );
@@ -133,8 +138,8 @@ impl BrokerConfig {
                     (&accepting.sasl_server, connecting.sasl_client())
                     && let (Some(next_server), Some(next_client)) =
                         (&next_accepting.server, &next_connecting.client)
-                    && !server.rejects(&client)
-                    && next_server.rejects(next_client)
+                    && !auth::rejects(server, &client)
+                    && auth::rejects(next_server, next_client)
                 {
                     return Err(format!(
                         "Invalid SASL settings for listener {name}: it would reject this node's own login"
@@ -175,7 +180,7 @@ impl BrokerConfig {
             match self.load_logins(spec, Some(running)) {
                 Ok(Logins { server, client }) => {
                     if let (Some(running), Some(next)) = (&running.sasl_server, &server) {
-                        running.replace(next);
+                        auth::replace(running, next);
                     }
                     running.set_sasl_client(client);
                     tracing::info!("reloaded the SASL settings of listener {}", spec.name);

@@ -79,7 +79,7 @@ pub(super) struct Shared {
     /// The dynamic settings from which the logins were last loaded, successfully or not.
     pub(super) login_settings: Mutex<LoginSettings>,
     pub(super) initial_users: OnceLock<InitialUsers>,
-    pub(super) token_hmacs: sasl::TokenHmacs,
+    pub(super) token_hmacs: millstream_auth::internal::TokenHmacs,
     reloader: OnceLock<SyncSender<()>>,
 }
 

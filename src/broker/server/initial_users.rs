@@ -11,6 +11,7 @@ use crate::io::Disk;
 use crate::metadata::{self, Image};
 use crate::store::files;
 use crate::wire::MetadataRecord;
+use millstream_auth::internal::scram_credential;
 use millstream_auth::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism};
 
 /// Sets the initial users of a voter whose committed metadata is `stored`.
@@ -41,7 +42,7 @@ pub(super) fn load(
         }
         users.formatted = formatted;
     }
-    if let Some((user, scram, credential)) = login.scram_credential() {
+    if let Some((user, scram, credential)) = scram_credential(&login) {
         users.own.insert((scram.id(), user), credential);
     }
     config.set_initial_users(users);

@@ -142,7 +142,7 @@ fn log_certificate(verb: &str, spec: &ListenerSpec, tls: &ReloadableTls) {
         "{verb} the TLS stores of listener {}; certificate: {certificate}",
         spec.name
     );
-    for warning in tls.warnings() {
+    for warning in millstream_auth::internal::all_warnings(tls) {
         tracing::warn!("listener {}: {warning}", spec.name);
     }
 }

@@ -1,6 +1,7 @@
 //! The OpenSSL functions that the `openssl` crate has no binding for.
 
-use millstream_auth::tls::{RawSession, SslRef, choose_key, set_certificate_request_hook};
+use millstream_auth::internal::{SslRef, choose_key, set_certificate_request_hook};
+use millstream_auth::tls::RawSession;
 use std::ffi::{c_int, c_void};
 
 const SSL_KEY_UPDATE_NOT_REQUESTED: c_int = 0;

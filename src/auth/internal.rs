@@ -1,0 +1,41 @@
+//! What the broker needs beyond the released API. It is unstable: any release may change it.
+//!
+//! Each function calls a private method of its first argument, which is documented there.
+
+use crate::Lookup;
+use crate::sasl::{ClientConfig, ConfigError, ScramCredential, ScramMechanism, ServerConfig};
+use crate::tls::{ReloadableTls, TlsConnector};
+
+pub use crate::sasl::delegation::{TokenHmac, TokenHmacs};
+pub use crate::tls::key_choice::{
+    CertificateRequestHook, choose_key, set_certificate_request_hook,
+};
+pub use openssl::ssl::SslRef;
+
+pub fn scram_credential(login: &ClientConfig) -> Option<(String, ScramMechanism, ScramCredential)> {
+    login.scram_credential()
+}
+
+pub fn successor(
+    server: &ServerConfig,
+    listener: &str,
+    lookup: Lookup<'_>,
+) -> Result<ServerConfig, ConfigError> {
+    server.successor(listener, lookup)
+}
+
+pub fn replace(server: &ServerConfig, next: &ServerConfig) {
+    server.replace(next);
+}
+
+pub fn rejects(server: &ServerConfig, client: &ClientConfig) -> bool {
+    server.rejects(client)
+}
+
+pub fn anonymous_connector(tls: &ReloadableTls) -> Result<TlsConnector, String> {
+    tls.anonymous_connector()
+}
+
+pub fn all_warnings(tls: &ReloadableTls) -> Vec<String> {
+    tls.all_warnings()
+}
