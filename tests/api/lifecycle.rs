@@ -12,7 +12,7 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const MARKER: &str = ".kafka_cleanshutdown";
@@ -223,7 +223,11 @@ fn a_restart_raises_the_leader_epoch_and_fences_those_who_know_the_old_one() {
 
 /// Runs a broker that must fail, and returns the one line in which it says why.
 pub fn failure(data: &Path, overrides: &[&str]) -> String {
-    let mut child = command(data, overrides)
+    failure_of(command(data, overrides))
+}
+
+fn failure_of(mut command: Command) -> String {
+    let mut child = command
         .args(["--log", "error"])
         .stderr(Stdio::piped())
         .spawn()
@@ -329,11 +333,18 @@ fn a_directory_that_may_not_be_written_is_named() {
     let mut rights = std::fs::metadata(&data).expect("it is there").permissions();
     rights.set_readonly(true);
     std::fs::set_permissions(&data, rights).expect("it is ours");
+    let mut serve = command(&data, &[]);
     if std::fs::write(data.join("probe"), "").is_ok() {
-        eprintln!("skipped: this user, root, may write everywhere");
-        return;
+        std::fs::remove_file(data.join("probe")).expect("it is ours");
+        // Root ignores permissions unless it loses this capability.
+        let mut restricted = Command::new("setpriv");
+        restricted.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override"]);
+        restricted.arg(serve.get_program()).args(serve.get_args());
+        restricted.env_remove("RUST_LOG").stdout(Stdio::null());
+        serve = restricted;
     }
-    let said = failure(&data, &[]);
+    let said = failure_of(serve);
+    assert!(said.to_lowercase().contains("permission denied"), "{said}");
     assert!(said.contains(&*data.to_string_lossy()), "{said}");
 }
 

@@ -813,7 +813,9 @@ fn the_end_of_a_file_waits_for_what_follows_it_and_no_longer() {
     let (socket, mut peer) = machine.connection();
     peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     let file = file_of(&directory, &pattern(5000));
+    let is_corked = || rustix::net::sockopt::tcp_cork(socket::borrowed(socket.number())).unwrap();
     for _ in 0..3 {
+        let began = Instant::now();
         let sent = machine.run(Operation::SendFile {
             socket: socket.clone(),
             range: FileRange {
@@ -825,24 +827,26 @@ fn the_end_of_a_file_waits_for_what_follows_it_and_no_longer() {
         });
         assert!(matches!(sent, Outcome::SentFile(Ok(Some(5000)))));
         peer.set_nonblocking(true).unwrap();
-        let early = peer.peek(&mut [0; 8]).unwrap_err();
-        assert_eq!(early.kind(), std::io::ErrorKind::WouldBlock);
+        let early = peer.peek(&mut [0; 8]).map_err(|error| error.kind());
+        // Linux sends corked bytes after 200 ms, which a loaded machine may take to get here.
+        assert!(
+            early == Err(ErrorKind::WouldBlock) || began.elapsed() > Duration::from_millis(150)
+        );
+        assert!(is_corked());
         peer.set_nonblocking(false).unwrap();
-        let began = Instant::now();
         let sent = machine.run(Operation::Send {
             socket: socket.clone(),
             parts: [Bytes::from_static(b"end")].into_iter().collect(),
             more: false,
         });
         assert!(matches!(sent, Outcome::Sent(Ok(3))));
+        assert!(!is_corked());
         let mut all = vec![0; 5003];
         peer.read_exact(&mut all).unwrap();
         assert_eq!(
             (&all[..5000], &all[5000..]),
             (&pattern(5000)[..], &b"end"[..])
         );
-        // The system itself would let go after 200 ms.
-        assert!(began.elapsed() < Duration::from_millis(150));
     }
 }
 
