@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|node|javascript|chromium|java|java-versions|connect|spring|flink|kafka-versions|nftables|xfs|lint|cargo-deb|previous-release...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|node|javascript|chromium|java|java-versions|connect|spring|flink|kafka-versions|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -198,6 +198,16 @@ setup_cargo_deb() {
         cargo install --locked --root "$CACHE/cargo-deb" "$crate" || exit 1
 }
 
+# Prebuilt where there is micromamba, because compiling it takes minutes.
+setup_cargo_deny() {
+    local version=0.19.0 at=$CACHE/cargo-deny
+    [ "$("$at/bin/cargo-deny" --version 2>/dev/null)" = "cargo-deny $version" ] && return
+    rm -rf "$at"
+    command -v micromamba >/dev/null && micromamba create -q -y -p "$at" -c conda-forge "cargo-deny==$version" && return
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off \
+        cargo install --locked --root "$at" "cargo-deny@$version" || exit 1
+}
+
 # The binary from which tests/cluster/upgrade starts, built from the repository's history.
 setup_previous_release() {
     local commit release
@@ -221,7 +231,7 @@ mkdir -p "$CACHE"
 for kind in "$@"; do
     # Concurrent runs share the cache. The long builds have their own locks, so that they delay nothing else.
     case $kind in
-        cargo-deb | previous-release) lock=$kind ;;
+        cargo-deb | cargo-deny | previous-release) lock=$kind ;;
         *) lock=toolchains ;;
     esac
     { flock 9 && "setup_${kind//-/_}" 9>&-; } 9>"$CACHE/$lock.lock" || exit

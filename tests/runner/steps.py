@@ -41,7 +41,7 @@ def prerequisites(level: Level) -> Iterator[Step]:
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     for name in TOOLCHAINS:
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
-    for name in "previous-release", "cargo-deb":
+    for name in "previous-release", "cargo-deb", "cargo-deny":
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=IDLE, writes="programs")
 
 
@@ -71,8 +71,12 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
+    yield Step("doc", "tests/lint/doc", FULL, nice=IDLE, writes="debug")
     yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
+    yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
     yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)
+    for name in "policy", "advisories":
+        yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=IDLE)
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
     yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
                nice=IDLE, reads="dist")
@@ -218,8 +222,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
-    yield suite("cluster/voter-faults", FULL, WHOLE, "java python debian",
-                "tests/cluster/faults --voters 3 --rounds 200")
+    yield suite("cluster/voter-faults", CI, WHOLE, "java python debian",
+                f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
     yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml", "tests/cluster/deployments")
     yield suite("cluster/quorum", FULL, WHOLE, "java", "tests/cluster/quorum")
     yield suite("cluster/applications", FULL, WHOLE, "java python connect", "tests/cluster/applications")

@@ -6,7 +6,7 @@
 //!
 //! # Layout
 //!
-//! Entries lie in order in blocks of at most [`BLOCK`]. No block is empty, and two neighbours together have more than
+//! Entries lie in order in blocks of at most `BLOCK`. No block is empty, and two neighbours together have more than
 //! half a block, so a map of n entries has at most n / 32 blocks and a few. A change moves the entries behind it in its
 //! block, and now and then the blocks behind that.
 

@@ -1,7 +1,7 @@
 //! Kafka's messages, one file per API, what consumers tell each other in them, and the records of the
 //! metadata and of groups.
 //!
-//! Each message is a table in the terms of Kafka's own schemas ([`message`] has the grammar), from
+//! Each message is a table in the terms of Kafka's own schemas (`message.rs` has the grammar), from
 //! which reading and writing follow for all versions. Nothing here knows a socket, a file or a policy.
 //!
 //! # Reading a request
