@@ -1,67 +1,84 @@
-//! The real broker on the simulated machine: its workers as nodes, its configuration from a plan.
+//! The real broker on the simulated machine: production's rounds as nodes, its configuration from a plan.
 
 use crate::disk::SimDisk;
 use crate::scenario::Plan;
-use crate::world::{Boot, Event, Node, Outbox};
+use crate::world::{Boot, Completions, Node, SimHost};
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
-use millstream::io::Disk;
-use millstream::metrics::LogReport;
+use millstream::internal::{Batch, Command, Host, Round, Task};
+use millstream::io::{Disk, Operation, Token};
 use millstream::server::{self, Listening, Progress, Worker};
-use millstream::shard::{self, Mail};
-use millstream::store::Task;
-use millstream::types::Now;
+use millstream::types::{Now, ShardId};
 use std::path::Path;
 use std::sync::Arc;
 
-impl Node for Worker {
+impl Node for Round {
+    type Booted = Worker;
     type Task = Task;
-    type Mail = Mail;
+    type Mail = Batch;
 
-    fn start(&mut self, now: Now, out: &mut Outbox<Self>) {
-        with_outbox(out, |inner| Worker::start(self, now, inner));
+    fn start(worker: Worker, host: &mut SimHost<'_, Round>) -> Round {
+        Round::start(worker, host)
     }
 
-    fn handle(&mut self, now: Now, event: Event<Self>, out: &mut Outbox<Self>) {
-        let event = match event {
-            Event::Completion(completion) => server::Event::Completion(completion),
-            Event::Mail(from, mail) => server::Event::Mail(from, mail),
-            Event::Timeout => server::Event::Timeout,
-            Event::Stop => server::Event::Stop,
-        };
-        with_outbox(out, |inner| {
-            Worker::begin_round(self, now);
-            Worker::handle(self, now, event, inner);
-            Worker::end_round(self, now, inner);
-        });
+    fn run(&mut self, host: &mut SimHost<'_, Round>, completions: &mut Completions<Round>) {
+        Round::run(self, host, self.poll_timeout(), completions);
     }
 
     fn poll_timeout(&self) -> Option<u64> {
-        Worker::poll_timeout(self)
+        self.worker().poll_timeout()
     }
 
     fn is_stopped(&self) -> bool {
-        Worker::is_stopped(self)
+        self.worker().is_stopped()
     }
 
-    fn is_ready(&self) -> bool {
-        Worker::is_ready(self)
-    }
-
-    fn logs(&mut self, now: Now) -> Vec<LogReport> {
-        self.log_reports(now)
+    fn as_worker(&self) -> Option<&Worker> {
+        Some(self.worker())
     }
 }
 
-fn with_outbox(out: &mut Outbox<Worker>, act: impl FnOnce(&mut shard::Outbox)) {
-    let mut inner = shard::Outbox::default();
-    act(&mut inner);
-    out.operations.extend(inner.operations);
-    out.mail.extend(inner.mail);
+impl Host for SimHost<'_, Round> {
+    fn now(&self) -> Now {
+        SimHost::now(self)
+    }
+
+    fn monotonic_us(&self) -> u64 {
+        SimHost::now(self).monotonic_us
+    }
+
+    fn submit(&mut self, token: Token, operation: Operation<Task>) {
+        SimHost::submit(self, token, operation);
+    }
+
+    fn take_done(&mut self, completions: &mut Completions<Round>) {
+        SimHost::take_done(self, completions);
+    }
+
+    fn send(&mut self, to: ShardId, batch: Batch) {
+        if self.batches_mail() {
+            SimHost::send(self, to, batch);
+        } else {
+            batch
+                .split()
+                .for_each(|single| SimHost::send(self, to, single));
+        }
+    }
+
+    /// A batch is on its way as soon as it is sent.
+    fn flush(&mut self) {}
+
+    fn next_batch(&mut self) -> Option<(ShardId, Batch)> {
+        self.next_mail()
+    }
+
+    fn next_command(&mut self) -> Option<Command> {
+        self.take_stop().then(Command::stop)
+    }
 }
 
 /// Boots the broker of a plan.
-pub fn boot(plan: &Plan) -> Boot<Worker> {
+pub fn boot(plan: &Plan) -> Boot<Round> {
     let shards = plan.shards.to_string();
     let mut settings = vec![
         ("num.shards", shards.as_str()),

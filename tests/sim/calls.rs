@@ -6,9 +6,10 @@
 use crate::disk::Crash;
 use crate::network::{Link, Told};
 use crate::random::Random;
+use crate::stepwise::{Outbox, Stepwise};
 use crate::trace::{Detail, Trace};
 use crate::weather::Weather;
-use crate::world::{Actor, BROKER, Event, Node, ONLY, Outbox, Stage, World};
+use crate::world::{Actor, BROKER, Event, ONLY, Stage, World};
 use bytes::Bytes;
 use millstream::io::{Completion, Disk, Operation, Outcome, Socket, Task, Token};
 use millstream::metrics::Requests;
@@ -296,7 +297,7 @@ impl Talker {
     }
 }
 
-impl Node for Talker {
+impl Stepwise for Talker {
     type Task = NoTask;
     type Mail = ();
 
@@ -379,7 +380,7 @@ fn run(seed: u64, tallies: &Tallies) -> u64 {
         let answers = Talker::new(listeners.pop(), None);
         vec![answers, ask(BROKER), ask(PEER), ask(NOBODY)]
     };
-    let mut world = World::new(
+    let mut world = World::<Talker>::new(
         seed,
         weather,
         trace.clone(),

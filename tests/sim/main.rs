@@ -3,10 +3,15 @@
 //!
 //! # The fault model
 //!
-//! **Time.** One virtual clock. Every operation takes effect at a time drawn from the seed, and its
-//! completion arrives at a later one; operations in flight take effect in any order. Mail between two
-//! shards arrives in order, after a drawn delay. A shard may be off its core for a while, during
+//! **Time.** One virtual clock. Each shard runs production's `Round`, at once when an event arrives or after more have
+//! gathered. What Linux performs within the submission completes within the round: calls on sockets, most hot reads,
+//! and a share of the appends that the seed draws. Every other operation takes effect at a time drawn from the seed,
+//! and its completion arrives at a later one; operations in flight take effect in any order. Batches of mail between
+//! two shards arrive in order, after a drawn delay. A shard may be off its core for a while, during
 //! which everything meant for it waits.
+//!
+//! **Tasks.** Each call that a task makes of the disk happens at a time of its own. Rounds, appends, reads, the calls of
+//! other tasks and crashes may come between any two.
 //!
 //! **Disk.** Writes and reads may be short. A write or a sync may fail with EIO, once per run; a
 //! failed sync has written some sectors and forgotten the others, which stay visible to reads, and a
@@ -35,9 +40,8 @@
 //! times. A way from one host to another can be cut, each direction by itself, or take longer: what was sent waits
 //! at the cut and arrives when it has healed. A broker may do nothing at all for longer than its session lasts.
 //!
-//! **Not modelled.** Bits that rot in place, sectors written to the wrong place, two tasks of which
-//! the single calls interleave (a task takes effect at one moment, or is cut short by a crash), a
-//! calendar that jumps.
+//! **Not modelled.** Bits that rot in place, sectors written to the wrong place, a calendar that jumps. A round takes no
+//! time: nothing else happens during it, so two shards never race for the memory that they share.
 
 #![cfg(feature = "mutations")]
 
@@ -67,10 +71,13 @@ mod producer;
 mod quarantine;
 mod random;
 mod records;
+mod released;
 mod roles;
 mod runs;
 mod scenario;
 mod several;
+mod stepwise;
+mod tasks;
 mod toy;
 mod trace;
 mod voters;

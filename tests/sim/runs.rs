@@ -8,9 +8,12 @@
 use crate::broker::boot;
 use crate::scenario::{Plan, Summary, play};
 use crate::trace::{Detail, Trace};
+use crate::weather::Concurrency;
 use crate::{Quiet, last_panic};
-use millstream::mutation::{Mutation, plant};
+use millstream::internal::{Bug, Round};
+use millstream::mutation::Mutation;
 use std::cell::RefCell;
+use std::fmt::Debug;
 use std::hash::{BuildHasher, Hasher};
 use std::rc::Rc;
 use std::sync::Mutex;
@@ -29,20 +32,22 @@ const KEPT: [u64; 2] = [
     502303692,
 ];
 
-const MUTATIONS: [Mutation; 13] = [
-    Mutation::ShortWriteNotResumed,
-    Mutation::AcknowledgedBeforeWritten,
-    Mutation::HighWatermarkEarly,
-    Mutation::WrongOffsetPatched,
-    Mutation::FlushNotAwaited,
-    Mutation::LostWakeUp,
-    Mutation::SessionNotNotified,
-    Mutation::SessionWakeUpLost,
-    Mutation::RepliesSwapped,
-    Mutation::StaleIndex,
-    Mutation::CommittedBeforeWritten,
-    Mutation::NewestCompactedAway,
-    Mutation::LossUnderstated,
+const MUTATIONS: [Bug; 15] = [
+    Bug::Released(Mutation::ShortWriteNotResumed),
+    Bug::Released(Mutation::AcknowledgedBeforeWritten),
+    Bug::Released(Mutation::HighWatermarkEarly),
+    Bug::Released(Mutation::WrongOffsetPatched),
+    Bug::Released(Mutation::FlushNotAwaited),
+    Bug::Released(Mutation::LostWakeUp),
+    Bug::Released(Mutation::SessionNotNotified),
+    Bug::Released(Mutation::SessionWakeUpLost),
+    Bug::Released(Mutation::RepliesSwapped),
+    Bug::Released(Mutation::StaleIndex),
+    Bug::Released(Mutation::CommittedBeforeWritten),
+    Bug::Released(Mutation::NewestCompactedAway),
+    Bug::Released(Mutation::LossUnderstated),
+    Bug::BatchReversed,
+    Bug::TrimmedToStaleLength,
 ];
 
 /// How a run failed.
@@ -67,26 +72,29 @@ impl std::fmt::Display for Failure {
 }
 
 /// Runs one seed with that bug planted.
-fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
-    let test = "the_broker_keeps_its_promises";
-    attempt(seed, mutation, (detail, test), |trace| {
-        let plan = Plan::draw(seed);
-        play(&plan, boot(&plan), trace)
+fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Summary, Box<Failure>> {
+    run_plan(&Plan::draw(seed), bug, detail)
+}
+
+fn run_plan(plan: &Plan, bug: Option<Bug>, detail: Detail) -> Result<Summary, Box<Failure>> {
+    let test = "runs::the_broker_keeps_its_promises";
+    attempt(plan.seed, bug, (detail, test), |trace| {
+        play::<Round>(plan, boot(plan), trace)
     })
 }
 
 /// Plays the run of a seed with that bug planted. `test` replays it.
 pub fn attempt<T>(
     seed: u64,
-    mutation: Option<Mutation>,
+    bug: Option<Bug>,
     (detail, test): (Detail, &'static str),
     play: impl FnOnce(&Rc<RefCell<Trace>>) -> T,
 ) -> Result<T, Box<Failure>> {
     let trace = Rc::new(RefCell::new(Trace::new(detail)));
     let quiet = Quiet::new();
-    plant(mutation);
+    Bug::plant(bug);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| play(&trace)));
-    plant(None);
+    Bug::plant(None);
     drop(quiet);
     result.map_err(|_| {
         let tail = trace.try_borrow().map(|trace| trace.tail());
@@ -106,9 +114,12 @@ pub fn number(name: &str) -> Option<u64> {
 }
 
 /// The bug that the environment plants, one of these.
-pub fn mutation_of_the_environment(known: &[Mutation]) -> Option<Mutation> {
+pub fn mutation_of_the_environment<B: Copy + Debug>(known: &[B]) -> Option<B> {
     let name = std::env::var("SIM_MUTATION").ok()?;
-    let found = known.iter().find(|it| format!("{it:?}") == name);
+    let spellings = [format!("Released({name})"), name.clone()];
+    let found = known
+        .iter()
+        .find(|it| spellings.contains(&format!("{it:?}")));
     Some(*found.unwrap_or_else(|| panic!("SIM_MUTATION={name}")))
 }
 
@@ -203,7 +214,9 @@ fn each_planted_bug_is_caught() {
     catch_all(&mutations, |index, mutation, detail| {
         let is_race = matches!(
             mutation,
-            Some(Mutation::LostWakeUp | Mutation::SessionWakeUpLost)
+            Some(Bug::Released(
+                Mutation::LostWakeUp | Mutation::SessionWakeUpLost
+            ))
         );
         // Other runs have no race between shards, or hide it behind the next append.
         let can_show = |plan: Plan| plan.sparse && plan.shards > 1;
@@ -211,6 +224,49 @@ fn each_planted_bug_is_caught() {
         let seed = seeds.nth(index as usize).expect("seeds do not end");
         run(seed, mutation, detail)
     });
+}
+
+/// Seeds on which a bug that needs concurrency is tried with and without it.
+const CONCURRENCY_SEEDS: u64 = 12;
+
+/// Of the first seeds that `can_show` a bug, some catch it, and none does after `serialize`.
+fn assert_needs_concurrency(
+    bug: Bug,
+    can_show: fn(&Plan) -> bool,
+    serialize: fn(&mut Concurrency),
+) {
+    let plans = (0..).map(Plan::draw).filter(can_show);
+    let plans: Vec<Plan> = plans.take(CONCURRENCY_SEEDS as usize).collect();
+    catch_all(&[(bug, CONCURRENCY_SEEDS)], |index, bug, detail| {
+        run_plan(&plans[index as usize], bug, detail)
+    });
+    for mut plan in plans {
+        serialize(&mut plan.concurrency);
+        if let Err(failure) = run_plan(&plan, Some(bug), Detail::Count) {
+            panic!("seed {}: {}", failure.seed, failure.said);
+        }
+    }
+}
+
+#[test]
+fn a_reversed_batch_is_caught_only_with_batched_messages() {
+    assert_needs_concurrency(
+        Bug::BatchReversed,
+        |plan| plan.shards > 1,
+        |concurrency| concurrency.batches_mail = false,
+    );
+}
+
+#[test]
+fn a_stale_length_is_caught_only_with_interleaved_tasks() {
+    assert_needs_concurrency(
+        Bug::TrimmedToStaleLength,
+        |plan| {
+            let mut configs = plan.wishes.iter().flat_map(|wish| &wish.configs);
+            configs.any(|(name, _)| name.starts_with("flush."))
+        },
+        |concurrency| concurrency.interleaves_tasks = false,
+    );
 }
 
 /// Panics if there are any. The first one is played `again`, for what happened last.
@@ -226,9 +282,9 @@ pub fn report<T>(failures: &[Box<Failure>], again: impl FnOnce(u64) -> Result<T,
 }
 
 /// Each of these planted bugs breaks a promise within so many seeds.
-pub fn catch_all<T>(
-    mutations: &[(Mutation, u64)],
-    run: impl Fn(u64, Option<Mutation>, Detail) -> Result<T, Box<Failure>> + Sync,
+pub fn catch_all<B: Copy + Debug + Sync, T>(
+    mutations: &[(B, u64)],
+    run: impl Fn(u64, Option<B>, Detail) -> Result<T, Box<Failure>> + Sync,
 ) {
     let mut missed = Vec::new();
     for &(mutation, seeds) in mutations {

@@ -15,7 +15,7 @@ use crate::prober::{Prober, Vandal, Wish};
 use crate::producer::{Producer, ProducerOptions};
 use crate::random::Random;
 use crate::trace::Trace;
-use crate::weather::Weather;
+use crate::weather::{Concurrency, Weather};
 use crate::world::{Boot, Node, ONLY, World};
 use std::cell::RefCell;
 use std::path::Path;
@@ -41,6 +41,8 @@ pub struct Plan {
     pub settings: Vec<(String, String)>,
     /// The topics.
     pub wishes: Vec<Wish>,
+    /// How shards and tasks overlap.
+    pub concurrency: Concurrency,
     weather: Weather,
     duration_us: u64,
     ends: Vec<End>,
@@ -152,6 +154,7 @@ impl Plan {
                 settings
             },
             wishes,
+            concurrency: Concurrency::draw(seed),
             weather: Weather::draw(random, duration_us),
             duration_us,
             ends,
@@ -193,7 +196,7 @@ fn small_segments(random: &mut Random) -> Vec<(&'static str, String)> {
 
 /// Plays a plan on brokers that `boot` makes. Panics when a promise is broken.
 pub fn play<N: Node>(plan: &Plan, boot: Boot<N>, trace: &Rc<RefCell<Trace>>) -> Summary {
-    let mut run = Run::new(plan, boot, trace.clone());
+    let mut run = Run::<N>::new(plan, boot, trace.clone());
     run.rage();
     run.calm_down();
     run.finish();
@@ -223,6 +226,7 @@ impl<'a, N: Node> Run<'a, N> {
     fn new(plan: &'a Plan, boot: Boot<N>, trace: Rc<RefCell<Trace>>) -> Self {
         let random = Random::new(plan.seed).fork("run");
         let mut world = World::new(plan.seed, plan.weather.clone(), trace, boot);
+        world.concurrency = plan.concurrency;
         let history = Rc::new(RefCell::new(History::new()));
         let mut clients = 0;
         let start_us = world.now_us();

@@ -8,9 +8,10 @@
 use crate::disk::{Crash, SimDisk};
 use crate::network::{Ending, Link, Told};
 use crate::random::Random;
+use crate::stepwise::{Outbox, Stepwise};
 use crate::trace::{Detail, Trace, digest};
 use crate::weather::Weather;
-use crate::world::{Actor, BROKER, Event, Node, ONLY, Outbox, Stage, World};
+use crate::world::{Actor, BROKER, Event, ONLY, Stage, World};
 use bytes::{Bytes, BytesMut};
 use millstream::io::{
     Completion, Disk, File, Interest, OpenMode, Operation, Outcome, Pieces, Socket, Task, Token,
@@ -338,7 +339,7 @@ fn poll(id: u64, socket: &Socket, interest: Interest, out: &mut Outbox<Toy>) {
         .push((Token::Connection(id), Operation::Poll { socket, interest }));
 }
 
-impl Node for Toy {
+impl Stepwise for Toy {
     type Task = Sync;
     type Mail = (u64, Socket);
 
@@ -439,7 +440,7 @@ fn run(seed: u64, how: Crash, bug: Bug) -> (usize, u64) {
             None => Detail::Text,
         },
     )));
-    let mut world = World::new(
+    let mut world = World::<Toy>::new(
         seed,
         weather,
         trace.clone(),

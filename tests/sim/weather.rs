@@ -193,3 +193,32 @@ impl Weather {
         weather
     }
 }
+
+/// How shards and tasks overlap in a run. It is no fault, and so outlasts the weather.
+#[derive(Clone, Copy, Debug)]
+pub struct Concurrency {
+    /// How often an idle shard runs a round as soon as an event arrives.
+    pub prompt_wake_percent: u64,
+    /// How long events may gather otherwise, microseconds.
+    pub wake_us_max: u64,
+    /// How many appends are written within their submission, and not by the ring.
+    pub inline_append_percent: u64,
+    /// Messages that leave a round together arrive together. Otherwise each is a batch of its own.
+    pub batches_mail: bool,
+    /// Anything may happen between two of a task's calls of the disk. Otherwise it takes effect at one moment.
+    pub interleaves_tasks: bool,
+}
+
+impl Concurrency {
+    /// That of a seed.
+    pub fn draw(seed: u64) -> Concurrency {
+        let random = &mut Random::new(seed).fork("concurrency");
+        Concurrency {
+            prompt_wake_percent: *random.pick(&[0, 30, 60, 90]),
+            wake_us_max: random.magnitude(20, 2_000),
+            inline_append_percent: *random.pick(&[0, 0, 50, 90, 100]),
+            batches_mail: true,
+            interleaves_tasks: true,
+        }
+    }
+}

@@ -10,6 +10,7 @@ use super::replicas::{Replicas, describe, partitions};
 use super::{COMPACTED, TOPIC, stored};
 use crate::disk::SimDisk;
 use crate::world::World;
+use millstream::internal::Round;
 use millstream::metadata::{Image, OFFSETS_TOPIC_NAME};
 use millstream::server::Worker;
 use millstream::types::{NodeId, PartitionIndex};
@@ -72,13 +73,13 @@ impl Audit {
     }
 
     /// Whether a log was truncated, or the controller may have made a decision.
-    pub fn has_news(&self, world: &World<Worker>) -> bool {
+    pub fn has_news(&self, world: &World<Round>) -> bool {
         world.machines[CONTROLLER].disk.syncs() != self.syncs
             || truncations(world) != self.truncations
     }
 
     /// Does the checks that are due.
-    pub fn observe(&mut self, world: &mut World<Worker>) {
+    pub fn observe(&mut self, world: &mut World<Round>) {
         let now_us = world.now_us();
         self.update_views(world);
         let syncs = world.machines[CONTROLLER].disk.syncs();
@@ -100,20 +101,20 @@ impl Audit {
     }
 
     /// The open logs of the cluster.
-    pub fn replicas(&self, world: &mut World<Worker>) -> Replicas {
+    pub fn replicas(&self, world: &mut World<Round>) -> Replicas {
         let members = (0..world.machines.len()).filter(|machine| !self.impostors.contains(machine));
         Replicas::of(world, members, &self.ledger.borrow().image)
     }
 
     /// Notes the high watermarks, and checks that in-sync replicas reach them.
-    pub fn check_ends(&mut self, world: &mut World<Worker>) {
+    pub fn check_ends(&mut self, world: &mut World<Round>) {
         self.ends_due_us = world.now_us() + CHECK_ENDS_US;
         let replicas = self.replicas(world);
         replicas.check_ends(&self.elections, &mut self.ledger.borrow_mut());
     }
 
     /// Checks the records of the topics that `is_wanted`.
-    pub fn check_contents(&self, world: &mut World<Worker>, is_wanted: impl Fn(&str) -> bool) {
+    pub fn check_contents(&self, world: &mut World<Round>, is_wanted: impl Fn(&str) -> bool) {
         let replicas = self.replicas(world);
         replicas.check_contents(&self.elections, &self.ledger.borrow(), is_wanted);
     }
@@ -157,7 +158,7 @@ impl Audit {
     }
 
     /// `cluster recover` has written a new metadata log.
-    pub fn recovered(&mut self, world: &mut World<Worker>) {
+    pub fn recovered(&mut self, world: &mut World<Round>) {
         let disk = &world.machines[CONTROLLER].disk;
         self.metadata = MetadataLog::load(disk);
         self.elections
@@ -166,7 +167,7 @@ impl Audit {
     }
 
     /// Judges the decisions that have become durable.
-    pub fn follow_controller(&mut self, world: &mut World<Worker>) {
+    pub fn follow_controller(&mut self, world: &mut World<Round>) {
         if self.impostors.contains(&CONTROLLER) {
             return;
         }
@@ -175,7 +176,7 @@ impl Audit {
         }
     }
 
-    fn install(&mut self, world: &mut World<Worker>, image: Image) {
+    fn install(&mut self, world: &mut World<Round>, image: Image) {
         let before = self.ledger.borrow().image.clone();
         let mut expanded = Vec::new();
         for (topic, key, partition) in partitions(&image) {
@@ -219,7 +220,7 @@ impl Audit {
         }
     }
 
-    fn update_views(&mut self, world: &World<Worker>) {
+    fn update_views(&mut self, world: &World<Round>) {
         for (machine, known) in self.images.iter_mut().enumerate() {
             let images = || world.machines[machine].nodes().map(Worker::applied_image);
             let is_unchanged = images().count() == known.len()
@@ -243,7 +244,7 @@ impl Audit {
     }
 }
 
-fn truncations(world: &World<Worker>) -> u64 {
+fn truncations(world: &World<Round>) -> u64 {
     world
         .machines
         .iter()

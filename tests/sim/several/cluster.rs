@@ -5,9 +5,10 @@ use crate::disk::SimDisk;
 use crate::world::{Boot, World};
 use millstream::api::Endpoint;
 use millstream::config::{Address, BrokerConfig};
+use millstream::internal::Round;
 use millstream::io::{Disk, Socket};
 use millstream::metadata::Image;
-use millstream::server::{self, Listening, Progress, Seat, Worker};
+use millstream::server::{self, Listening, Progress, Seat};
 use millstream::types::NodeId;
 use std::cell::{Cell, OnceCell};
 use std::io::ErrorKind;
@@ -60,7 +61,7 @@ pub struct Launcher {
 }
 
 /// Sets the machines up. None runs yet.
-pub fn build(world: &mut World<Worker>, plan: &Plan) -> Rc<Launcher> {
+pub fn build(world: &mut World<Round>, plan: &Plan) -> Rc<Launcher> {
     let launcher = Rc::new(Launcher::default());
     for (machine, (_, clock)) in plan.machines.iter().enumerate() {
         let listeners = listeners(plan, machine).into_iter();
@@ -111,7 +112,7 @@ pub fn config(plan: &Plan, machine: usize, is_controller: bool) -> BrokerConfig 
     BrokerConfig::of(&all).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Worker> {
+fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
     Box::new(
         move |disk: &Arc<SimDisk>, sockets: Vec<Socket>, seed, now| {
             for log_dir in LOG_DIRS {

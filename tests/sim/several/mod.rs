@@ -66,6 +66,7 @@ use crate::runs::{
     Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
 };
 use crate::trace::Detail;
+use millstream::internal::Bug;
 use millstream::mutation::Mutation;
 use plan::{Plan, Theme};
 use play::{Summary, play};
@@ -148,7 +149,7 @@ fn chosen_mutation() -> Option<Mutation> {
 
 fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
     let test = "several::a_cluster_keeps_its_promises";
-    attempt(seed, mutation, (detail, test), |trace| {
+    attempt(seed, mutation.map(Bug::Released), (detail, test), |trace| {
         play(&Plan::draw(seed), trace)
     })
 }

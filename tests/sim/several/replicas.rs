@@ -9,10 +9,10 @@ use super::{COMPACTED, TOPIC};
 use crate::disk::SimDisk;
 use crate::world::World;
 use millstream::batch::scan;
+use millstream::internal::Round;
 use millstream::log::Epochs;
 use millstream::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Partition};
 use millstream::metrics::LogReport;
-use millstream::server::Worker;
 use millstream::store::files::LEADER_EPOCHS;
 use millstream::types::NodeId;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub struct Replicas {
 impl Replicas {
     /// The logs of these machines.
     pub fn of(
-        world: &mut World<Worker>,
+        world: &mut World<Round>,
         machines: impl Iterator<Item = usize>,
         image: &Image,
     ) -> Replicas {

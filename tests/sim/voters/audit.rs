@@ -5,7 +5,8 @@ use super::journal::Journal;
 use super::ledger::Ledger;
 use super::plan::Plan;
 use crate::world::World;
-use millstream::server::{VoterProbe, VoterProgress, Worker};
+use millstream::internal::Round;
+use millstream::server::{VoterProbe, VoterProgress};
 use millstream::types::{NodeId, Uuid};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -52,12 +53,12 @@ impl Audit {
     }
 
     /// The voter that runs on a machine, unless it is of another cluster.
-    pub fn probe<'a>(&self, world: &'a World<Worker>, machine: usize) -> Option<VoterProbe<'a>> {
+    pub fn probe<'a>(&self, world: &'a World<Round>, machine: usize) -> Option<VoterProbe<'a>> {
         let probe = world.machines[machine].first()?.voter_probe()?;
         (!self.ledger.borrow().foreign.contains(&machine)).then_some(probe)
     }
 
-    pub fn has_news(&self, world: &World<Worker>) -> bool {
+    pub fn has_news(&self, world: &World<Round>) -> bool {
         self.seen.iter().enumerate().any(|(machine, seen)| {
             self.probe(world, machine)
                 .is_some_and(|probe| probe.progress != *seen)
@@ -72,7 +73,7 @@ impl Audit {
         }
     }
 
-    pub fn read_journals(&mut self, world: &World<Worker>) {
+    pub fn read_journals(&mut self, world: &World<Round>) {
         let ledger = self.ledger.borrow();
         for (machine, journal) in self.journals.iter_mut().enumerate() {
             if !ledger.foreign.contains(&machine) {
@@ -83,7 +84,7 @@ impl Audit {
     }
 
     /// Checks what has changed. Returns the triggers that machines have met.
-    pub fn observe(&mut self, world: &World<Worker>) -> Vec<(Trigger, usize)> {
+    pub fn observe(&mut self, world: &World<Round>) -> Vec<(Trigger, usize)> {
         let mut triggers = Vec::new();
         for machine in 0..self.seen.len() {
             let Some(probe) = self.probe(world, machine) else {
@@ -153,7 +154,7 @@ impl Audit {
         self.quorums.insert(quorum, Some(machine));
     }
 
-    fn check_election(&mut self, world: &World<Worker>, machine: usize, probe: &VoterProbe<'_>) {
+    fn check_election(&mut self, world: &World<Round>, machine: usize, probe: &VoterProbe<'_>) {
         let (VoterProgress { member, term, .. }, voters) = (probe.progress, probe.voters());
         let first = *self.leaders.entry(term).or_insert(member);
         assert!(
@@ -178,12 +179,7 @@ impl Audit {
     }
 
     /// The leader counts with the voters that it has applied, which may be one change behind those of other machines.
-    fn check_commit(
-        &mut self,
-        world: &World<Worker>,
-        now: VoterProgress,
-        voters: &[(u64, NodeId)],
-    ) {
+    fn check_commit(&mut self, world: &World<Round>, now: VoterProgress, voters: &[(u64, NodeId)]) {
         if !self.audits_journals {
             return;
         }

@@ -12,7 +12,7 @@ use crate::random::Random;
 use crate::trace::Trace;
 use crate::weather::{DiskWeather, Weather, Window};
 use crate::world::World;
-use millstream::server::Worker;
+use millstream::internal::Round;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -47,7 +47,7 @@ struct Machine {
 }
 
 pub struct Fleet<'a> {
-    pub world: World<Worker>,
+    pub world: World<Round>,
     pub audit: Audit,
     plan: &'a Plan,
     launcher: Rc<Launcher>,
@@ -416,7 +416,7 @@ impl<'a> Fleet<'a> {
 }
 
 /// A machine whose process has stopped, or whose disk has died.
-fn ended(machines: &[Machine], world: &World<Worker>) -> Option<usize> {
+fn ended(machines: &[Machine], world: &World<Round>) -> Option<usize> {
     let mut all = machines.iter().zip(&world.machines);
     all.position(|(machine, real)| {
         real.is_up() && (real.is_stopped() || (machine.doomed.is_some() && real.disk.is_dead()))

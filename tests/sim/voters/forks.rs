@@ -7,8 +7,9 @@ use crate::disk::Crash;
 use crate::trace::{Detail, Trace};
 use crate::weather::Weather;
 use crate::world::{Clock, World};
+use millstream::internal::Round;
 use millstream::metadata::LogPosition;
-use millstream::server::{VoterProbe, VoterProgress, Worker};
+use millstream::server::{VoterProbe, VoterProgress};
 use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ const SEEDS: u64 = 4;
 const BROKER: usize = 3;
 
 /// Three controllers, a broker that is not started, and a client that keeps changing quotas.
-struct Scene(World<Worker>);
+struct Scene(World<Round>);
 
 impl Scene {
     /// With `compacts`, every voter takes a snapshot after each change; otherwise never.
@@ -54,7 +55,7 @@ impl Scene {
             audits_journals: false,
         };
         let trace = Rc::new(RefCell::new(Trace::new(Detail::Count)));
-        let mut world: World<Worker> = World::without_machines(seed, Weather::calm(), trace);
+        let mut world: World<Round> = World::without_machines(seed, Weather::calm(), trace);
         let writer = Writer::new(0, &plan, Rc::default());
         plan.machines.push(Machine {
             is_broker: true,
@@ -100,7 +101,7 @@ impl Scene {
 
     /// Runs until these voters have applied that index. Returns why one of them has stopped instead.
     fn run_to(&mut self, machines: &[usize], index: u64) -> Option<String> {
-        let failure = |world: &World<Worker>| {
+        let failure = |world: &World<Round>| {
             machines
                 .iter()
                 .find_map(|machine| Some(world.machines[*machine].first()?.failure()?.to_owned()))
@@ -123,7 +124,7 @@ impl Scene {
     }
 }
 
-fn probe(world: &World<Worker>, machine: usize) -> VoterProbe<'_> {
+fn probe(world: &World<Round>, machine: usize) -> VoterProbe<'_> {
     let worker = world.machines[machine].first().expect("it runs");
     worker.voter_probe().expect("it is a voter")
 }

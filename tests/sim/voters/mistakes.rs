@@ -5,9 +5,9 @@ use super::journal::{self, Journal};
 use super::nodes::{LOG_DIR, Launch};
 use crate::disk::Tree;
 use crate::world::World;
+use millstream::internal::Round;
 use millstream::io::Disk;
 use millstream::metadata::DIRECTORY;
-use millstream::server::Worker;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -60,7 +60,7 @@ impl Mistakes {
         !self.losses.is_empty()
     }
 
-    pub fn back_up(&mut self, machine: usize, world: &World<Worker>, audit: &mut Audit) {
+    pub fn back_up(&mut self, machine: usize, world: &World<Round>, audit: &mut Audit) {
         audit.read_journals(world);
         let copy = world.machines[machine].disk.copy(Path::new(LOG_DIR));
         let voters = audit.journals[machine].voters().to_vec();
@@ -68,7 +68,7 @@ impl Mistakes {
     }
 
     /// Ends the losses of machines that are voters in every intact journal again.
-    pub fn note_readmissions(&mut self, world: &World<Worker>, audit: &mut Audit) {
+    pub fn note_readmissions(&mut self, world: &World<Round>, audit: &mut Audit) {
         audit.read_journals(world);
         let journals = &audit.journals[..self.voters];
         for (machine, committed) in self.losses.clone() {
@@ -89,7 +89,7 @@ impl Mistakes {
         &mut self,
         mistake: Mistake,
         machine: usize,
-        world: &World<Worker>,
+        world: &World<Round>,
         audit: &mut Audit,
     ) -> Outcome {
         self.note_readmissions(world, audit);
@@ -171,7 +171,7 @@ impl Mistakes {
     }
 
     /// Gives a machine that has run another cluster its real disk back.
-    pub fn repair(&mut self, machine: usize, world: &World<Worker>, audit: &Audit) {
+    pub fn repair(&mut self, machine: usize, world: &World<Round>, audit: &Audit) {
         let original = self
             .originals
             .remove(&machine)

@@ -60,6 +60,7 @@ use crate::runs::{
     Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
 };
 use crate::trace::Detail;
+use millstream::internal::Bug;
 use millstream::mutation::Mutation;
 use plan::{Plan, Theme};
 use play::{Summary, play};
@@ -133,9 +134,12 @@ fn chosen_mutation() -> Option<Mutation> {
 
 fn run(plan: &Plan, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
     let test = "voters::a_quorum_keeps_its_promises";
-    attempt(plan.seed, mutation, (detail, test), |trace| {
-        play(plan, trace)
-    })
+    attempt(
+        plan.seed,
+        mutation.map(Bug::Released),
+        (detail, test),
+        |trace| play(plan, trace),
+    )
 }
 
 /// `SIM_VOTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on. `SIM_SEED=7`: only this one, aloud.

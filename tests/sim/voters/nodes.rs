@@ -5,8 +5,9 @@ use crate::disk::SimDisk;
 use crate::world::{Boot, World};
 use millstream::api::Endpoint;
 use millstream::config::{Address, BrokerConfig};
+use millstream::internal::Round;
 use millstream::io::{Disk, Socket};
-use millstream::server::{self, Listening, Progress, Seat, Worker};
+use millstream::server::{self, Listening, Progress, Seat};
 use millstream::types::{NodeId, Uuid};
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -59,7 +60,7 @@ pub struct Launcher {
 
 impl Launcher {
     /// Sets the machines up. None runs yet.
-    pub fn build(world: &mut World<Worker>, plan: &Plan) -> Rc<Launcher> {
+    pub fn build(world: &mut World<Round>, plan: &Plan) -> Rc<Launcher> {
         let (launcher, shared) = (Rc::new(Launcher::default()), Rc::new(plan.clone()));
         for (index, machine) in plan.machines.iter().enumerate() {
             let addresses = listeners(plan, index)
@@ -122,7 +123,7 @@ impl Launcher {
     }
 }
 
-fn boot(plan: Rc<Plan>, machine: usize, launcher: Rc<Launcher>) -> Boot<Worker> {
+fn boot(plan: Rc<Plan>, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
     Box::new(
         move |disk: &Arc<SimDisk>, sockets: Vec<Socket>, seed, now| {
             if disk.list(Path::new(LOG_DIR)).is_err() {

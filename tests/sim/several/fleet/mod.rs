@@ -12,6 +12,7 @@ use crate::trace::Trace;
 use crate::weather::Weather;
 use crate::world::World;
 use disks::Disks;
+use millstream::internal::Round;
 use millstream::server::Worker;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ struct Machine {
 /// See the module.
 pub struct Fleet<'a> {
     /// The machines, the network and the clients.
-    pub world: World<Worker>,
+    pub world: World<Round>,
     /// The checks.
     pub audit: Audit,
     plan: &'a Plan,
@@ -323,7 +324,7 @@ impl<'a> Fleet<'a> {
 }
 
 /// A machine whose power is to fail now, and for how long.
-fn doomed(machines: &[Machine], world: &World<Worker>) -> Option<(usize, u64)> {
+fn doomed(machines: &[Machine], world: &World<Round>) -> Option<(usize, u64)> {
     machines.iter().enumerate().find_map(|(index, machine)| {
         let (segments, down_us) = machine.doomed?;
         (world.machines[index].disk.segments_created() > segments).then_some((index, down_us))

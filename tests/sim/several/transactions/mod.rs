@@ -36,6 +36,7 @@ use crate::runs::{
 use crate::trace::{Detail, Trace};
 use client::{Client, Script};
 use history::History;
+use millstream::internal::Bug;
 use millstream::mutation::Mutation;
 use millstream::types::Keeper;
 use producer::{Producer, Replayer};
@@ -205,7 +206,7 @@ fn unsettled(fleet: &mut Fleet<'_>, history: &RefCell<History>) -> Option<String
 fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Counts, Box<Failure>> {
     attempt(
         seed,
-        mutation,
+        mutation.map(Bug::Released),
         (detail, "transactions_are_atomic"),
         |trace| play(seed, trace),
     )
