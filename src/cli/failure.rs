@@ -2,6 +2,7 @@
 
 use super::text::for_terminal;
 use millstream::wire::{DecodeError, EncodeError, ErrorCode};
+use millstream_client::internal::is_moving;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
@@ -169,16 +170,6 @@ impl From<io::Error> for Failure {
             ..Failure::new(format!("the output cannot be written: {error}"))
         }
     }
-}
-
-/// Whether a code says that the coordinator is missing, moving or loading.
-pub(super) fn is_moving(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::NOT_COORDINATOR
-            | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-    )
 }
 
 /// What to do about an error code, where there is something.

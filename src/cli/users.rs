@@ -5,9 +5,8 @@ use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::{Args, Subcommand, ValueEnum};
 use millstream::wire::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ErrorCode,
-    ScramCredentialDeletion, ScramCredentialUpsertion, ScramUserName,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ErrorCode,
+    ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use millstream_auth::sasl::{ScramMechanism, random_bytes};
 use serde_json::{Value, json};
@@ -188,36 +187,22 @@ fn select(
 
 /// The credentials of these users, or of all if none is given.
 fn describe(client: &mut Client, users: &[String]) -> Result<Vec<Credential>, Failure> {
-    let names = users.iter().map(|user| ScramUserName {
-        name: user.as_str().into(),
-    });
-    let reply = client.call(
-        To::Any,
-        &DescribeUserScramCredentialsRequest {
-            users: Some(names.collect()),
-        },
-    )?;
-    let response: DescribeUserScramCredentialsResponse = reply.body()?;
-    check(
-        "users",
-        response.error_code,
-        response.error_message.as_deref(),
-    )?;
+    let described = client.describe_users(users)?;
+    check("users", described.code, described.message.as_deref())?;
     let mut credentials = Vec::new();
-    for result in response
-        .results
-        .iter()
-        .filter(|result| result.error_code != ErrorCode::RESOURCE_NOT_FOUND)
-    {
+    for (user, result) in described.value {
+        if result.code == ErrorCode::RESOURCE_NOT_FOUND {
+            continue;
+        }
         check(
-            &format!("user '{}'", result.user),
-            result.error_code,
-            result.error_message.as_deref(),
+            &format!("user '{user}'"),
+            result.code,
+            result.message.as_deref(),
         )?;
-        credentials.extend(result.credential_infos.iter().filter_map(|info| {
+        credentials.extend(result.value.iter().filter_map(|info| {
             let mechanism = ScramMechanism::from_id(info.mechanism)?;
             Some(Credential {
-                user: result.user.to_string(),
+                user: user.clone(),
                 mechanism,
                 iterations: info.iterations,
             })

@@ -1,22 +1,16 @@
 //! A blocking client for metadata, topics and offsets. Each method makes one attempt; [`Error::is_retriable`]
 //! tells whether another one may succeed.
 
-use crate::blocking::{Connection, Reply};
-use crate::coordinator::FIND_COORDINATOR_VERSION;
-use crate::error::check;
-use crate::{Config, Error, Metadata, NEWEST, Result};
-use millstream_formats::wire::{
-    Body, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreateTopic,
-    CreateTopicConfig, CreateTopicsRequest, CreateTopicsResponse, DeleteGroupsRequest,
-    DeleteGroupsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
-    FindCoordinatorRequest, FindCoordinatorResponse, ListOffsetsPartition, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataResponse, MetadataTopic,
+use crate::admin_client::{
+    AdminClient, At, CoordinatorKey, Routing, To, Visibility, check_all, group_by,
 };
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
-/// The last version of DeleteTopics with a plain list of names.
-const DELETE_TOPICS_VERSION: i16 = 5;
+use crate::blocking::Reply;
+use crate::error::check;
+use crate::{Config, Error, Metadata, Result};
+use millstream_formats::types::NodeId;
+use millstream_formats::wire::{Body, ErrorCode};
+use std::slice;
+use std::sync::Arc;
 
 /// Kafka's controller refuses an operation of more than 10,000 records.
 const PARTITIONS_PER_REQUEST: i32 = 2000;
@@ -53,34 +47,20 @@ pub struct NewTopic<'a> {
 
 /// Connections to a cluster, opened on demand.
 pub struct Admin {
-    config: Config,
-    bootstrap: Vec<String>,
-    brokers: BTreeMap<i32, String>,
-    connections: BTreeMap<String, Connection>,
-    /// Rotates the address that is tried first, so that an unresponsive broker is not always waited for.
-    failures: usize,
-    is_pinned: bool,
+    pub(crate) client: AdminClient,
 }
 
 impl Admin {
     /// A client that has not connected yet.
     pub fn new(config: Config, bootstrap: Vec<String>) -> Admin {
-        Admin {
-            config,
-            bootstrap,
-            brokers: BTreeMap::new(),
-            connections: BTreeMap::new(),
-            failures: 0,
-            is_pinned: false,
-        }
+        let client = AdminClient::new(Arc::new((config, bootstrap)), Routing::Rotating);
+        Admin { client }
     }
 
     /// A client that sends every request to one address, whatever the cluster advertises.
     pub fn pinned(config: Config, address: String) -> Admin {
-        Admin {
-            is_pinned: true,
-            ..Admin::new(config, vec![address])
-        }
+        let client = AdminClient::pinned(config, address);
+        Admin { client }
     }
 
     /// Sends a request to a broker of the latest metadata, or to any broker.
@@ -90,49 +70,25 @@ impl Admin {
         request: &Q,
         cap: i16,
     ) -> Result<Reply> {
-        self.with_connection(node, |connection| connection.call(request, cap))
+        self.client.call_up_to(self.route(node)?, request, cap)
     }
 
-    /// Lends the connection to a broker, and drops it after an error.
-    pub(crate) fn with_connection<T>(
-        &mut self,
-        node: Option<i32>,
-        act: impl FnOnce(&mut Connection) -> Result<T>,
-    ) -> Result<T> {
-        let address = match node {
-            _ if self.is_pinned => self.bootstrap[0].clone(),
-            Some(node) => self
-                .brokers
-                .get(&node)
-                .cloned()
-                .ok_or_else(|| Error::Network(format!("broker {node} is not available")))?,
-            None => self.any_broker()?,
-        };
-        let reply = act(self.connect(&address)?);
-        if reply.is_err() {
-            self.connections.remove(&address);
-            self.failures += 1;
+    pub(crate) fn route(&self, node: Option<i32>) -> Result<To> {
+        match node.map(NodeId) {
+            Some(node) => self.client.expect_known(node).map(|()| To::Node(node)),
+            None => Ok(To::Any),
         }
-        reply
     }
 
     /// The brokers, and these topics. It creates no topic.
     pub fn metadata(&mut self, topics: &[impl AsRef<str>]) -> Result<Metadata> {
-        let topics = topics.iter().map(|name| MetadataTopic {
-            name: Some(name.as_ref().into()),
-            ..Default::default()
-        });
-        let request = MetadataRequest {
-            topics: Some(topics.collect()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let reply = self.call(None, &request, NEWEST)?;
-        let metadata = Metadata::from(reply.body::<MetadataResponse>()?);
+        let names: Vec<&str> = topics.iter().map(AsRef::as_ref).collect();
+        let client = &mut self.client;
+        let metadata =
+            client.read_metadata(To::Any, Some(&names), false, |it| Metadata::from(it))?;
         if metadata.brokers.is_empty() {
             return Err(Error::Network("the cluster has no active broker".into()));
         }
-        self.brokers.clone_from(&metadata.brokers);
         Ok(metadata)
     }
 
@@ -143,132 +99,60 @@ impl Admin {
 
     /// Creates a topic. Its partitions may get their leaders later.
     pub fn create_topic(&mut self, topic: &NewTopic<'_>) -> Result<()> {
-        let configs = topic.configs.iter().map(|(name, value)| CreateTopicConfig {
-            name: name.into(),
-            value: Some(value.into()),
-        });
-        let request = CreateTopicsRequest {
-            topics: vec![CreateTopic {
-                name: topic.name.into(),
-                num_partitions: topic.partitions,
-                replication_factor: topic.replication_factor,
-                assignments: Vec::new(),
-                configs: configs.collect(),
-            }],
-            timeout_ms: self.timeout_ms(),
-            validate_only: false,
-        };
-        let reply = self.call_controller(&request, NEWEST)?;
-        reply
-            .body::<CreateTopicsResponse>()?
-            .topics
-            .iter()
-            .try_for_each(|result| {
-                check(result.error_code, result.error_message.as_deref(), || {
-                    format!("create topic {}", topic.name)
-                })
-            })
+        let results = self
+            .refreshed()?
+            .create_topics(slice::from_ref(topic), &[], false)?;
+        check_all(results, &format!("create topic {}", topic.name))
     }
 
     /// Raises the partition count of a topic.
     pub fn grow_topic(&mut self, name: &str, count: i32) -> Result<()> {
-        let request = CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic {
-                name: name.into(),
-                count,
-                assignments: None,
-            }],
-            timeout_ms: self.timeout_ms(),
-            validate_only: false,
-        };
-        let reply = self.call_controller(&request, NEWEST)?;
-        reply
-            .body::<CreatePartitionsResponse>()?
-            .results
-            .iter()
-            .try_for_each(|result| {
-                check(result.error_code, result.error_message.as_deref(), || {
-                    format!("grow topic {name} to {count} partitions")
-                })
-            })
+        let results = self.refreshed()?.create_partitions(&[name], count, false)?;
+        check_all(results, &format!("grow topic {name} to {count} partitions"))
     }
 
     /// Deletes a topic if it exists.
     pub fn delete_topic(&mut self, name: &str) -> Result<()> {
-        let request = DeleteTopicsRequest {
-            topic_names: vec![name.into()],
-            timeout_ms: self.timeout_ms(),
-            ..Default::default()
-        };
-        let reply = self.call_controller(&request, DELETE_TOPICS_VERSION)?;
-        let results = reply.body::<DeleteTopicsResponse>()?.responses;
-        results
-            .iter()
-            .filter(|result| result.error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-            .try_for_each(|result| {
-                check(result.error_code, result.error_message.as_deref(), || {
-                    format!("delete topic {name}")
-                })
-            })
+        let mut results = self.refreshed()?.delete_topics(&[name])?;
+        results.retain(|(_, it)| it.code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        check_all(results, &format!("delete topic {name}"))
     }
 
     /// Deletes a group if it exists.
     pub fn delete_group(&mut self, id: &str) -> Result<()> {
-        let operation = || format!("delete group {id}");
-        self.cluster()?;
-        let request = FindCoordinatorRequest {
-            key: id.into(),
-            ..Default::default()
-        };
-        let reply = self.call(None, &request, FIND_COORDINATOR_VERSION)?;
-        let found: FindCoordinatorResponse = reply.body()?;
-        check(found.error_code, found.error_message.as_deref(), operation)?;
-        let request = DeleteGroupsRequest {
-            groups_names: vec![id.into()],
-        };
-        let reply = self.call(Some(found.node_id), &request, NEWEST)?;
-        let results = reply.body::<DeleteGroupsResponse>()?.results;
-        results
-            .iter()
-            .filter(|result| result.error_code != ErrorCode::GROUP_ID_NOT_FOUND)
-            .try_for_each(|result| {
-                check(
-                    result.error_code,
-                    result.error_message.as_deref(),
-                    operation,
-                )
-            })
+        let operation = format!("delete group {id}");
+        let client = self.refreshed()?;
+        let found = client.find_coordinator(&CoordinatorKey::Group(id.into()))?;
+        let mut results = client.delete_groups(found.check(&operation)?, &[id])?;
+        results.retain(|(_, it)| it.code != ErrorCode::GROUP_ID_NOT_FOUND);
+        check_all(results, &operation)
     }
 
     /// An offset of every partition of a topic, by index. Success means that every leader is serving.
     pub fn list_offsets(&mut self, topic: &str, spec: OffsetSpec) -> Result<Vec<i64>> {
-        let operation = || format!("list the offsets of {topic}");
-        let no_leader = || Error::broker(operation(), ErrorCode::LEADER_NOT_AVAILABLE, None);
+        let operation = format!("list the offsets of {topic}");
+        let no_leader = || Error::broker(operation.clone(), ErrorCode::LEADER_NOT_AVAILABLE, None);
         let known = self
             .metadata(&[topic])?
             .topics
             .remove(topic)
             .ok_or_else(no_leader)?;
-        check(known.error, None, operation)?;
-        let mut by_leader: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
-        for (index, partition) in known.partitions.iter().enumerate() {
-            by_leader
-                .entry(partition.leader.ok_or_else(no_leader)?)
-                .or_default()
-                .push(index);
-        }
-        let mut offsets = vec![None; known.partitions.len()];
-        for (leader, partitions) in by_leader {
-            let reply = self.call(
-                Some(leader),
-                &list_offsets_request(topic, &partitions, spec),
-                NEWEST,
-            )?;
-            let response: ListOffsetsResponse = reply.body()?;
-            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
-                check(partition.error_code, None, operation)?;
-                if let Some(offset) = offsets.get_mut(partition.partition_index as usize) {
-                    *offset = Some(partition.offset);
+        check(known.error, None, || operation.clone())?;
+        let (at, visibility) = match spec {
+            OffsetSpec::Earliest => (At::Earliest, Visibility::HighWatermark),
+            OffsetSpec::Latest => (At::Latest, Visibility::HighWatermark),
+            OffsetSpec::LastStable => (At::Latest, Visibility::LastStable),
+        };
+        let partitions = known.partitions.iter().zip(0..);
+        let led = partitions.map(|(it, index)| Some((NodeId(it.leader?), (topic, index, at))));
+        let led: Vec<_> = led.collect::<Option<_>>().ok_or_else(no_leader)?;
+        let mut offsets = vec![None; led.len()];
+        for (leader, wanted) in group_by(led) {
+            let to = To::Node(leader);
+            for ((_, index), found) in self.client.list_offsets(to, &wanted, visibility, 0)? {
+                let found = found.check(&operation)?.offset;
+                if let Some(offset) = offsets.get_mut(index as usize) {
+                    *offset = Some(found.map_or(-1, |offset| offset.0));
                 }
             }
         }
@@ -278,66 +162,9 @@ impl Admin {
             .collect()
     }
 
-    fn call_controller<'a, Q: Body<'a>>(&mut self, request: &Q, cap: i16) -> Result<Reply> {
-        let controller =
-            Some(self.cluster()?.controller).filter(|node| self.brokers.contains_key(node));
-        self.call(controller, request, cap)
-    }
-
-    fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.config.timeout.as_millis()).unwrap_or(i32::MAX)
-    }
-
-    fn any_broker(&mut self) -> Result<String> {
-        if let Some(address) = self.connections.keys().next() {
-            return Ok(address.clone());
-        }
-        let discovered = self
-            .brokers
-            .values()
-            .filter(|address| !self.bootstrap.contains(address));
-        let mut addresses: Vec<String> = self.bootstrap.iter().chain(discovered).cloned().collect();
-        let first = self.failures % addresses.len().max(1);
-        addresses.rotate_left(first);
-        let mut errors = Vec::new();
-        for address in addresses {
-            match self.connect(&address) {
-                Ok(_) => return Ok(address),
-                Err(error) if error.is_retriable() => errors.push(error.to_string()),
-                Err(error) => return Err(error),
-            }
-        }
-        Err(Error::Network(format!(
-            "no broker answers: {}",
-            errors.join(", ")
-        )))
-    }
-
-    fn connect(&mut self, address: &str) -> Result<&mut Connection> {
-        Ok(match self.connections.entry(address.to_owned()) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(Connection::open(&self.config, address)?),
-        })
-    }
-}
-
-pub(crate) fn list_offsets_request<'a>(
-    topic: &'a str,
-    partitions: &[usize],
-    spec: OffsetSpec,
-) -> ListOffsetsRequest<'a> {
-    let partitions = partitions.iter().map(|index| ListOffsetsPartition {
-        partition_index: *index as i32,
-        timestamp: if spec == OffsetSpec::Earliest { -2 } else { -1 },
-        ..Default::default()
-    });
-    ListOffsetsRequest {
-        replica_id: -1,
-        isolation_level: i8::from(spec == OffsetSpec::LastStable),
-        topics: vec![ListOffsetsTopic {
-            name: topic.into(),
-            partitions: partitions.collect(),
-        }],
-        ..Default::default()
+    /// The client, once it knows the current brokers and controller.
+    fn refreshed(&mut self) -> Result<&mut AdminClient> {
+        self.cluster()?;
+        Ok(&mut self.client)
     }
 }

@@ -3,9 +3,11 @@
 use crate::clock::{nanoseconds, now_ns};
 use crate::handshake::ApiVersions;
 use crate::{Config, Error, Response, Result};
+use bytes::Bytes;
 use millstream_formats::wire::{ApiKey, Body};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::ops::Range;
 use std::time::Duration;
 
 /// Short enough to get through a list of bootstrap servers while a user waits.
@@ -15,7 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Reply {
     api: ApiKey,
     version: i16,
-    frame: Vec<u8>,
+    frame: Bytes,
 }
 
 impl Reply {
@@ -31,6 +33,11 @@ impl Reply {
     /// Decodes the body.
     pub fn body<'a, R: Body<'a>>(&'a self) -> Result<R> {
         self.response().body()
+    }
+
+    /// The bytes of a `Records::Range` of the decoded body, without a copy.
+    pub(crate) fn slice(&self, range: Range<usize>) -> Bytes {
+        self.frame.slice(range)
     }
 }
 
@@ -104,7 +111,7 @@ impl Connection {
                 return Ok(Reply {
                     api,
                     version,
-                    frame: frame.to_vec(),
+                    frame: Bytes::copy_from_slice(frame),
                 });
             }
             self.read(deadline_ns).map_err(|mut error| {

@@ -8,7 +8,7 @@ use millstream_formats::wire::{
 };
 
 /// The last version of FindCoordinator with a single key.
-pub(crate) const FIND_COORDINATOR_VERSION: i16 = 3;
+const FIND_COORDINATOR_VERSION: i16 = 3;
 
 /// The markers of the previous transaction are usually written within a millisecond.
 pub(crate) const CONCURRENT_TRANSACTIONS_BACKOFF_NS: u64 = 500_000;

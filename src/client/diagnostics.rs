@@ -5,6 +5,7 @@
 //! are ignored, so that brokers and tools of different versions understand each other.
 
 use crate::admin::Admin;
+use crate::admin_client::{AdminClient, To};
 use crate::blocking::Connection;
 use crate::error::check;
 use crate::{Error, Result};
@@ -442,7 +443,20 @@ impl Admin {
         sections: Sections,
         group: Option<&str>,
     ) -> Result<Option<Diagnostics>> {
-        unless_unserved(self.with_connection(node, |connection| {
+        let to = self.route(node)?;
+        self.client.diagnostics(to, sections, group)
+    }
+}
+
+impl AdminClient {
+    /// [`Connection::diagnostics`] of a broker.
+    pub fn diagnostics(
+        &mut self,
+        to: To,
+        sections: Sections,
+        group: Option<&str>,
+    ) -> Result<Option<Diagnostics>> {
+        unless_unserved(self.with_connection(to, |connection| {
             connection.describe_diagnostics(sections, group)
         }))
     }

@@ -5,13 +5,17 @@
 //!           handshake    ApiVersions and SASL, shared with the broker's outgoing connections
 //!           producer     batching, idempotence, transactions, retries
 //!           consumer     fetch sessions, read_committed, group membership
-//! drivers   blocking     one request at a time, and `admin` on top of it
+//! drivers   blocking     one request at a time
 //!           reactor      many clients on one thread, with epoll
+//! tools     admin_client the calls of the command line, the console and the doctor, on `blocking`
+//!           admin        its stable subset
 //! ```
 //!
 //! The core opens no socket and reads no clock: drivers pass in bytes, metadata and the time in nanoseconds.
 
 pub mod admin;
+#[doc(hidden)]
+mod admin_client;
 pub mod blocking;
 pub mod clock;
 mod connection;
@@ -35,3 +39,15 @@ pub use metadata::{Metadata, PartitionMetadata, TopicMetadata};
 pub use millstream_auth::ClientSecurity;
 pub use outgoing::Outgoing;
 pub use routing::{NEVER, Peer, Retries, Transport};
+
+/// What the other packages of the workspace need. It is not stable.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::admin_client::*;
+    pub use crate::metadata::address;
+
+    /// The client behind an [`Admin`](crate::admin::Admin).
+    pub fn client_of(admin: &mut crate::admin::Admin) -> &mut AdminClient {
+        &mut admin.client
+    }
+}

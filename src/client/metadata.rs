@@ -41,15 +41,8 @@ pub struct PartitionMetadata {
 
 impl From<MetadataResponse<'_>> for Metadata {
     fn from(response: MetadataResponse<'_>) -> Metadata {
-        let brokers = response.brokers.iter().map(|broker| {
-            let (host, port) = (&broker.host, broker.port);
-            let address = if host.contains(':') {
-                format!("[{host}]:{port}")
-            } else {
-                format!("{host}:{port}")
-            };
-            (broker.node_id, address)
-        });
+        let brokers = response.brokers.iter();
+        let brokers = brokers.map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers: BTreeMap<i32, String> = brokers.collect();
         let topics = response.topics.into_iter().filter_map(|topic| {
             let mut partitions = vec![PartitionMetadata::default(); topic.partitions.len()];
@@ -77,5 +70,14 @@ impl From<MetadataResponse<'_>> for Metadata {
             topics: topics.collect(),
             brokers,
         }
+    }
+}
+
+/// `host:port`, with an IPv6 address in brackets.
+pub fn address(host: &str, port: i32) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }

@@ -91,12 +91,12 @@ impl Route {
         }
     }
 
-    /// Produce and Fetch identify topics by id from version 13 on.
     pub(crate) fn version_cap(&self) -> i16 {
-        if self.topic_id == Uuid::default() {
-            12
-        } else {
-            NEWEST
-        }
+        version_cap(self.topic_id)
     }
+}
+
+/// Produce and Fetch identify topics by id from version 13 on.
+pub(crate) fn version_cap(topic_id: Uuid) -> i16 {
+    if topic_id.is_zero() { 12 } else { NEWEST }
 }

@@ -4,7 +4,7 @@
 //! http      the routes, and the checks of Host and Origin
 //! access    who may use the console: loopback, a password, or a Kafka user
 //! api       one function for each call of the pages; low-priority threads
-//! kafka     a blocking client of the cluster, with the viewer's credentials
+//! kafka     a pool of admin clients, with the viewer's credentials
 //! history   throughput and lag over the last hour, kept apart for each user
 //! web       the pages: JavaScript modules and CSS, embedded as they are
 //! ```

@@ -8,9 +8,6 @@ use clap::Args;
 use millstream::metadata::{Acl, AclIndex, Resource};
 use millstream::security::{Authorizer, CLUSTER_NAME, Operation, Principal, ResourceType, Rule};
 use millstream::types::Uuid;
-use millstream::wire::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -110,23 +107,19 @@ fn settings(client: &mut Client, notes: &mut Vec<String>) -> Result<[String; 2],
         .first()
         .copied()
         .ok_or_else(|| Failure::new("the cluster has no live broker"))?;
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: Resource::BROKER,
-            resource_name: broker.to_string().into(),
-            configuration_keys: Some(vec![SUPER_USERS.into(), ALLOW_EVERYONE.into()]),
-        }],
-        ..Default::default()
-    };
-    let reply = client.call(To::Node(broker), &request)?;
-    let response: DescribeConfigsResponse = reply.body()?;
-    let result = response
-        .results
-        .first()
-        .filter(|result| result.error_code == ErrorCode::NONE);
-    Ok([SUPER_USERS, ALLOW_EVERYONE].map(|name| {
-        let value = result.and_then(|result| {
-            match result.configs.iter().find(|config| config.name == name) {
+    let keys = [SUPER_USERS, ALLOW_EVERYONE];
+    let (to, names) = (To::Node(broker), [broker.to_string()]);
+    let mut described = client.describe_configs(
+        to,
+        Resource::BROKER,
+        &names,
+        Some(&keys),
+        Default::default(),
+    )?;
+    let configs = described.pop().and_then(|(_, result)| result.ok());
+    Ok(keys.map(|name| {
+        let value = configs.as_ref().and_then(|configs| {
+            match configs.iter().find(|config| config.name == name) {
                 Some(config) => config.value.as_deref(),
                 None => Some(""),
             }

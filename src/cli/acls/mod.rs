@@ -3,13 +3,13 @@
 mod change;
 mod explain;
 
-use crate::client::{Client, Connect, To};
+use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::{Args, Subcommand};
 use millstream::metadata::Acl;
-use millstream::security::{AclFilter, CLUSTER_NAME, Operation, Principal, ResourceType};
-use millstream::wire::{DescribeAclsRequest, DescribeAclsResponse, ErrorCode};
+use millstream::security::{CLUSTER_NAME, Operation, Principal, ResourceType};
+use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
 use std::fmt::Debug;
 
@@ -131,33 +131,16 @@ fn describe(
     client: &mut Client,
     resource: Option<(ResourceType, &str)>,
 ) -> Result<Vec<Acl>, Failure> {
-    let request = DescribeAclsRequest {
-        resource_type_filter: resource
-            .map_or(AclFilter::ANY, |(resource_type, _)| resource_type.code()),
-        resource_name_filter: resource.map(|(_, name)| name.into()),
-        pattern_type_filter: AclFilter::MATCH,
-        principal_filter: None,
-        host_filter: None,
-        operation: AclFilter::ANY,
-        permission_type: AclFilter::ANY,
-    };
-    let reply = client.call(To::Any, &request)?;
-    let response: DescribeAclsResponse = reply.body()?;
-    check(
-        "the ACLs",
-        response.error_code,
-        response.error_message.as_deref(),
-    )?;
-    let acls = response.resources.iter().flat_map(|resource| {
-        resource.acls.iter().map(move |entry| Acl {
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name.to_string(),
-            pattern_type: resource.pattern_type,
-            principal: entry.principal.to_string(),
-            host: entry.host.to_string(),
-            operation: entry.operation,
-            permission: entry.permission_type,
-        })
+    let described = client.describe_acls(resource.map(|(kind, name)| (kind.code(), name)))?;
+    check("the ACLs", described.code, described.message.as_deref())?;
+    let acls = described.value.into_iter().map(|acl| Acl {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name,
+        pattern_type: acl.pattern_type,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation,
+        permission: acl.permission,
     });
     Ok(acls.collect())
 }

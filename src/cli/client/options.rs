@@ -7,6 +7,7 @@ use clap::Args;
 use millstream_auth::tls::TlsSettings;
 use millstream_client::Config;
 use millstream_client::admin::Admin;
+use millstream_client::blocking::Connection;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -152,6 +153,11 @@ impl Connect {
             command_config: Some(CommandConfig::merged(properties.clone())),
             ..self.clone()
         }
+    }
+
+    /// A connection to one address, for commands that cannot rely on the cluster's metadata.
+    pub(crate) fn open(&self, address: &str) -> Result<Connection, Failure> {
+        Ok(Connection::open(&self.config()?, address)?)
     }
 
     /// The client package's admin client for this cluster.

@@ -1,19 +1,20 @@
 //! When records were written, by fetching the batch that each lies in: what every broker can be asked.
 
-use super::{Client, NEWEST, To, TopicState};
+use super::{Client, Partitions, To, TopicState};
 use crate::failure::Failure;
 use millstream::log::{Source, time_at};
 use millstream::sorted::SortedMap;
-use millstream::types::{Few, NodeId, Offset, Timestamp};
-use millstream::wire::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, Records};
+use millstream::types::{NodeId, Offset, Timestamp};
+use millstream_client::internal::{FetchLimits, Wanted};
 use std::io;
 
-/// The newest version of Fetch that names topics.
-const FETCH_BY_NAME: i16 = 12;
-/// Bytes of one answer.
-const BYTES_MAX: i32 = 50 * 1024 * 1024;
-/// The same of one partition, but for its first batch: that is all that is wanted.
-const PARTITION_BYTES_MAX: i32 = 64 * 1024;
+const LIMITS: FetchLimits = FetchLimits {
+    wait_ms: 0,
+    bytes_max: 50 * 1024 * 1024,
+    read_committed: false,
+};
+/// Bytes of one partition, but for its first batch: that is all that is wanted.
+const PARTITION_BYTES_MAX: usize = 64 * 1024;
 
 impl Client {
     /// When the first record at or behind each of these offsets was written. What cannot be told is left
@@ -28,72 +29,34 @@ impl Client {
         // An answer has the first batch of one partition at least, and of as many as there is room for.
         loop {
             let before = left.len();
-            let mut by_leader: SortedMap<NodeId, Few<FetchPartition>> = SortedMap::new();
+            let mut by_leader: SortedMap<NodeId, Vec<Wanted>> = SortedMap::new();
             for (index, offset) in &left {
                 if let Some(leader) = topic.partition(*index)?.leader {
-                    by_leader.entry(leader).or_default().push(FetchPartition {
+                    by_leader.entry(leader).or_default().push(Wanted {
                         partition: *index,
-                        fetch_offset: offset.0,
-                        partition_max_bytes: PARTITION_BYTES_MAX,
-                        ..Default::default()
+                        offset: offset.0,
+                        bytes_max: PARTITION_BYTES_MAX,
                     });
                 }
             }
-            for (leader, partitions) in by_leader {
-                self.times_of(topic, leader, partitions, &mut left, &mut found)?;
+            for (leader, wanted) in by_leader {
+                let sent =
+                    self.send_fetch(To::Node(leader), (&topic.name, topic.id), &wanted, LIMITS)?;
+                for answer in self.receive_fetch(sent)?.0.value {
+                    if !answer.error.is_none() {
+                        left.remove(&answer.partition);
+                    } else if !answer.bytes.is_empty()
+                        && let Some(offset) = left.remove(&answer.partition)
+                    {
+                        let time = time_in(&answer.bytes, offset);
+                        found.extend(time.map(|time| (answer.partition, time)));
+                    }
+                }
             }
             if left.is_empty() || left.len() == before {
                 return Ok(found);
             }
         }
-    }
-
-    fn times_of(
-        &mut self,
-        topic: &TopicState,
-        leader: NodeId,
-        partitions: Few<FetchPartition>,
-        left: &mut SortedMap<i32, Offset>,
-        found: &mut SortedMap<i32, Timestamp>,
-    ) -> Result<(), Failure> {
-        let request = FetchRequest {
-            replica_id: -1,
-            max_wait_ms: 0,
-            min_bytes: 0,
-            max_bytes: BYTES_MAX,
-            topics: Few::from_iter([FetchTopic {
-                topic: topic.name.clone().into(),
-                topic_id: topic.id,
-                partitions,
-            }]),
-            ..Default::default()
-        };
-        let cap = match topic.id.is_zero() {
-            true => FETCH_BY_NAME,
-            false => NEWEST,
-        };
-        let sent = self.send(To::Node(leader), &request, cap)?;
-        let reply = self.receive(sent)?;
-        let response: FetchResponse = reply.body()?;
-        for answer in response.responses.iter().flat_map(|it| &it.partitions) {
-            let index = answer.partition_index;
-            let bytes = match &answer.records {
-                Records::Range { start, length } => reply.frame().get(*start..start + length),
-                Records::Bytes(bytes) => Some(&bytes[..]),
-                Records::Null | Records::Hole(_) => None,
-            };
-            let bytes = bytes.unwrap_or_default();
-            let Some(offset) = left.get(&index).copied() else {
-                continue;
-            };
-            if !answer.error_code.is_none() {
-                left.remove(&index);
-            } else if !bytes.is_empty() {
-                left.remove(&index);
-                found.extend(time_in(bytes, offset).map(|time| (index, time)));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -1,101 +1,49 @@
 //! Topics as metadata shows them, and their leaders.
 
-use super::{Client, Deadline, Part, To};
+use super::{Client, Deadline, Part, To, TopicState, resource};
 use crate::failure::Failure;
 use millstream::sorted::SortedMap;
-use millstream::types::{LeaderEpoch, NodeId, TopicId};
+use millstream::types::NodeId;
 use millstream::wire::{
-    ApiKey, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-    DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-    DescribeTopicPartitionsTopic, ErrorCode, MetadataRequest, MetadataResponse, MetadataTopic,
+    ApiKey, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, DescribeTopicPartitionsTopic, ErrorCode,
 };
+use millstream_client::internal::{PartitionState, RETRY_BACKOFF};
 use std::thread::sleep;
 use std::time::Duration;
 
-/// DescribeConfigs' number for topics.
-const TOPIC: i8 = 2;
-/// Between two looks at metadata that is not complete yet.
-const PAUSE: Duration = Duration::from_millis(100);
 /// How long a command waits at most for its broker to apply a change, and how often it checks.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const APPLY_POLL: Duration = Duration::from_millis(20);
 /// How long a healthy broker may take for that.
 const APPLY_USUAL: Duration = Duration::from_millis(200);
 
-/// A topic.
-#[derive(Clone, Debug)]
-pub(crate) struct TopicState {
-    pub(crate) name: String,
-    /// Zero before Kafka 2.8.
-    pub(crate) id: TopicId,
-    pub(crate) internal: bool,
-    /// Ascending.
-    pub(crate) partitions: Vec<PartitionState>,
-    pub(crate) error: ErrorCode,
-}
-
-/// A partition.
-#[derive(Clone, Debug)]
-pub(crate) struct PartitionState {
-    pub(crate) index: i32,
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) leader_epoch: LeaderEpoch,
-    pub(crate) replicas: Vec<i32>,
-    pub(crate) in_sync: Vec<i32>,
-    pub(crate) offline: Vec<i32>,
-}
-
-impl TopicState {
-    /// How one of its partitions is named among those of other topics.
-    pub(crate) fn part(&self, index: i32) -> Part {
-        (self.name.clone(), index)
-    }
-
+/// Lookups in a topic that end the command if they find nothing.
+pub(crate) trait Partitions {
     /// The partition of this index.
-    pub(crate) fn partition(&self, index: i32) -> Result<&PartitionState, Failure> {
-        let found = self.partitions.iter().find(|it| it.index == index);
-        found.ok_or_else(|| {
+    fn partition(&self, index: i32) -> Result<&PartitionState, Failure>;
+
+    /// Where to send what only the partition's leader can answer.
+    fn leader(&self, index: i32) -> Result<NodeId, Failure>;
+}
+
+impl Partitions for TopicState {
+    fn partition(&self, index: i32) -> Result<&PartitionState, Failure> {
+        self.get(index).ok_or_else(|| {
             Failure::new(format!("'{}' has no partition {index}", self.name))
                 .advise(format!("it has {}, counted from 0", self.partitions.len()))
         })
     }
-}
 
-impl PartitionState {
-    /// Where to send what only the leader can answer.
-    pub(crate) fn leader(&self, topic: &str) -> Result<NodeId, Failure> {
-        self.leader.ok_or_else(|| {
-            let subject = format!("'{topic}' partition {}", self.index);
+    fn leader(&self, index: i32) -> Result<NodeId, Failure> {
+        self.partition(index)?.leader.ok_or_else(|| {
+            let subject = format!("'{}' partition {index}", self.name);
             Failure::refused(&subject, ErrorCode::LEADER_NOT_AVAILABLE, None)
         })
     }
 }
 
 impl Client {
-    /// The topics of these names, or all of them; sorted by name. One that does not exist may be
-    /// created by being asked for, if the broker allows it.
-    pub(crate) fn topics(
-        &mut self,
-        names: Option<&[&str]>,
-        create: bool,
-    ) -> Result<Vec<TopicState>, Failure> {
-        let topic = |name: &&str| MetadataTopic {
-            name: Some((*name).to_owned().into()),
-            ..Default::default()
-        };
-        let request = MetadataRequest {
-            topics: names.map(|names| names.iter().map(topic).collect()),
-            allow_auto_topic_creation: create,
-            ..Default::default()
-        };
-        let reply = self.call(To::Any, &request)?;
-        let response: MetadataResponse = reply.body()?;
-        self.learn(&response);
-        let mut topics: Vec<TopicState> = response.topics.iter().map(state).collect();
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(topics)
-    }
-
     /// One topic that is there and whose partitions have leaders; waits for both if it may be created.
     pub(crate) fn topic(&mut self, name: &str, create: bool) -> Result<TopicState, Failure> {
         let deadline = Deadline::after(self.timeout());
@@ -107,8 +55,7 @@ impl Client {
             let pending = topic.error == ErrorCode::LEADER_NOT_AVAILABLE
                 || create && topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 || topic.error.is_none() && topic.partitions.iter().any(|it| it.leader.is_none());
-            if pending && deadline.left().is_some_and(|left| left > PAUSE) && create {
-                sleep(PAUSE);
+            if pending && create && deadline.back_off() {
                 continue;
             }
             return match topic.error {
@@ -128,26 +75,8 @@ impl Client {
         if topics.is_empty() || !self.serves(To::Any, ApiKey::DESCRIBE_CONFIGS)? {
             return Ok(SortedMap::new());
         }
-        let resource = |topic: &&str| DescribeConfigsResource {
-            resource_type: TOPIC,
-            resource_name: (*topic).to_owned().into(),
-            configuration_keys: Some(properties.iter().map(|it| (*it).into()).collect()),
-        };
-        let request = DescribeConfigsRequest {
-            resources: topics.iter().map(resource).collect(),
-            ..Default::default()
-        };
-        let reply = self.call(To::Any, &request)?;
-        let response: DescribeConfigsResponse = reply.body()?;
-        let settings = response.results.iter().map(|result| {
-            let values = result.configs.iter().filter_map(|property| {
-                Some((
-                    property.name.to_string(),
-                    property.value.as_deref()?.to_owned(),
-                ))
-            });
-            (result.resource_name.to_string(), values.collect())
-        });
+        let settings = self.config_values(To::Any, resource::TOPIC, topics, properties)?;
+        let settings = settings.into_iter().map(|(name, it)| (name, it.value));
         Ok(settings.collect())
     }
 
@@ -234,7 +163,7 @@ impl Client {
 
     /// The leader of a partition may have moved: waits a moment and looks again.
     pub(crate) fn topic_again(&mut self, name: &str) -> Result<TopicState, Failure> {
-        sleep(PAUSE);
+        sleep(RETRY_BACKOFF);
         self.topic(name, false)
     }
 }
@@ -243,27 +172,4 @@ impl Client {
 pub(crate) fn unknown(name: &str) -> Failure {
     Failure::missing(format!("there is no topic '{name}'"))
         .advise("`millstream topics list` shows what there is")
-}
-
-fn state(topic: &millstream::wire::MetadataTopicResponse<'_>) -> TopicState {
-    let mut partitions: Vec<PartitionState> = topic
-        .partitions
-        .iter()
-        .map(|partition| PartitionState {
-            index: partition.partition_index,
-            leader: (partition.leader_id >= 0).then_some(NodeId(partition.leader_id)),
-            leader_epoch: LeaderEpoch(partition.leader_epoch),
-            replicas: partition.replica_nodes.clone(),
-            in_sync: partition.isr_nodes.clone(),
-            offline: partition.offline_replicas.clone(),
-        })
-        .collect();
-    partitions.sort_by_key(|partition| partition.index);
-    TopicState {
-        name: topic.name.as_deref().unwrap_or_default().to_owned(),
-        id: topic.topic_id,
-        internal: topic.is_internal,
-        partitions,
-        error: topic.error_code,
-    }
 }

@@ -4,6 +4,7 @@ use crate::client::{Client, Connect, To};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::Args;
+use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
 use millstream::wire::ApiKey;
 use serde_json::{Value, json};
@@ -19,7 +20,9 @@ pub(super) struct ApiVersions {
 impl ApiVersions {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let to = self.broker.map_or(To::Any, |id| To::Node(NodeId(id)));
-        let apis = Client::new(connect).apis(to)?;
+        let mut client = Client::new(connect);
+        let apis = client.versions(to)?.iter();
+        let apis: SortedMap<i16, _> = apis.map(|(key, range)| (key.0, range)).collect();
         let mut out = Out::new(connect.json);
         if out.json {
             let apis: Vec<Value> = apis

@@ -1,13 +1,13 @@
 //! `cluster check --stop N`: whether nodes can be stopped without making anything unavailable.
 
-use super::quorum::{Quorum, majority};
+use super::quorum::{self, majority};
 use super::{kafka_only, moving};
-use crate::client::{Client, Connect, Direct, Part, TopicState};
+use crate::client::{Client, Connect, Part, TopicState};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, list, plural};
 use clap::Args;
 use millstream::config::Address;
-use millstream::wire::{DescribeClusterBroker, DescribeClusterResponse, ErrorCode};
+use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
@@ -95,9 +95,8 @@ impl Check {
 
     /// The reasons against stopping, and the brokers that respond.
     fn reasons(&self, client: &mut Client) -> Result<(Vec<Reason>, Vec<i32>), Failure> {
-        let quorum = Quorum::describe(client)?;
-        let reply = client.describe_cluster()?;
-        let brokers = reply.body::<DescribeClusterResponse>()?.brokers;
+        let quorum = quorum::describe(client)?;
+        let brokers = client.cluster()?.brokers;
         let replicas = quorum.voters.iter().chain(&quorum.observers);
         let mut nodes: Vec<i32> = replicas.map(|replica| replica.replica_id).collect();
         nodes.extend(brokers.iter().map(|broker| broker.broker_id));
@@ -111,7 +110,7 @@ impl Check {
         let mut reasons = Vec::new();
         if self.stop.iter().any(|id| quorum.voter(*id).is_some()) {
             let voters: Vec<i32> = quorum.voters.iter().map(|it| it.replica_id).collect();
-            let remaining = Quorum::caught_up_voters(client, &self.stop)?;
+            let remaining = quorum::caught_up_voters(client, &self.stop)?;
             reasons.extend(quorum_reason(&voters, &remaining, &self.stop));
         }
         let live = live_brokers(client.options(), &brokers);
@@ -182,7 +181,7 @@ fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec
             host: broker.host.to_string(),
             port: u16::try_from(broker.port).ok()?,
         };
-        Direct::open(&connect, &address.to_string()).ok()?;
+        connect.open(&address.to_string()).ok()?;
         Some(broker.broker_id)
     };
     thread::scope(|scope| {

@@ -1,11 +1,11 @@
 //! Finds the share groups and streams groups of a cluster, which only Apache Kafka's brokers serve.
 
 use super::features::GROUP_FEATURES;
-use crate::client::{Client, Connect, To};
+use crate::client::{Client, Connect, To, accepted};
 use crate::failure::Failure;
 use millstream::sorted::SortedSet;
 use millstream::types::NodeId;
-use millstream::wire::{ApiKey, ListGroupsRequest, ListGroupsResponse};
+use millstream::wire::ApiKey;
 
 const NAMED_MAX: usize = 10;
 const SHARE_STATE_TOPIC: &str = "__share_group_state";
@@ -45,18 +45,10 @@ fn list(
     if !client.serves(To::Node(broker), api)? {
         return Ok(Vec::new());
     }
-    let request = ListGroupsRequest {
-        types_filter: vec![kind.into()],
-        ..Default::default()
-    };
-    let reply = client.call(To::Node(broker), &request)?;
-    let response: ListGroupsResponse = reply.body()?;
-    if !response.error_code.is_none() {
-        return Err(Failure::refused("ListGroups", response.error_code, None));
-    }
-    let groups = response.groups.iter();
-    let groups = groups.filter(|group| group.group_type.eq_ignore_ascii_case(kind));
-    Ok(groups.map(|group| group.group_id.to_string()).collect())
+    let listed = client.list_groups(broker, &[], &[kind.into()])?;
+    let groups = accepted(listed, "ListGroups")?.into_iter();
+    let groups = groups.filter(|group| group.kind.eq_ignore_ascii_case(kind));
+    Ok(groups.map(|group| group.id).collect())
 }
 
 fn name_groups(kind: &str, groups: &SortedSet<String>) -> String {

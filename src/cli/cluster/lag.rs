@@ -1,22 +1,14 @@
 //! How far replicas are behind their leaders. Every broker is asked for its own logs, the leaders first: records that
 //! arrive meanwhile are not counted as lag. What a broker does not tell stays unknown.
 
-use crate::client::{Client, Part, Parts, To, TopicState};
+use crate::client::{At, Client, Part, Parts, To, TopicState};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::sys::clock;
 use millstream::types::{NodeId, Offset};
-use millstream::wire::{
-    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
+use millstream_client::Error;
+use millstream_client::internal::{AdminClient, Visibility};
 use std::thread;
-
-/// The `replica_id` with which a broker answers for the log that it has itself, leader or not.
-const OWN_LOG: i32 = -2;
-/// ListOffsets' names for the ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 /// A partition's log on a broker.
 pub(super) type Replica = (Part, NodeId);
@@ -83,11 +75,11 @@ impl Lags {
             .cloned()
             .collect();
         let ends: SortedMap<Part, i64> = survey
-            .offsets(&asked, LATEST)
+            .offsets(&asked, At::Latest)
             .into_iter()
             .map(|((part, _), end)| (part, end))
             .collect();
-        let own_ends = survey.offsets(&followers, LATEST);
+        let own_ends = survey.offsets(&followers, At::Latest);
         let mut lags: SortedMap<Replica, Lag> = { leaders.iter() }
             .map(|leader| (leader.clone(), Lag::NONE))
             .collect();
@@ -133,6 +125,20 @@ fn replicas(topics: &[TopicState]) -> impl Iterator<Item = (Part, Option<NodeId>
     })
 }
 
+/// Bytes of the logs that a broker has of these partitions.
+pub(super) fn sizes_at(
+    client: &mut AdminClient,
+    broker: NodeId,
+    parts: &Parts,
+) -> Result<Vec<(Part, i64)>, Error> {
+    let dirs = client
+        .describe_log_dirs(To::Node(broker), Some(parts))?
+        .value;
+    let sizes = dirs.iter().flat_map(|dir| dir.sizes());
+    let sizes = sizes.map(|(topic, index, bytes)| ((topic.to_owned(), index), bytes));
+    Ok(sizes.collect())
+}
+
 /// Questions to all brokers at once.
 struct Survey<'a> {
     client: &'a mut Client,
@@ -145,7 +151,7 @@ impl Survey<'_> {
     fn ask<T: Send>(
         &mut self,
         replicas: &[Replica],
-        ask: impl Fn(&mut Client, NodeId, &Parts) -> Result<Vec<(Part, T)>, Failure> + Sync,
+        ask: impl Fn(&mut AdminClient, NodeId, &Parts) -> Result<Vec<(Part, T)>, Error> + Sync,
     ) -> SortedMap<Replica, T> {
         let mut by_broker: SortedMap<NodeId, Parts> = SortedMap::new();
         for ((topic, index), broker) in replicas {
@@ -182,62 +188,24 @@ impl Survey<'_> {
     }
 
     /// One end of each log.
-    fn offsets(&mut self, replicas: &[Replica], timestamp: i64) -> SortedMap<Replica, i64> {
+    fn offsets(&mut self, replicas: &[Replica], at: At) -> SortedMap<Replica, i64> {
         self.ask(replicas, |client, broker, parts| {
-            let topics = parts.iter().map(|(name, indexes)| ListOffsetsTopic {
-                name: name.as_str().into(),
-                partitions: indexes
-                    .iter()
-                    .map(|index| ListOffsetsPartition {
-                        partition_index: *index,
-                        timestamp,
-                        ..Default::default()
-                    })
-                    .collect(),
+            let wanted = parts.iter().flat_map(|(name, indexes)| {
+                indexes.iter().map(move |index| (name.as_str(), *index, at))
             });
-            let request = ListOffsetsRequest {
-                replica_id: OWN_LOG,
-                topics: topics.collect(),
-                timeout_ms: client.timeout_ms(),
-                ..Default::default()
-            };
-            let reply = client.call(To::Node(broker), &request)?;
-            let response: ListOffsetsResponse = reply.body()?;
-            let mut found = Vec::new();
-            for topic in &response.topics {
-                let told = { topic.partitions.iter() }
-                    .filter(|it| it.error_code.is_none() && it.offset >= 0);
-                found.extend(told.map(|it| {
-                    let part = (topic.name.to_string(), it.partition_index);
-                    (part, it.offset)
-                }));
-            }
-            Ok(found)
+            let (wanted, timeout_ms) = (Vec::from_iter(wanted), client.timeout_ms());
+            let found =
+                client.list_offsets(To::Node(broker), &wanted, Visibility::OwnLog, timeout_ms)?;
+            let told = found
+                .into_iter()
+                .filter_map(|(part, it)| Some((part, it.ok()?.offset?.0)));
+            Ok(told.collect())
         })
     }
 
     /// Bytes of each log's segments.
     fn sizes(&mut self, replicas: &[Replica]) -> SortedMap<Replica, i64> {
-        self.ask(replicas, |client, broker, parts| {
-            let topics = parts.iter().map(|(name, indexes)| DescribableLogDirTopic {
-                topic: name.as_str().into(),
-                partitions: indexes.clone(),
-            });
-            let request = DescribeLogDirsRequest {
-                topics: Some(topics.collect()),
-            };
-            let reply = client.call(To::Node(broker), &request)?;
-            let response: DescribeLogDirsResponse = reply.body()?;
-            let mut found = Vec::new();
-            for topic in response.results.iter().flat_map(|it| &it.topics) {
-                let current = topic.partitions.iter().filter(|it| !it.is_future_key);
-                found.extend(current.map(|it| {
-                    let part = (topic.name.to_string(), it.partition_index);
-                    (part, it.partition_size)
-                }));
-            }
-            Ok(found)
-        })
+        self.ask(replicas, sizes_at)
     }
 
     /// Adds bytes and age to the lag of followers, which end there. Sizes are compared only where both logs begin at
@@ -249,7 +217,7 @@ impl Survey<'_> {
         lags: &mut SortedMap<Replica, Lag>,
     ) -> Result<(), Failure> {
         let topic = |name: &str| { topics.iter() }.find(|it| it.name == name);
-        let leader_of = |(name, index): &Part| topic(name)?.partition(*index).ok()?.leader;
+        let leader_of = |(name, index): &Part| topic(name)?.get(*index)?.leader;
         let mut both: SortedSet<Replica> = SortedSet::new();
         let mut names: SortedSet<&str> = SortedSet::new();
         for (follower, _) in behind {
@@ -260,7 +228,7 @@ impl Survey<'_> {
         let both: Vec<Replica> = both.into_iter().collect();
         let names: Vec<&str> = names.into_iter().collect();
         let policies = self.client.topic_settings(&names, &["cleanup.policy"])?;
-        let (starts, sizes) = (self.offsets(&both, EARLIEST), self.sizes(&both));
+        let (starts, sizes) = (self.offsets(&both, At::Earliest), self.sizes(&both));
         for (follower, _) in behind {
             let name = &follower.0.0;
             let leader = leader_of(&follower.0).map(|leader| (follower.0.clone(), leader));

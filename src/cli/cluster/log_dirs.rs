@@ -1,14 +1,12 @@
 //! `cluster log-dirs`: what lies in each broker's log directories.
 
-use crate::client::{Client, Connect, To};
+use crate::client::{Client, Connect, Parts, To, accepted};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, known, known_json};
 use clap::Args;
 use millstream::sorted::SortedSet;
 use millstream::types::NodeId;
-use millstream::wire::{
-    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode,
-};
+use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
 
 /// Shows the log directories of the brokers, with the sizes of the partitions in them.
@@ -34,22 +32,11 @@ impl LogDirs {
             true => live_brokers(&mut client)?,
             false => self.broker.iter().map(|id| NodeId(*id)).collect(),
         };
-        let topics = match self.topic.is_empty() {
-            true => None,
-            false => {
-                let names: Vec<&str> = self.topic.iter().map(String::as_str).collect();
-                let mut asked = Vec::new();
-                for name in names {
-                    let topic = client.topic(name, false)?;
-                    asked.push(DescribableLogDirTopic {
-                        partitions: topic.partitions.iter().map(|it| it.index).collect(),
-                        topic: topic.name.into(),
-                    });
-                }
-                Some(asked)
-            }
-        };
-        let request = DescribeLogDirsRequest { topics };
+        let mut parts = Parts::new();
+        for name in &self.topic {
+            parts.insert(name.clone(), client.topic(name, false)?.indexes().collect());
+        }
+        let parts = (!parts.is_empty()).then_some(&parts);
         let mut directories = Table::new(&[
             ">BROKER",
             "DIRECTORY",
@@ -69,21 +56,16 @@ impl LogDirs {
         ]);
         let mut documents: Vec<Value> = Vec::new();
         for broker in brokers {
-            let reply = client.call(To::Node(broker), &request)?;
-            let response: DescribeLogDirsResponse = reply.body()?;
-            if !response.error_code.is_none() {
-                let subject = format!("broker {broker}");
-                return Err(Failure::refused(&subject, response.error_code, None));
-            }
-            for directory in &response.results {
+            let described = client.describe_log_dirs(To::Node(broker), parts)?;
+            for directory in accepted(described, &format!("broker {broker}"))? {
                 let mut held: Vec<_> = directory
-                    .topics
+                    .replicas
                     .iter()
-                    .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it)))
+                    .flat_map(|(name, replicas)| replicas.iter().map(move |it| (name, it)))
                     .collect();
                 held.sort_by_key(|(name, it)| (name.to_string(), it.partition_index));
                 let bytes: i64 = held.iter().map(|(_, it)| it.partition_size).sum();
-                let state = match directory.error_code {
+                let state = match directory.error {
                     ErrorCode::NONE if directory.is_cordoned => "cordoned",
                     ErrorCode::NONE => "ok",
                     ErrorCode::KAFKA_STORAGE_ERROR => "offline",
@@ -91,7 +73,7 @@ impl LogDirs {
                 };
                 directories.row([
                     broker.to_string(),
-                    directory.log_dir.to_string(),
+                    directory.path.clone(),
                     state.to_owned(),
                     held.len().to_string(),
                     bytes.to_string(),
@@ -102,7 +84,7 @@ impl LogDirs {
                     let future = if it.is_future_key { " (future)" } else { "" };
                     partitions.row([
                         broker.to_string(),
-                        directory.log_dir.to_string(),
+                        directory.path.clone(),
                         name.to_string(),
                         format!("{}{future}", it.partition_index),
                         it.partition_size.to_string(),
@@ -120,7 +102,7 @@ impl LogDirs {
                 });
                 documents.push(json!({
                     "broker": broker.0,
-                    "directory": directory.log_dir,
+                    "directory": directory.path,
                     "state": state,
                     "bytes": bytes,
                     "total_bytes": known_json(directory.total_bytes),

@@ -20,7 +20,6 @@ use super::client::{Client, Connect};
 use super::failure::Failure;
 use super::output::{Out, Table};
 use clap::{Args, Subcommand};
-use millstream::wire::DescribeClusterResponse;
 use serde_json::{Value, json};
 
 /// Shows cluster health, reassigns replicas, manages the metadata quorum and runs a local trial cluster.
@@ -82,8 +81,7 @@ impl Cluster {
 
 fn describe(connect: &Connect) -> Result<(), Failure> {
     let mut client = Client::new(connect);
-    let reply = client.describe_cluster()?;
-    let response: DescribeClusterResponse = reply.body()?;
+    let response = client.cluster()?;
     let mut out = Out::new(connect.json);
     if out.json {
         let brokers: Vec<Value> = response

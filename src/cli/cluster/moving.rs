@@ -1,5 +1,6 @@
 //! `cluster move`: gives partitions other replicas (KIP-455), shows the plan first, and follows what is under way.
 
+use super::lag::sizes_at;
 use super::plan::{Move, Placed, Wish, plan};
 use super::throttle::{Limits, Throttle};
 use crate::client::{Client, Connect, Part, Parts, To, TopicState, unknown};
@@ -9,8 +10,7 @@ use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
 use millstream::wire::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ReassignablePartition,
     ReassignableTopic,
 };
@@ -125,8 +125,7 @@ impl MoveReplicas {
         if let Some(name) = self.topic.iter().find(known) {
             return Err(unknown(name));
         }
-        let reply = client.describe_cluster()?;
-        let response: DescribeClusterResponse = reply.body()?;
+        let response = client.cluster()?;
         let live = response.brokers.iter().filter(|it| !it.is_fenced);
         let brokers: SortedMap<i32, Option<String>> = live
             .map(|it| (it.broker_id, it.rack.as_deref().map(str::to_owned)))
@@ -323,7 +322,7 @@ fn sizes(
     let mut by_leader: SortedMap<NodeId, Parts> = SortedMap::new();
     for it in moves.iter().filter(|it| it.adding().next().is_some()) {
         let topic = { topics.iter() }.find(|topic| topic.name == it.part.0);
-        let partition = topic.and_then(|topic| topic.partition(it.part.1).ok());
+        let partition = topic.and_then(|topic| topic.get(it.part.1));
         if let Some(leader) = partition.and_then(|partition| partition.leader) {
             let parts = by_leader.entry(leader).or_default();
             parts.entry(it.part.0.clone()).or_default().push(it.part.1);
@@ -331,25 +330,7 @@ fn sizes(
     }
     let mut sizes = SortedMap::new();
     for (leader, parts) in by_leader {
-        let topics =
-            { parts.iter() }.map(
-                |(topic, partitions)| millstream::wire::DescribableLogDirTopic {
-                    topic: topic.as_str().into(),
-                    partitions: partitions.clone(),
-                },
-            );
-        let request = DescribeLogDirsRequest {
-            topics: Some(topics.collect()),
-        };
-        let reply = client.call(To::Node(leader), &request)?;
-        let response: DescribeLogDirsResponse = reply.body()?;
-        for topic in response.results.iter().flat_map(|it| &it.topics) {
-            let current = topic.partitions.iter().filter(|it| !it.is_future_key);
-            sizes.extend(current.map(|it| {
-                let part = (topic.name.to_string(), it.partition_index);
-                (part, it.partition_size)
-            }));
-        }
+        sizes.extend(sizes_at(client, leader, &parts)?);
     }
     Ok(sizes)
 }

@@ -7,14 +7,13 @@ use crate::failure::Failure;
 use crate::output::{Out, Table, list, or_none, plural, seconds};
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
-use millstream::wire::{DescribeClusterBroker, DescribeClusterResponse, ErrorCode};
+use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use serde_json::{Value, json};
 
 /// Shows the brokers, and the partitions that are not as they should be.
 pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     let mut client = Client::new(connect);
-    let reply = client.describe_cluster()?;
-    let response: DescribeClusterResponse = reply.body()?;
+    let response = client.cluster()?;
     let mut topics = client.topics(None, false)?;
     topics.retain(|it| matches!(it.error, ErrorCode::NONE | ErrorCode::LEADER_NOT_AVAILABLE));
     let lags = Lags::of(&mut client, &topics)?;

@@ -3,21 +3,13 @@
 
 use super::moving::OnTheMove;
 use super::plan::Move;
-use crate::client::{Client, Part, To};
+use crate::client::{Client, Part, To, accepted};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
-use millstream::wire::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-    IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse,
-};
+use millstream_client::internal::ConfigChange;
+use millstream_client::internal::resource::{BROKER, TOPIC};
 
-/// Kafka's numbers for what has properties, and for what is done to them.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 /// Sources of a value that was set on the topic or the broker itself.
 const SET_ON_ITSELF: [i8; 2] = [1, 2];
 
@@ -53,8 +45,7 @@ impl Throttle<'_> {
         let resources = self.resources(&client.brokers()?);
         for (kind, name, changes) in &resources {
             let names: Vec<&'static str> = changes.iter().map(|(name, _)| *name).collect();
-            let subject = vec![(*kind, name.clone())];
-            let found = own(client, home(*kind, name), subject, &names)?;
+            let found = own(client, home(*kind, name), *kind, &[name], &names)?;
             if let Some((_, _, values)) = found.first() {
                 let kind = if *kind == BROKER { "broker" } else { "topic" };
                 let (property, value) = values.first_key_value().expect("it has some");
@@ -122,9 +113,9 @@ impl Limits {
     ) -> Result<Limits, Failure> {
         let topics = moving.keys().map(|(topic, _)| topic).chain(ended);
         let topics: SortedSet<&String> = topics.collect();
-        let topics = topics.into_iter().map(|name| (TOPIC, name.clone()));
+        let topics: Vec<&String> = topics.into_iter().collect();
         let (mut limits, mut brokers) = (Vec::new(), SortedSet::new());
-        for (_, topic, lists) in own(client, To::Any, topics.collect(), &[READ, WRITTEN])? {
+        for (_, topic, lists) in own(client, To::Any, TOPIC, &topics, &[READ, WRITTEN])? {
             let of_topic = moving.iter().filter(|((name, _), _)| *name == topic);
             let of_topic = of_topic.map(|((_, index), it)| (*index, it));
             let Some(named) = brokers_of_moves(&lists, of_topic) else {
@@ -137,8 +128,7 @@ impl Limits {
             if !brokers.contains(&id.0) {
                 continue;
             }
-            let subject = vec![(BROKER, id.0.to_string())];
-            for (_, name, rates) in own(client, To::Node(id), subject, &RATES)? {
+            for (_, name, rates) in own(client, To::Node(id), BROKER, &[&id.to_string()], &RATES)? {
                 // Moves have one rate for both ways.
                 if rates.get(RATES[0]) == rates.get(RATES[1]) {
                     let rates = RATES.map(|name| (name, None));
@@ -182,33 +172,21 @@ fn brokers_of_moves<'a>(
 fn own(
     client: &mut Client,
     to: To,
-    resources: Vec<(i8, String)>,
+    kind: i8,
+    names: &[&String],
     properties: &[&'static str],
 ) -> Result<Vec<Resource<SortedMap<&'static str, String>>>, Failure> {
-    if resources.is_empty() {
-        return Ok(Vec::new());
-    }
-    let resource = |(kind, name): &(i8, String)| DescribeConfigsResource {
-        resource_type: *kind,
-        resource_name: name.clone().into(),
-        configuration_keys: Some(properties.iter().map(|it| (*it).into()).collect()),
-    };
-    let request = DescribeConfigsRequest {
-        resources: resources.iter().map(resource).collect(),
-        ..Default::default()
-    };
-    let reply = client.call(to, &request)?;
-    let response: DescribeConfigsResponse = reply.body()?;
-    let found = response.results.iter().filter_map(|result| {
-        let own = { result.configs.iter() }.filter(|it| SET_ON_ITSELF.contains(&it.config_source));
+    let described =
+        client.describe_configs(to, kind, names, Some(properties), Default::default())?;
+    let found = described.into_iter().filter_map(|(name, result)| {
+        let own = { result.value.iter() }.filter(|it| SET_ON_ITSELF.contains(&it.config_source));
         let own = own.filter_map(|it| {
             let name = properties.iter().find(|name| ***name == *it.name)?;
             let value = it.value.as_deref().filter(|value| !value.is_empty())?;
             Some((*name, value.to_owned()))
         });
         let own: SortedMap<&'static str, String> = own.collect();
-        let name = result.resource_name.to_string();
-        (!own.is_empty()).then_some((result.resource_type, name, own))
+        (!own.is_empty()).then_some((kind, name, own))
     });
     Ok(found.collect())
 }
@@ -221,27 +199,13 @@ fn home(kind: i8, name: &str) -> To {
 
 fn alter(client: &mut Client, resources: &[Resource<Vec<Change>>]) -> Result<(), Failure> {
     for (kind, name, changes) in resources {
-        let property = |(name, value): &Change| IncrementalAlterConfigsProperty {
-            name: (*name).into(),
-            config_operation: if value.is_some() { SET } else { DELETE },
-            value: value.clone().map(Into::into),
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![IncrementalAlterConfigsResource {
-                resource_type: *kind,
-                resource_name: name.as_str().into(),
-                configs: changes.iter().map(property).collect(),
-            }],
-            validate_only: false,
-        };
-        let reply = client.call(home(*kind, name), &request)?;
-        let response: IncrementalAlterConfigsResponse = reply.body()?;
-        let mut refused = response.responses.iter();
-        if let Some(refused) = refused.find(|it| !it.error_code.is_none()) {
-            let subject = format!("the throttle of '{name}'");
-            let message = refused.error_message.as_deref();
-            return Err(Failure::refused(&subject, refused.error_code, message));
-        }
+        let changes = changes.iter().map(|(name, value)| {
+            let change = value.as_deref().map(ConfigChange::Set);
+            (*name, change.unwrap_or(ConfigChange::Delete))
+        });
+        let changes: Vec<_> = changes.collect();
+        let result = client.alter_configs(home(*kind, name), *kind, name, &changes, false)?;
+        accepted(result, &format!("the throttle of '{name}'"))?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! `cluster quorum add` and `remove`: changes the voters of the metadata quorum, one at a time (KIP-853).
 
-use super::quorum::{Quorum, majority};
+use super::quorum::{self, majority};
 use crate::client::{Client, Connect, To};
 use crate::failure::Failure;
 use crate::output::{Out, list};
@@ -11,6 +11,7 @@ use millstream::wire::{
     AddRaftVoterListener, AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest,
     RemoveRaftVoterResponse,
 };
+use millstream_client::internal::Quorum;
 use serde_json::json;
 
 #[derive(Subcommand)]
@@ -48,7 +49,7 @@ struct Outcome {
 impl Change {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut client = Client::new(connect);
-        let quorum = Quorum::describe(&mut client)?;
+        let quorum = quorum::describe(&mut client)?;
         let (mut outcome, verb) = match self {
             Change::Add { candidate } => (add(&mut client, &quorum, candidate)?, "added"),
             Change::Remove { id } => (remove(&mut client, &quorum, id)?, "removed"),
@@ -98,8 +99,8 @@ fn add(client: &mut Client, quorum: &Quorum, candidate: Candidate) -> Result<Out
             ))
             .advise(format!("run `millstream cluster quorum remove {id}` first")));
         }
-        Some(_) => match (quorum.listeners.get(&id), &listener) {
-            (Some(known), Some(given)) if known != given => {
+        Some(_) => match (quorum::listener(quorum, id), &listener) {
+            (Some(known), Some(given)) if known != *given => {
                 return Err(Failure::new(format!(
                     "node {id} is already a voter, at {known}"
                 )));
@@ -153,7 +154,7 @@ fn remove(client: &mut Client, quorum: &Quorum, id: i32) -> Result<Outcome, Fail
             .advise("add another one first"));
     }
     // The new voter set takes effect before it is committed, so without its majority the quorum would be lost.
-    let caught_up = Quorum::caught_up_voters(client, &[id])?;
+    let caught_up = quorum::caught_up_voters(client, &[id])?;
     if caught_up.len() < majority(voters.len()) {
         let mut behind = voters;
         behind.retain(|voter| !caught_up.contains(voter));
@@ -209,7 +210,7 @@ impl Candidate {
         let Some(address) = self.address else {
             return Ok(None);
         };
-        let of_leader = || Some(quorum.listeners.get(&quorum.leader)?.name.clone());
+        let of_leader = || Some(quorum::listener(quorum, quorum.leader)?.name);
         let name = self.listener_name.or_else(of_leader).ok_or_else(|| {
             Failure::new("the leader of the quorum names no controller listener")
                 .advise(format!("write {}@NAME://{address}", self.id))

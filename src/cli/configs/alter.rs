@@ -1,22 +1,13 @@
 //! `configs alter`: single properties, by IncrementalAlterConfigs (KIP-339).
 
 use super::Kind;
-use crate::client::{Client, Connect};
+use crate::client::{Client, Connect, accepted};
 use crate::failure::Failure;
 use crate::key_value;
 use crate::output::Out;
 use clap::Args;
-use millstream::wire::{
-    IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse,
-};
+use millstream_client::internal::ConfigChange;
 use serde_json::json;
-
-/// Kafka's numbers of the operations.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
 
 /// Changes the named properties and leaves the others unchanged.
 #[derive(Args)]
@@ -56,25 +47,14 @@ impl Alter {
         let mut out = Out::new(connect.json);
         let mut done = Vec::new();
         for name in &self.name {
-            let request = IncrementalAlterConfigsRequest {
-                resources: vec![IncrementalAlterConfigsResource {
-                    resource_type: self.kind.wire(),
-                    resource_name: self.kind.wire_name(name).into(),
-                    configs: self.changes(),
-                }],
-                validate_only: self.validate_only,
-            };
-            let to = self.kind.home(name)?;
-            let reply = client.call(to, &request)?;
-            let response: IncrementalAlterConfigsResponse = reply.body()?;
+            let (to, changes) = (self.kind.home(name)?, self.changes());
+            let (kind, wire_name) = (self.kind.wire(), self.kind.wire_name(name));
+            let result = client.alter_configs(to, kind, wire_name, &changes, self.validate_only)?;
             let subject = self.kind.called(name);
-            for result in &response.responses {
-                if !result.error_code.is_none() {
-                    // What was done before it is said first.
-                    out.flush()?;
-                    let message = result.error_message.as_deref();
-                    return Err(Failure::refused(&subject, result.error_code, message));
-                }
+            if let Err(failure) = accepted(result, &subject) {
+                // What was done before it is said first.
+                out.flush()?;
+                return Err(failure);
             }
             match (out.json, self.validate_only) {
                 (true, _) => done.push(json!({ "name": name, "altered": !self.validate_only })),
@@ -88,24 +68,14 @@ impl Alter {
         out.flush()
     }
 
-    fn changes(&self) -> Vec<IncrementalAlterConfigsProperty<'_>> {
-        let with = |operation: i8| {
-            move |(name, value): &'_ (String, String)| {
-                (name.clone(), operation, Some(value.clone()))
-            }
+    fn changes<'a>(&'a self) -> Vec<(&'a str, ConfigChange<'a>)> {
+        let with = |change: fn(&'a str) -> ConfigChange<'a>| {
+            move |(name, value): &'a (String, String)| (name.as_str(), change(value))
         };
-        let set = self.set.iter().map(with(SET));
-        let delete = self.delete.iter().map(|name| (name.clone(), DELETE, None));
-        let append = self.append.iter().map(with(APPEND));
-        let subtract = self.subtract.iter().map(with(SUBTRACT));
-        set.chain(delete)
-            .chain(append)
-            .chain(subtract)
-            .map(|(name, operation, value)| IncrementalAlterConfigsProperty {
-                name: name.into(),
-                config_operation: operation,
-                value: value.map(Into::into),
-            })
-            .collect()
+        let set = self.set.iter().map(with(ConfigChange::Set));
+        let delete = self.delete.iter().map(|it| (&**it, ConfigChange::Delete));
+        let append = self.append.iter().map(with(ConfigChange::Append));
+        let subtract = self.subtract.iter().map(with(ConfigChange::Subtract));
+        set.chain(delete).chain(append).chain(subtract).collect()
     }
 }

@@ -1,14 +1,11 @@
 //! `configs describe`.
 
 use super::{Kind, names};
-use crate::client::{Client, Connect};
+use crate::client::{Client, Connect, accepted};
 use crate::failure::Failure;
 use crate::output::{Out, Table};
 use clap::Args;
-use millstream::wire::{
-    DescribeConfigsProperty, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeConfigsResponse,
-};
+use millstream_client::internal::{ConfigDetails, ConfigProperty};
 use serde_json::{Value, json};
 
 /// A property that nobody has set.
@@ -47,36 +44,22 @@ impl Describe {
         let names = names(&mut client, self.kind, &self.name)?;
         let mut out = Out::new(connect.json);
         let mut documents = Vec::new();
+        let keys: Vec<&str> = self.property.iter().map(String::as_str).collect();
+        let keys = (!keys.is_empty()).then_some(&keys[..]);
+        let details = ConfigDetails {
+            synonyms: self.synonyms || connect.json,
+            documentation: self.documentation || connect.json,
+        };
         for (at, name) in names.iter().enumerate() {
-            let request = DescribeConfigsRequest {
-                resources: vec![DescribeConfigsResource {
-                    resource_type: self.kind.wire(),
-                    resource_name: self.kind.wire_name(name).into(),
-                    configuration_keys: (!self.property.is_empty())
-                        .then(|| self.property.iter().map(Into::into).collect()),
-                }],
-                include_synonyms: self.synonyms || connect.json,
-                include_documentation: self.documentation || connect.json,
-            };
-            let to = self.kind.home(name)?;
-            let reply = client.call(to, &request)?;
-            let response: DescribeConfigsResponse = reply.body()?;
-            for result in &response.results {
-                if !result.error_code.is_none() {
-                    let message = result.error_message.as_deref();
-                    let subject = self.kind.called(name);
-                    return Err(Failure::refused(&subject, result.error_code, message));
-                }
-                let mut properties: Vec<&DescribeConfigsProperty<'_>> = result
-                    .configs
-                    .iter()
-                    .filter(|it| {
-                        self.all || !self.property.is_empty() || it.config_source != DEFAULT
-                    })
-                    .collect();
+            let (to, wire_name) = (self.kind.home(name)?, self.kind.wire_name(name));
+            for (_, result) in
+                client.describe_configs(to, self.kind.wire(), &[wire_name], keys, details)?
+            {
+                let mut properties = accepted(result, &self.kind.called(name))?;
+                properties.retain(|it| self.all || keys.is_some() || it.config_source != DEFAULT);
                 properties.sort_by(|a, b| a.name.cmp(&b.name));
                 if out.json {
-                    let properties: Vec<Value> = properties.iter().map(|it| document(it)).collect();
+                    let properties: Vec<Value> = properties.iter().map(document).collect();
                     documents.push(json!({ "name": name, "properties": properties }));
                     continue;
                 }
@@ -96,7 +79,7 @@ impl Describe {
         &self,
         out: &mut Out,
         name: &str,
-        properties: &[&DescribeConfigsProperty<'_>],
+        properties: &[ConfigProperty],
     ) -> Result<(), Failure> {
         out.line(self.kind.called(name))?;
         if properties.is_empty() {
@@ -133,7 +116,7 @@ impl Describe {
     }
 }
 
-fn document(it: &DescribeConfigsProperty<'_>) -> Value {
+fn document(it: &ConfigProperty) -> Value {
     let synonyms = it.synonyms.iter().map(|synonym| {
         json!({
             "name": synonym.name,
@@ -153,7 +136,7 @@ fn document(it: &DescribeConfigsProperty<'_>) -> Value {
     })
 }
 
-fn value<'a>(it: &'a DescribeConfigsProperty<'_>) -> &'a str {
+fn value(it: &ConfigProperty) -> &str {
     match &it.value {
         Some(value) => value,
         None if it.is_sensitive => "(hidden)",

@@ -3,7 +3,7 @@
 mod alter;
 mod describe;
 
-use super::client::{Client, Connect, To};
+use super::client::{Client, Connect, To, resource};
 use super::failure::Failure;
 use clap::{Args, Subcommand, ValueEnum};
 use millstream::types::NodeId;
@@ -50,8 +50,8 @@ impl Kind {
     /// Kafka's number.
     fn wire(self) -> i8 {
         match self {
-            Kind::Topic => 2,
-            Kind::Broker => 4,
+            Kind::Topic => resource::TOPIC,
+            Kind::Broker => resource::BROKER,
             Kind::BrokerLogger => 8,
             Kind::ClientMetrics => 16,
             Kind::Group => 32,

@@ -3,7 +3,7 @@
 
 use super::assign::{self, ASSIGNORS, Counts, Wanted};
 use super::member::{REBALANCE_MS, SESSION_MS, Tended};
-use crate::client::{Client, Committer, NEWEST, Parts, Reply};
+use crate::client::{Client, Committer, Parts, Reply};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::sys::monotonic_us;
@@ -75,7 +75,7 @@ impl Classic {
             let response: HeartbeatResponse = reply.body()?;
             Ok(response.error_code)
         };
-        let reply = client.ask_coordinator(&self.group, NEWEST, request, code)?;
+        let reply = client.ask_coordinator(&self.group, request, code)?;
         self.next_beat_us = monotonic_us() + INTERVAL_US;
         match code(&reply)? {
             ErrorCode::NONE => Ok(Tended::Same),
@@ -127,8 +127,7 @@ impl Classic {
             let response: JoinGroupResponse = reply.body()?;
             Ok(response.error_code)
         };
-        let reply =
-            client.ask_coordinator_delayed(&self.group, NEWEST, DELAY_MAX, request, code)?;
+        let reply = client.ask_coordinator_delayed(&self.group, DELAY_MAX, request, code)?;
         let joined: JoinGroupResponse = reply.body()?;
         match joined.error_code {
             ErrorCode::NONE => {}
@@ -210,8 +209,7 @@ impl Classic {
             let response: SyncGroupResponse = reply.body()?;
             Ok(response.error_code)
         };
-        let reply =
-            client.ask_coordinator_delayed(&self.group, NEWEST, DELAY_MAX, request, code)?;
+        let reply = client.ask_coordinator_delayed(&self.group, DELAY_MAX, request, code)?;
         let synced: SyncGroupResponse = reply.body()?;
         match synced.error_code {
             ErrorCode::NONE => {}
@@ -247,7 +245,7 @@ impl Classic {
             let response: LeaveGroupResponse = reply.body()?;
             Ok(response.error_code)
         };
-        client.ask_coordinator(&self.group, NEWEST, request, code)?;
+        client.ask_coordinator(&self.group, request, code)?;
         self.is_joined = false;
         self.member.clear();
         Ok(())

@@ -1,7 +1,7 @@
 //! A member of a group that the broker assigns (KIP-848): one heartbeat says and hears everything.
 
 use super::member::{REBALANCE_MS, Tended};
-use crate::client::{Client, Committer, NEWEST, Reply};
+use crate::client::{Client, Committer, Reply};
 use crate::failure::Failure;
 use millstream::sorted::SortedSet;
 use millstream::sys::{monotonic_us, random_bytes};
@@ -117,7 +117,7 @@ impl Consumer {
             topic_partitions: (joins || self.says_owned).then(owned),
             ..Default::default()
         };
-        client.ask_coordinator(&self.group, NEWEST, request, code)
+        client.ask_coordinator(&self.group, request, code)
     }
 
     fn take(&mut self, response: &ConsumerGroupHeartbeatResponse<'_>) -> Result<Tended, Failure> {

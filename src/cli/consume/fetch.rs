@@ -1,25 +1,21 @@
 //! Reading partitions from their leaders: one fetch per leader at a time, without sessions.
 
 use super::format::Consumed;
-use crate::client::{At, Client, Deadline, NEWEST, To, TopicState, is_stale};
+use crate::client::{At, Client, Deadline, Partitions, To, TopicState, accepted, is_stale};
 use crate::failure::Failure;
-use millstream::batch::{Header, contents, records, scan, verify};
-use millstream::sorted::{SortedMap, SortedSet};
-use millstream::types::{Few, NodeId, Offset, ProducerId};
-use millstream::wire::{
-    ControlRecord, ErrorCode, FetchAbortedTransaction, FetchPartition, FetchPartitionResponse,
-    FetchRequest, FetchResponse, FetchTopic, Records,
-};
+use millstream::batch::{contents, records, scan, verify};
+use millstream::sorted::SortedMap;
+use millstream::types::{NodeId, Offset};
+use millstream::wire::ErrorCode;
+use millstream_client::internal::{Aborted, FetchLimits, Fetched, Wanted};
 use std::time::Duration;
 
-/// The newest version of Fetch that names topics.
-const FETCH_BY_NAME: i16 = 12;
 /// How long a leader without news may hold an answer back.
 const WAIT_MS: i32 = 500;
 /// Bytes of one answer.
 const BYTES_MAX: i32 = 50 * 1024 * 1024;
 /// The same of one partition.
-const PARTITION_BYTES_MAX: i32 = 1024 * 1024;
+const PARTITION_BYTES_MAX: usize = 1024 * 1024;
 
 /// How long after its deletion a topic may be made again and is read on.
 const REMADE: Duration = Duration::from_secs(3);
@@ -131,8 +127,7 @@ impl Fetcher {
     /// Refreshes the metadata if a partition has no leader, and fails once that has lasted for the timeout.
     fn look_for_leaders(&mut self) -> Result<(), Failure> {
         let unfinished = self.places.iter().filter(|(_, place)| !place.is_done());
-        let mut leaders =
-            unfinished.map(|(index, _)| self.topic.partition(*index)?.leader(&self.topic.name));
+        let mut leaders = unfinished.map(|(index, _)| self.topic.leader(*index));
         let Some(no_leader) = leaders.find_map(Result::err) else {
             self.leader_deadline = None;
             return Ok(());
@@ -222,67 +217,50 @@ impl Fetcher {
         &mut self,
         take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
     ) -> Result<Option<Go>, Failure> {
-        let mut by_leader: SortedMap<NodeId, Few<FetchPartition>> = SortedMap::new();
+        let mut by_leader: SortedMap<NodeId, Vec<Wanted>> = SortedMap::new();
         for (&index, place) in self.places.iter().filter(|(_, place)| !place.is_done()) {
             let Some(leader) = self.topic.partition(index)?.leader else {
                 continue;
             };
-            by_leader.entry(leader).or_default().push(FetchPartition {
+            by_leader.entry(leader).or_default().push(Wanted {
                 partition: index,
-                fetch_offset: place.next.0,
-                partition_max_bytes: PARTITION_BYTES_MAX,
-                ..Default::default()
+                offset: place.next.0,
+                bytes_max: PARTITION_BYTES_MAX,
             });
         }
-        let cap = match self.topic.id.is_zero() {
-            true => FETCH_BY_NAME,
-            false => NEWEST,
+        let limits = FetchLimits {
+            wait_ms: WAIT_MS,
+            bytes_max: BYTES_MAX,
+            read_committed: self.committed,
         };
+        let topic = (self.topic.name.as_str(), self.topic.id);
         let mut sent = Vec::new();
-        for (leader, partitions) in by_leader {
-            let request = FetchRequest {
-                replica_id: -1,
-                max_wait_ms: WAIT_MS,
-                min_bytes: 1,
-                max_bytes: BYTES_MAX,
-                isolation_level: i8::from(self.committed),
-                topics: Few::from_iter([FetchTopic {
-                    topic: self.topic.name.clone().into(),
-                    topic_id: self.topic.id,
-                    partitions,
-                }]),
-                ..Default::default()
-            };
-            sent.push(self.client.send(To::Node(leader), &request, cap)?);
+        for (leader, wanted) in by_leader {
+            sent.push(
+                self.client
+                    .send_fetch(To::Node(leader), topic, &wanted, limits)?,
+            );
         }
         let mut stale = false;
         let mut out_of_range = Vec::new();
         for sent in sent {
-            let reply = self.client.receive(sent)?;
-            let response: FetchResponse = reply.body()?;
+            let (response, _) = self.client.receive_fetch(sent)?;
             let subject = format!("'{}'", self.topic.name);
-            if is_stale(response.error_code) || is_moved(response.error_code) {
+            if is_stale(response.code) || is_moved(response.code) {
                 stale = true;
                 continue;
             }
-            if !response.error_code.is_none() {
-                return Err(Failure::refused(&subject, response.error_code, None));
-            }
-            for answer in response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-            {
-                match answer.error_code {
+            for answer in accepted(response, &subject)? {
+                match answer.error {
                     ErrorCode::NONE => {
-                        if self.partition(answer, reply.frame(), take)? == Go::Stop {
+                        if self.partition(&answer, take)? == Go::Stop {
                             return Ok(Some(Go::Stop));
                         }
                     }
                     code if is_stale(code) || is_moved(code) => stale = true,
-                    ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(answer.partition_index),
+                    ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(answer.partition),
                     code => {
-                        let subject = format!("{subject} partition {}", answer.partition_index);
+                        let subject = format!("{subject} partition {}", answer.partition);
                         return Err(Failure::refused(&subject, code, None));
                     }
                 }
@@ -298,21 +276,14 @@ impl Fetcher {
     /// The records of one partition.
     fn partition(
         &mut self,
-        answer: &FetchPartitionResponse<'_>,
-        frame: &[u8],
+        answer: &Fetched,
         take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
     ) -> Result<Go, Failure> {
-        let index = answer.partition_index;
-        let bytes = match &answer.records {
-            Records::Range { start, length } => frame.get(*start..start + length),
-            Records::Bytes(bytes) => Some(&bytes[..]),
-            Records::Null | Records::Hole(_) => Some(&[][..]),
-        };
-        let bytes = bytes.expect("the range was read from this frame");
+        let (index, bytes) = (answer.partition, &answer.bytes[..]);
         let Some(place) = self.places.get_mut(&index) else {
             return Err(Failure::new("the broker answers for what it was not asked"));
         };
-        let mut aborted = Aborted::new(answer.aborted_transactions.as_deref());
+        let mut aborted = Aborted::new(&answer.aborted);
         let before = place.next;
         let mut batches = scan(bytes);
         for (position, header) in &mut batches {
@@ -417,96 +388,4 @@ fn is_moved(code: ErrorCode) -> bool {
         code,
         ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::INCONSISTENT_TOPIC_ID
     )
-}
-
-/// Which batches of an answer belong to aborted transactions (KIP-98): a producer's from the first
-/// offset on that the broker names, to its marker.
-struct Aborted<'a> {
-    /// By first offset, the next one first.
-    to_come: Vec<&'a FetchAbortedTransaction>,
-    open: SortedSet<ProducerId>,
-}
-
-impl<'a> Aborted<'a> {
-    fn new(transactions: Option<&'a [FetchAbortedTransaction]>) -> Aborted<'a> {
-        let mut to_come: Vec<_> = transactions.unwrap_or_default().iter().collect();
-        to_come.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-        Aborted {
-            to_come,
-            open: SortedSet::new(),
-        }
-    }
-
-    /// Whether this batch, the next one, is to be passed over.
-    fn covers(&mut self, header: &Header, batch: &[u8]) -> bool {
-        while let Some(transaction) = self.to_come.last()
-            && transaction.first_offset <= header.last_offset().0
-        {
-            self.open.insert(ProducerId(transaction.producer_id));
-            self.to_come.pop();
-        }
-        if header.is_control() {
-            if is_abort(batch) {
-                self.open.remove(&header.producer_id);
-            }
-            return true;
-        }
-        header.is_transactional() && self.open.contains(&header.producer_id)
-    }
-}
-
-/// Whether a control batch aborts a transaction.
-fn is_abort(batch: &[u8]) -> bool {
-    let record = records(&batch[millstream::batch::HEADER_BYTES..]).next();
-    let key = record.and_then(Result::ok).and_then(|record| record.key);
-    key.is_some_and(|key| {
-        ControlRecord::decode_key(key) == Ok(millstream::wire::control_type::ABORT)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use millstream::batch::Builder;
-    use millstream::types::{LeaderEpoch, ProducerEpoch, Timestamp};
-
-    fn batch(base: i64, producer: i64, control: Option<i16>) -> Vec<u8> {
-        let mut batch = Builder::new(Offset(base), LeaderEpoch(0)).transactional();
-        batch = batch.producer(ProducerId(producer), ProducerEpoch(0), 0);
-        match control {
-            Some(kind) => {
-                batch = batch.control();
-                batch.push_control(Timestamp(0), kind, &[0; 6]);
-            }
-            None => batch.push(Timestamp(0), None, Some(b"v"), &[]),
-        }
-        batch.finish()
-    }
-
-    #[test]
-    fn an_aborted_transaction_is_passed_over_up_to_its_marker() {
-        let aborted = [
-            FetchAbortedTransaction {
-                producer_id: 1,
-                first_offset: 0,
-            },
-            FetchAbortedTransaction {
-                producer_id: 2,
-                first_offset: 4,
-            },
-        ];
-        let mut aborted = Aborted::new(Some(&aborted));
-        let mut covered = |base, producer, control| {
-            let bytes = batch(base, producer, control);
-            let header = Header::read(&bytes).unwrap();
-            aborted.covers(&header, &bytes)
-        };
-        assert!(covered(0, 1, None));
-        assert!(!covered(1, 2, None), "its aborted transaction begins later");
-        assert!(covered(2, 1, Some(0)), "the marker");
-        assert!(!covered(3, 1, None), "behind its marker");
-        assert!(covered(4, 2, None));
-        assert!(covered(5, 1, Some(1)), "another's commit");
-        assert!(covered(6, 2, None), "which does not end it");
-    }
 }

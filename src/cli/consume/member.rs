@@ -9,7 +9,7 @@ use super::classic::Classic;
 use super::consumer::{Consumer, Joined};
 use super::fetch::{Fetcher, Go, Place, Which};
 use super::{Consume, Printer};
-use crate::client::{At, Client, Committer, Part};
+use crate::client::{At, Client, Committer, Part, Partitions};
 use crate::failure::Failure;
 use clap::ValueEnum;
 use millstream::sorted::{SortedMap, SortedSet};

@@ -302,8 +302,8 @@ fn offset(((topic, index), it): (&Part, &Position)) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::groups::GroupKind;
     use millstream::types::{NodeId, Offset, Timestamp};
+    use millstream_client::internal::GroupKind;
 
     fn group(members: Vec<GroupMember>) -> Group {
         Group {

@@ -22,7 +22,7 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
-        let groups = Client::new(connect).list_groups(&self.state, &self.kind)?;
+        let groups = Client::new(connect).groups(&self.state, &self.kind)?;
         let mut out = Out::new(connect.json);
         if out.json {
             let groups: Vec<Value> = groups

@@ -64,7 +64,7 @@ impl Chosen {
         if !self.all_groups {
             return Ok(self.groups.clone());
         }
-        let mut listed = client.list_groups(&[], &[])?;
+        let mut listed = client.groups(&[], &[])?;
         listed.retain(|group| group.is_of_consumers());
         Ok(listed.into_iter().map(|group| group.id).collect())
     }

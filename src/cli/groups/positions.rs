@@ -2,7 +2,7 @@
 //! in records and in time, and who consumes it.
 
 use super::watched::Watched;
-use crate::client::{At, Client, Committer, Group, GroupMember, Part, Parts};
+use crate::client::{At, Client, Committer, Group, GroupMember, Part, Partitions, Parts};
 use crate::failure::Failure;
 use millstream::sorted::SortedMap;
 use millstream::sys::clock;

@@ -3,7 +3,7 @@
 use super::csv::{self, Plan};
 use super::scope::{self, Scope};
 use super::{Chosen, conclude, positions};
-use crate::client::{At, Client, Committer, Connect, Part, Parts, TopicState};
+use crate::client::{At, Client, Committer, Connect, Part, Partitions, Parts, TopicState};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
 use crate::time;

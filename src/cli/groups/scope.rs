@@ -1,6 +1,6 @@
 //! Topics and partitions as `--topic` names them: `orders`, or `orders:0,1,2`.
 
-use crate::client::{Client, Parts};
+use crate::client::{Client, Partitions, Parts};
 use crate::failure::Failure;
 
 /// A topic, or some of its partitions.

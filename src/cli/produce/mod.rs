@@ -9,7 +9,7 @@ mod partitioner;
 mod raw_json;
 mod send;
 
-use super::client::{Client, Connect};
+use super::client::{Client, Connect, Partitions};
 use super::failure::Failure;
 use super::output::{Out, plural};
 use super::{key_value, text};

@@ -2,18 +2,13 @@
 //! with the same sequence numbers until it is known what became of them.
 
 use super::input::NewRecord;
-use crate::client::{Client, Deadline, NEWEST, Sent, To, TopicState, is_stale};
+use crate::client::{Client, Deadline, Partitions, To, TopicState, is_stale};
 use crate::failure::Failure;
 use millstream::batch::{Builder, Codec};
 use millstream::sorted::SortedMap;
 use millstream::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
-use millstream::wire::{
-    ApiKey, ErrorCode, InitProducerIdRequest, InitProducerIdResponse, ProducePartition,
-    ProduceRequest, ProduceResponse, ProduceTopic, Records,
-};
-
-/// The newest version of Produce that names topics.
-const PRODUCE_BY_NAME: i16 = 12;
+use millstream::wire::{ApiKey, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
+use millstream_client::internal::{Outcome, Sent};
 
 /// Who must have a batch before it counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -173,7 +168,8 @@ impl Sender {
     fn round(&mut self, batches: &mut SortedMap<i32, Batch>) -> Result<Option<Failure>, Failure> {
         let mut by_leader: SortedMap<NodeId, Vec<i32>> = SortedMap::new();
         for &partition in batches.keys() {
-            match self.topic.partition(partition)?.leader(&self.topic.name) {
+            self.topic.partition(partition)?;
+            match self.topic.leader(partition) {
                 Ok(leader) => by_leader.entry(leader).or_default().push(partition),
                 Err(no_leader) => return Ok(Some(no_leader)),
             }
@@ -196,35 +192,33 @@ impl Sender {
             }
         }
         for sent in awaited {
-            let reply = match self.client.receive(sent) {
-                Ok(reply) => reply,
+            let answers = match self.client.receive_produce(sent).map_err(Failure::from) {
+                Ok(answers) => answers,
                 Err(failure) if failure.is_connection() => {
                     kept = Some(failure);
                     continue;
                 }
                 Err(failure) => return Err(failure),
             };
-            let response: ProduceResponse = reply.body()?;
-            for answer in response
-                .responses
-                .iter()
-                .flat_map(|it| &it.partition_responses)
+            for Outcome {
+                code,
+                message,
+                value: answer,
+            } in answers
             {
-                let Some(batch) = batches.remove(&answer.index) else {
+                let Some(batch) = batches.remove(&answer.partition) else {
                     return Err(Failure::new("the broker answers for what it was not sent"));
                 };
-                let subject = format!("'{}' partition {}", self.topic.name, answer.index);
-                let message = answer.record_errors.first();
-                let message = message.and_then(|it| it.batch_index_error_message.as_deref());
-                let message = message.or(answer.error_message.as_deref());
-                match answer.error_code {
+                let subject = format!("'{}' partition {}", self.topic.name, answer.partition);
+                let message = answer.record_error.as_deref().or(message.as_deref());
+                match code {
                     ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
                         let base = (answer.base_offset >= 0).then_some(Offset(answer.base_offset));
-                        self.note(answer.index, &batch, base);
+                        self.note(answer.partition, &batch, base);
                     }
                     code if is_retriable(code) => {
                         kept = Some(Failure::refused(&subject, code, message));
-                        batches.insert(answer.index, batch);
+                        batches.insert(answer.partition, batch);
                     }
                     code => return Err(Failure::refused(&subject, code, message)),
                 }
@@ -242,28 +236,15 @@ impl Sender {
         partitions: &[i32],
         batches: &SortedMap<i32, Batch>,
     ) -> Result<Sent, Failure> {
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: self.rules.acks.wire(),
-            timeout_ms: self.client.timeout_ms(),
-            topic_data: vec![ProduceTopic {
-                name: self.topic.name.clone().into(),
-                topic_id: self.topic.id,
-                partition_data: partitions
-                    .iter()
-                    .map(|index| ProducePartition {
-                        index: *index,
-                        records: Records::from(&batches[index].bytes[..]),
-                    })
-                    .collect(),
-            }]
-            .into(),
-        };
-        let cap = match self.topic.id.is_zero() {
-            true => PRODUCE_BY_NAME,
-            false => NEWEST,
-        };
-        self.client.send(To::Node(leader), &request, cap)
+        let batches = partitions
+            .iter()
+            .map(|index| (*index, &batches[index].bytes[..]));
+        let batches: Vec<_> = batches.collect();
+        let (to, topic) = (To::Node(leader), (self.topic.name.as_str(), self.topic.id));
+        let (acks, timeout_ms) = (self.rules.acks.wire(), self.client.timeout_ms());
+        Ok(self
+            .client
+            .send_produce(to, topic, &batches, acks, timeout_ms)?)
     }
 
     /// Takes note of a batch that was written.

@@ -7,7 +7,7 @@ mod view;
 
 pub(crate) use view::size;
 
-use super::client::{Client, Connect, To};
+use super::client::{Client, Connect, To, resource};
 use super::failure::Failure;
 use super::output::Out;
 use clap::Args;
@@ -17,19 +17,13 @@ use millstream::console::histograms::HistogramLog;
 use millstream::console::stats::Stats as Figures;
 use millstream::sys::clock;
 use millstream::types::NodeId;
-use millstream::wire::{
-    DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeConfigsResponse,
-};
+use millstream_client::internal::Cluster;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{IsTerminal, LineWriter};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// Kafka's type of a broker's configuration.
-const BROKER: i8 = 4;
 
 /// Shows a broker's live throughput, and the latency of requests and their stages.
 #[derive(Args)]
@@ -148,8 +142,7 @@ impl Stats {
 /// # Errors
 /// When there is no such broker, it is no Millstream, or it does not answer for them.
 pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, Failure> {
-    let reply = client.describe_cluster()?;
-    let cluster: DescribeClusterResponse<'_> = reply.body()?;
+    let cluster = client.cluster()?;
     let brokers = &cluster.brokers;
     let node = match (node, brokers.as_slice()) {
         (Some(node), _) => node.0,
@@ -161,24 +154,10 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
         Failure::new("there is no such broker").advise("`millstream cluster describe` lists them")
     })?;
     const NAME: &str = "millstream.metrics.listener";
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: BROKER,
-            resource_name: node.to_string().into(),
-            configuration_keys: Some(vec![NAME.into(), page::SSL_ENABLE.into()]),
-        }],
-        ..Default::default()
-    };
-    let described = client.call(To::Node(NodeId(node)), &request)?;
-    let described: DescribeConfigsResponse<'_> = described.body()?;
-    let value = |name: &str| {
-        described
-            .results
-            .iter()
-            .flat_map(|result| &result.configs)
-            .find(|config| config.name == name)
-            .and_then(|config| config.value.as_deref())
-    };
+    let (to, keys) = (To::Node(NodeId(node)), [NAME, page::SSL_ENABLE]);
+    let mut described = client.config_values(to, resource::BROKER, &[node.to_string()], &keys)?;
+    let (_, values) = described.pop().unwrap_or_default();
+    let value = |name: &str| values.value.get(name).map(String::as_str);
     let Some(listener) = value(NAME) else {
         return Err(Failure::new(format!("broker {node} is not a Millstream"))
             .advise("Kafka's own tools read its JMX"));
@@ -203,33 +182,15 @@ pub(crate) fn find(client: &mut Client, node: Option<NodeId>) -> Result<Wanted, 
 
 /// The id of the broker that the client is connected to. Its address need not be the advertised one, but a broker
 /// describes only its own configuration.
-fn connected_broker(
-    client: &mut Client,
-    cluster: &DescribeClusterResponse<'_>,
-) -> Result<i32, Failure> {
-    let resources = cluster
-        .brokers
-        .iter()
-        .map(|broker| DescribeConfigsResource {
-            resource_type: BROKER,
-            resource_name: broker.broker_id.to_string().into(),
-            configuration_keys: Some(vec!["node.id".into()]),
-        });
-    let request = DescribeConfigsRequest {
-        resources: resources.collect(),
-        ..Default::default()
-    };
-    let reply = client.call(To::Any, &request)?;
-    let response: DescribeConfigsResponse<'_> = reply.body()?;
-    let own = response
-        .results
-        .iter()
-        .find(|result| result.error_code.is_none());
-    own.and_then(|result| result.resource_name.parse().ok())
-        .ok_or_else(|| {
-            Failure::new("the bootstrap server does not report its id")
-                .advise("name a broker with --node")
-        })
+fn connected_broker(client: &mut Client, cluster: &Cluster) -> Result<i32, Failure> {
+    let ids = cluster.brokers.iter().map(|it| it.broker_id.to_string());
+    let ids: Vec<String> = ids.collect();
+    let described = client.config_values(To::Any, resource::BROKER, &ids, &["node.id"])?;
+    let own = described.iter().find(|(_, result)| result.code.is_none());
+    own.and_then(|(id, _)| id.parse().ok()).ok_or_else(|| {
+        Failure::new("the bootstrap server does not report its id")
+            .advise("name a broker with --node")
+    })
 }
 
 impl Wanted {

@@ -1,14 +1,13 @@
 //! `topics alter` and `topics delete-records`.
 
-use super::change::conclude;
-use crate::client::{At, Client, Connect, To, is_stale};
+use super::change::{conclude, refused};
+use crate::client::{At, Client, Connect, Partitions, To, is_stale};
 use crate::failure::Failure;
 use crate::output::{Out, Table, plural};
 use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream::types::{NodeId, Offset};
 use millstream::wire::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
 };
 use serde_json::{Value, json};
@@ -32,40 +31,24 @@ pub(super) struct Alter {
 impl Alter {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut client = Client::new(connect);
-        let request = CreatePartitionsRequest {
-            topics: self
-                .topics
-                .iter()
-                .map(|name| CreatePartitionsTopic {
-                    name: name.into(),
-                    count: self.partitions,
-                    assignments: None,
-                })
-                .collect(),
-            timeout_ms: client.timeout_ms(),
-            validate_only: self.validate_only,
-        };
-        let reply = client.call(To::Controller, &request)?;
-        let response: CreatePartitionsResponse = reply.body()?;
-        let altered = response
-            .results
+        let results =
+            client.create_partitions(&self.topics, self.partitions, self.validate_only)?;
+        let altered = results
             .iter()
-            .filter(|result| !self.validate_only && result.error_code.is_none());
-        let altered: Vec<&str> = altered.map(|result| &*result.name).collect();
+            .filter(|(_, result)| !self.validate_only && result.code.is_none());
+        let altered: Vec<&str> = altered.map(|(name, _)| name.as_str()).collect();
         client.await_topics(&altered, |topic| {
             topic.is_some_and(|topic| topic.partitions.len() >= self.partitions as usize)
         });
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();
-        for result in &response.results {
-            if !result.error_code.is_none() {
-                let message = result.error_message.as_deref();
-                let subject = format!("topic '{}'", result.name);
-                failures.push(Failure::refused(&subject, result.error_code, message));
+        for (name, result) in &results {
+            if !result.code.is_none() {
+                failures.push(refused(name, result));
             } else if out.json {
                 done.push(json!({
-                    "name": result.name,
+                    "name": name,
                     "partitions": self.partitions,
                     "altered": !self.validate_only,
                 }));
@@ -76,8 +59,7 @@ impl Alter {
                     "has"
                 };
                 out.line(format!(
-                    "'{}' {verb} {} {}",
-                    result.name,
+                    "'{name}' {verb} {} {}",
                     self.partitions,
                     plural(self.partitions as u64, "partition")
                 ))?;
@@ -126,7 +108,7 @@ impl DeleteRecords {
         while !left.is_empty() {
             let mut by_leader: SortedMap<NodeId, Vec<i32>> = SortedMap::new();
             for index in &left {
-                let leader = topic.partition(*index)?.leader(&topic.name)?;
+                let leader = topic.leader(*index)?;
                 by_leader.entry(leader).or_default().push(*index);
             }
             for (leader, partitions) in by_leader {

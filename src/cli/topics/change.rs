@@ -1,14 +1,13 @@
 //! `topics create` and `topics delete`.
 
-use crate::client::{Client, Connect, To};
+use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::key_value;
 use crate::output::{Out, known, known_json};
 use clap::Args;
-use millstream::wire::{
-    CreateTopic, CreateTopicAssignment, CreateTopicConfig, CreateTopicsRequest,
-    CreateTopicsResponse, DeleteTopic, DeleteTopicsRequest, DeleteTopicsResponse, ErrorCode,
-};
+use millstream::wire::ErrorCode;
+use millstream_client::admin::NewTopic;
+use millstream_client::internal::Outcome;
 use serde_json::{Value, json};
 
 /// Creates topics.
@@ -50,82 +49,53 @@ struct Assignment(Vec<Vec<i32>>);
 impl Create {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut client = Client::new(connect);
-        let request = CreateTopicsRequest {
-            topics: self.topics.iter().map(|name| self.topic(name)).collect(),
-            timeout_ms: client.timeout_ms(),
-            validate_only: self.validate_only,
-        };
-        let reply = client.call(To::Controller, &request)?;
-        let response: CreateTopicsResponse = reply.body()?;
-        let created = response
-            .topics
+        let topics = self.topics.iter().map(|name| NewTopic {
+            name,
+            partitions: self.partitions.unwrap_or(-1),
+            replication_factor: self.replication_factor.unwrap_or(-1),
+            configs: &self.configs,
+        });
+        let assignment = self.replica_assignment.as_ref().map_or(&[][..], |it| &it.0);
+        let results =
+            client.create_topics(&Vec::from_iter(topics), assignment, self.validate_only)?;
+        let created = results
             .iter()
-            .filter(|result| !self.validate_only && result.error_code.is_none());
-        let created: Vec<&str> = created.map(|result| &*result.name).collect();
+            .filter(|(_, result)| !self.validate_only && result.code.is_none());
+        let created: Vec<&str> = created.map(|(name, _)| name.as_str()).collect();
         client.await_topics(&created, |topic| topic.is_some());
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();
-        for result in &response.topics {
-            let existed = result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS;
-            let fine = result.error_code.is_none() || existed && self.if_not_exists;
+        for (name, result) in &results {
+            let existed = result.code == ErrorCode::TOPIC_ALREADY_EXISTS;
+            let fine = result.code.is_none() || existed && self.if_not_exists;
             if !fine {
-                let message = result.error_message.as_deref();
-                let subject = format!("topic '{}'", result.name);
-                failures.push(Failure::refused(&subject, result.error_code, message));
+                failures.push(refused(name, result));
                 continue;
             }
+            let result = &result.value;
             if out.json {
                 done.push(json!({
-                    "name": result.name,
-                    "id": (!result.topic_id.is_zero()).then(|| result.topic_id.to_string()),
+                    "name": name,
+                    "id": (!result.id.is_zero()).then(|| result.id.to_string()),
                     "created": !existed && !self.validate_only,
-                    "partitions": known_json(result.num_partitions.into()),
+                    "partitions": known_json(result.partitions.into()),
                     "replication_factor": known_json(result.replication_factor.into()),
                 }));
                 continue;
             }
             out.line(match (existed, self.validate_only) {
-                (true, _) => format!("'{}' exists", result.name),
-                (false, true) => format!("'{}' could be created", result.name),
+                (true, _) => format!("'{name}' exists"),
+                (false, true) => format!("'{name}' could be created"),
                 (false, false) => format!(
-                    "created '{}': partitions {}, replicas {}, id {}",
-                    result.name,
-                    known(result.num_partitions.into()),
+                    "created '{name}': partitions {}, replicas {}, id {}",
+                    known(result.partitions.into()),
                     known(result.replication_factor.into()),
-                    result.topic_id,
+                    result.id,
                 ),
             })?;
         }
         conclude(out, done, failures)
-    }
-
-    fn topic<'a>(&'a self, name: &'a str) -> CreateTopic<'a> {
-        CreateTopic {
-            name: name.into(),
-            num_partitions: self.partitions.unwrap_or(-1),
-            replication_factor: self.replication_factor.unwrap_or(-1),
-            assignments: self.assignments(),
-            configs: self
-                .configs
-                .iter()
-                .map(|(name, value)| CreateTopicConfig {
-                    name: name.into(),
-                    value: Some(value.into()),
-                })
-                .collect(),
-        }
-    }
-
-    fn assignments(&self) -> Vec<CreateTopicAssignment> {
-        let partitions = self.replica_assignment.iter().flat_map(|it| &it.0);
-        partitions
-            .zip(0..)
-            .map(|(brokers, index)| CreateTopicAssignment {
-                partition_index: index,
-                broker_ids: brokers.clone(),
-            })
-            .collect()
     }
 }
 
@@ -144,36 +114,10 @@ pub(super) struct Delete {
 impl Delete {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut client = Client::new(connect);
-        let request = DeleteTopicsRequest {
-            // From version 6 on the one, before it the other.
-            topics: Vec::new(),
-            topic_names: self.topics.iter().map(Into::into).collect(),
-            timeout_ms: client.timeout_ms(),
-        };
-        let by_id = client.newest(To::Controller, &request)? >= 6;
-        let request = match by_id {
-            true => DeleteTopicsRequest {
-                topics: self
-                    .topics
-                    .iter()
-                    .map(|name| DeleteTopic {
-                        name: Some(name.into()),
-                        ..Default::default()
-                    })
-                    .collect(),
-                ..request
-            },
-            false => request,
-        };
-        let reply = client.call(To::Controller, &request)?;
-        let response: DeleteTopicsResponse = reply.body()?;
-        let deleted = response
-            .responses
-            .iter()
-            .filter(|result| result.error_code.is_none());
-        let (names, ids): (Vec<&str>, Vec<_>) = deleted
-            .filter_map(|result| Some((result.name.as_deref()?, result.topic_id)))
-            .unzip();
+        let results = client.delete_topics(&self.topics)?;
+        let deleted = results.iter().filter(|(_, result)| result.code.is_none());
+        let (names, ids): (Vec<&str>, Vec<_>) =
+            deleted.map(|(name, it)| (name.as_str(), it.value)).unzip();
         // A client may have created it again.
         client.await_topics(&names, |topic| {
             topic.is_none_or(|topic| !ids.contains(&topic.id))
@@ -181,14 +125,11 @@ impl Delete {
         let mut out = Out::new(connect.json);
         let mut failures = Vec::new();
         let mut done = Vec::new();
-        for result in &response.responses {
-            let name = result.name.as_deref().unwrap_or_default();
-            let missing = result.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-            let fine = result.error_code.is_none() || missing && self.if_exists;
+        for (name, result) in &results {
+            let missing = result.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+            let fine = result.code.is_none() || missing && self.if_exists;
             if !fine {
-                let message = result.error_message.as_deref();
-                let subject = format!("topic '{name}'");
-                failures.push(Failure::refused(&subject, result.error_code, message));
+                failures.push(refused(name, result));
             } else if out.json {
                 done.push(json!({ "name": name, "deleted": !missing }));
             } else if missing {
@@ -199,6 +140,11 @@ impl Delete {
         }
         conclude(out, done, failures)
     }
+}
+
+pub(super) fn refused<T>(topic: &str, result: &Outcome<T>) -> Failure {
+    let subject = format!("topic '{topic}'");
+    Failure::refused(&subject, result.code, result.message.as_deref())
 }
 
 /// Shows what was done, then what was not: all failures but the last on stderr here.

@@ -1,17 +1,13 @@
 //! `topics list` and `topics describe`.
 
-use crate::client::{Client, Connect, Part, To, TopicState, unknown};
+use crate::client::{Client, Connect, Part, To, TopicState, resource, unknown};
 use crate::failure::Failure;
 use crate::output::{Out, Table, list};
 use clap::Args;
 use millstream::sorted::SortedMap;
-use millstream::wire::{
-    ApiKey, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, ErrorCode,
-};
+use millstream::wire::{ApiKey, ErrorCode};
 use serde_json::{Map, Value, json};
 
-/// DescribeConfigs' number for topics.
-const TOPIC: i8 = 2;
 /// A value that was set on the topic itself.
 const SET_ON_TOPIC: i8 = 1;
 
@@ -92,7 +88,7 @@ impl Describe {
         if self.under_replicated || self.unavailable {
             for topic in &mut topics {
                 topic.partitions.retain(|partition| {
-                    self.under_replicated && partition.in_sync.len() < partition.replicas.len()
+                    self.under_replicated && partition.is_under_replicated()
                         || self.unavailable && partition.leader.is_none()
                 });
             }
@@ -210,27 +206,19 @@ fn overrides(
     if topics.is_empty() || !client.serves(To::Any, ApiKey::DESCRIBE_CONFIGS)? {
         return Ok(SortedMap::new());
     }
-    let resource = |topic: &TopicState| DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.name.clone().into(),
-        configuration_keys: None,
-    };
-    let request = DescribeConfigsRequest {
-        resources: topics.iter().map(resource).collect(),
-        ..Default::default()
-    };
-    let reply = client.call(To::Any, &request)?;
-    let response: DescribeConfigsResponse = reply.body()?;
-    let configs = response.results.iter().map(|result| {
+    let names: Vec<&String> = topics.iter().map(|topic| &topic.name).collect();
+    let described =
+        client.describe_configs(To::Any, resource::TOPIC, &names, None, Default::default())?;
+    let configs = described.into_iter().map(|(name, result)| {
         let set = result
-            .configs
+            .value
             .iter()
             .filter(|property| property.config_source == SET_ON_TOPIC)
             .map(|property| {
                 let value = property.value.as_deref().unwrap_or("(hidden)");
                 (property.name.to_string(), value.to_owned())
             });
-        (result.resource_name.to_string(), set.collect())
+        (name, set.collect())
     });
     Ok(configs.collect())
 }

@@ -2,7 +2,7 @@
 
 use super::partitions::open_transactions;
 use super::{coordinators, retry};
-use crate::client::{Client, Connect, To};
+use crate::client::{Client, Connect, Partitions, To};
 use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
@@ -123,10 +123,7 @@ fn abort_hanging(
         client,
         &format!("failed to abort the transaction at {subject}"),
         |client| {
-            let leader = client
-                .topic(topic, false)?
-                .partition(partition)?
-                .leader(topic)?;
+            let leader = client.topic(topic, false)?.leader(partition)?;
             let reply = client.call(To::Node(leader), &request)?;
             let response: WriteTxnMarkersResponse = reply.body()?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);

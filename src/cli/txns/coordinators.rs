@@ -1,60 +1,32 @@
 //! Requests to transaction coordinators.
 
 use super::{Attempt, retry};
-use crate::client::{Client, Parts, To};
+use crate::client::{Client, To};
 use crate::failure::Failure;
-use millstream::types::{NodeId, Timestamp};
-use millstream::wire::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ErrorCode, FindCoordinatorRequest,
-    FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
-    ListTransactionsRequest, ListTransactionsResponse, Str,
-};
+use millstream::types::NodeId;
+use millstream::wire::{ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
+use millstream_client::internal::{CoordinatorKey, Outcome, Transaction, TransactionFilter};
 
-/// FindCoordinator's key type for transactional ids.
-const TRANSACTION: i8 = 1;
 const IDS_PER_REQUEST: usize = 1000;
-/// The states of a transaction whose markers are not all written.
-pub(super) const OPEN_STATES: [&str; 4] = [
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "PrepareEpochFence",
-];
-
-/// A transactional id with its current or last transaction.
-#[derive(Clone)]
-pub(super) struct Transaction {
-    pub(super) id: String,
-    pub(super) coordinator: NodeId,
-    pub(super) state: String,
-    pub(super) producer_id: i64,
-    pub(super) producer_epoch: i16,
-    pub(super) timeout_ms: i32,
-    /// `None` if no transaction is open.
-    pub(super) open_since: Option<Timestamp>,
-    pub(super) partitions: Parts,
-}
 
 /// The transactions of all brokers that match the filters, sorted by id.
 pub(super) fn list(
     client: &mut Client,
-    filters: &ListTransactionsRequest<'_>,
+    filters: &TransactionFilter<'_>,
 ) -> Result<Vec<Transaction>, Failure> {
     retry(client, "failed to list transactions", |client| {
         let mut all = Vec::new();
         for broker in client.brokers()? {
-            let reply = client.call(To::Node(broker), filters)?;
-            let response: ListTransactionsResponse = reply.body()?;
-            if !response.error_code.is_none() {
-                return Ok(Err(response.error_code));
-            }
-            if let Some(state) = response.unknown_state_filters.first() {
+            let listed = match client.list_transactions(broker, filters)?.result() {
+                Ok(listed) => listed,
+                Err(error) => return Ok(Err(error)),
+            };
+            if let Some(state) = listed.unknown_states.first() {
                 return Err(Failure::new(format!("unknown transaction state '{state}'"))
                     .advise("`millstream txns list --help` names the states"));
             }
-            for chunk in response.transaction_states.chunks(IDS_PER_REQUEST) {
-                let ids = chunk.iter().map(|listed| listed.transactional_id.clone());
-                match describe_at(client, broker, ids.collect())? {
+            for ids in listed.ids.chunks(IDS_PER_REQUEST) {
+                match describe_at(client, broker, ids)? {
                     Ok(described) => all.extend(described),
                     Err(error) => return Ok(Err(error)),
                 }
@@ -67,7 +39,7 @@ pub(super) fn list(
 
 pub(super) fn describe(client: &mut Client, id: &str) -> Result<Transaction, Failure> {
     let mut described = at_coordinator(client, id, |client, coordinator| {
-        describe_at(client, coordinator, vec![id.into()])
+        describe_at(client, coordinator, &[id])
     })?;
     described.pop().ok_or_else(|| {
         Failure::missing(format!("there is no transactional id '{id}'"))
@@ -98,56 +70,24 @@ fn at_coordinator<T>(
     id: &str,
     attempt: impl Fn(&mut Client, NodeId) -> Attempt<T>,
 ) -> Result<T, Failure> {
-    // Brokers that serve DescribeTransactions also serve the batched form.
-    let request = FindCoordinatorRequest {
-        key_type: TRANSACTION,
-        coordinator_keys: vec![id.into()],
-        ..Default::default()
-    };
-    retry(client, &format!("transactional id '{id}'"), |client| {
-        let reply = client.call(To::Any, &request)?;
-        let response: FindCoordinatorResponse = reply.body()?;
-        match response.coordinators.first() {
-            Some(found) if found.error_code.is_none() => attempt(client, NodeId(found.node_id)),
-            Some(found) => Ok(Err(found.error_code)),
-            None => Ok(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)),
-        }
-    })
+    let key = CoordinatorKey::Transaction(id.into());
+    retry(
+        client,
+        &format!("transactional id '{id}'"),
+        |client| match client.find_coordinator(&key)?.result() {
+            Ok(coordinator) => attempt(client, coordinator),
+            Err(error) => Ok(Err(error)),
+        },
+    )
 }
 
 /// Unknown ids are left out.
 fn describe_at(
     client: &mut Client,
     coordinator: NodeId,
-    transactional_ids: Vec<Str<'_>>,
+    ids: &[impl AsRef<str>],
 ) -> Attempt<Vec<Transaction>> {
-    let reply = client.call(
-        To::Node(coordinator),
-        &DescribeTransactionsRequest { transactional_ids },
-    )?;
-    let response: DescribeTransactionsResponse = reply.body()?;
-    let mut transactions = Vec::new();
-    for described in response.transaction_states {
-        match described.error_code {
-            ErrorCode::NONE => {}
-            ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => continue,
-            error => return Ok(Err(error)),
-        }
-        let is_open = OPEN_STATES.contains(&&*described.transaction_state);
-        let partitions = described.topics.into_iter().map(|mut topic| {
-            topic.partitions.sort_unstable();
-            (topic.topic.into_owned(), topic.partitions)
-        });
-        transactions.push(Transaction {
-            id: described.transactional_id.into_owned(),
-            coordinator,
-            state: described.transaction_state.into_owned(),
-            producer_id: described.producer_id,
-            producer_epoch: described.producer_epoch,
-            timeout_ms: described.transaction_timeout_ms,
-            open_since: is_open.then_some(Timestamp(described.transaction_start_time_ms)),
-            partitions: partitions.collect(),
-        });
-    }
-    Ok(Ok(transactions))
+    let mut described = client.describe_transactions(To::Node(coordinator), ids)?;
+    described.retain(|it| it.code != ErrorCode::TRANSACTIONAL_ID_NOT_FOUND);
+    Ok(described.into_iter().map(Outcome::result).collect())
 }

@@ -10,9 +10,7 @@ use crate::client::{Client, Connect, Deadline, is_stale};
 use crate::failure::Failure;
 use clap::{Args, Subcommand};
 use millstream::wire::ErrorCode;
-use std::time::Duration;
-
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+use millstream_client::internal::is_moving;
 
 /// Lists transactions, shows which ones block read_committed consumers, and aborts them.
 #[derive(Args)]
@@ -49,23 +47,11 @@ fn retry<T>(
     subject: &str,
     mut attempt: impl FnMut(&mut Client) -> Attempt<T>,
 ) -> Result<T, Failure> {
-    let deadline = Deadline::after(client.timeout());
-    loop {
-        let error = match attempt(client)? {
-            Ok(result) => return Ok(result),
-            Err(error) => error,
-        };
-        let is_retriable = is_stale(error)
-            || matches!(
-                error,
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-                    | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                    | ErrorCode::NOT_COORDINATOR
-                    | ErrorCode::CONCURRENT_TRANSACTIONS
-            );
-        if !is_retriable || deadline.left().is_none_or(|left| left <= RETRY_BACKOFF) {
-            return Err(Failure::refused(subject, error, None));
-        }
-        std::thread::sleep(RETRY_BACKOFF);
-    }
+    let is_retriable =
+        |code| is_stale(code) || is_moving(code) || code == ErrorCode::CONCURRENT_TRANSACTIONS;
+    let result = Deadline::after(client.timeout()).retry(
+        || attempt(client),
+        |result| result.as_ref().is_err_and(|code| is_retriable(*code)),
+    )?;
+    result.map_err(|code| Failure::refused(subject, code, None))
 }

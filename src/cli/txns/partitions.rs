@@ -1,15 +1,13 @@
 //! The transactions that are open in a topic's partitions, matched with their coordinators' state.
 
-use super::coordinators::{self, Transaction};
+use super::coordinators;
 use super::retry;
-use crate::client::{Client, To};
+use crate::client::{Client, Partitions};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::Timestamp;
-use millstream::wire::{
-    DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic, DescribedProducer,
-    ErrorCode, ListTransactionsRequest,
-};
+use millstream::wire::{DescribedProducer, ErrorCode};
+use millstream_client::internal::{Transaction, TransactionFilter};
 
 /// A producer's records in one partition that no marker follows.
 pub(super) struct OpenTransaction {
@@ -24,9 +22,7 @@ impl OpenTransaction {
     /// The transaction whose coordinator will write the marker. Without one, this transaction is hanging.
     pub(super) fn coordinated(&self) -> Option<&Transaction> {
         self.owner.as_ref().filter(|owner| {
-            let partitions = owner.partitions.get(&self.topic);
-            owner.open_since.is_some()
-                && partitions.is_some_and(|partitions| partitions.contains(&self.partition))
+            owner.open_since().is_some() && owner.includes(&self.topic, self.partition)
         })
     }
 
@@ -37,9 +33,7 @@ impl OpenTransaction {
 
     /// When it started or, if it is hanging, the timestamp of its last record.
     pub(super) fn since(&self) -> Timestamp {
-        let started = self
-            .coordinated()
-            .and_then(|transaction| transaction.open_since);
+        let started = self.coordinated().and_then(Transaction::open_since);
         started.unwrap_or(Timestamp(self.producer.last_timestamp))
     }
 }
@@ -58,8 +52,8 @@ pub(super) fn open_transactions(
         .values()
         .map(|producer| producer.producer_id)
         .collect();
-    let filters = ListTransactionsRequest {
-        producer_id_filters: ids.iter().copied().collect(),
+    let filters = TransactionFilter {
+        producer_ids: &Vec::from_iter(ids),
         ..Default::default()
     };
     let owners = coordinators::list(client, &filters)?;
@@ -99,27 +93,14 @@ fn producers_in_transactions(
             by_leader.entry(leader).or_default().push(partition.index);
         }
         let mut open = SortedMap::new();
-        for (leader, partition_indexes) in by_leader {
-            let topics = vec![DescribeProducersTopic {
-                name: name.into(),
-                partition_indexes,
-            }];
-            let reply = client.call(To::Node(leader), &DescribeProducersRequest { topics })?;
-            let response: DescribeProducersResponse = reply.body()?;
-            for partition in response
-                .topics
-                .into_iter()
-                .flat_map(|topic| topic.partitions)
-            {
-                if !partition.error_code.is_none() {
-                    return Ok(Err(partition.error_code));
+        for (leader, indexes) in by_leader {
+            for ((_, index), producers) in client.describe_producers(leader, name, indexes)? {
+                if !producers.code.is_none() {
+                    return Ok(Err(producers.code));
                 }
-                for producer in partition.active_producers {
+                for producer in producers.value {
                     if producer.current_txn_start_offset >= 0 {
-                        open.insert(
-                            (partition.partition_index, producer.current_txn_start_offset),
-                            producer,
-                        );
+                        open.insert((index, producer.current_txn_start_offset), producer);
                     }
                 }
             }

@@ -1,6 +1,6 @@
 //! `txns list` and `txns describe`.
 
-use super::coordinators::{self, OPEN_STATES, Transaction};
+use super::coordinators;
 use super::partitions::{OpenTransaction, open_transactions};
 use crate::client::{At, Client, Connect};
 use crate::failure::Failure;
@@ -8,7 +8,7 @@ use crate::groups::{parts_json, parts_text};
 use crate::output::{Out, Table, known_json, or_none};
 use crate::time;
 use clap::{ArgGroup, Args};
-use millstream::wire::ListTransactionsRequest;
+use millstream_client::internal::{OPEN_STATES, Transaction, TransactionFilter};
 use serde_json::{Value, json};
 
 /// Lists the transactional ids of all brokers.
@@ -54,11 +54,12 @@ impl List {
             // The duration filter alone also matches transactions that have ended.
             self.state = OPEN_STATES.map(String::from).into();
         }
-        let filters = ListTransactionsRequest {
-            state_filters: self.state.into_iter().map(Into::into).collect(),
-            producer_id_filters: self.producer_id,
-            duration_filter: self.older_than.unwrap_or(-1),
-            transactional_id_pattern: self.pattern.map(Into::into),
+        let states: Vec<&str> = self.state.iter().map(String::as_str).collect();
+        let filters = TransactionFilter {
+            states: &states,
+            producer_ids: &self.producer_id,
+            older_than_ms: self.older_than,
+            pattern: self.pattern.as_deref(),
         };
         let transactions = coordinators::list(&mut Client::new(connect), &filters)?;
         print_transactions(&transactions, false, Out::new(connect.json))
@@ -117,7 +118,7 @@ fn print_transactions(
                 "producer_id": transaction.producer_id,
                 "producer_epoch": transaction.producer_epoch,
                 "coordinator": transaction.coordinator.0,
-                "open_since_ms": transaction.open_since.map(|since| since.0),
+                "open_since_ms": transaction.open_since().map(|since| since.0),
                 "timeout_ms": transaction.timeout_ms,
                 "partitions": parts_json(&transaction.partitions),
             })
@@ -142,7 +143,7 @@ fn print_transactions(
             transaction.state.clone(),
             transaction.producer_id.to_string(),
             transaction.coordinator.to_string(),
-            or_none(transaction.open_since.map(time::format)),
+            or_none(transaction.open_since().map(time::format)),
             transaction.producer_epoch.to_string(),
             transaction.timeout_ms.to_string(),
             parts_text(&transaction.partitions),

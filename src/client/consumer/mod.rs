@@ -8,7 +8,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-use crate::admin::{OffsetSpec, list_offsets_request};
+use crate::admin_client::{At, Visibility, list_offsets_request};
 use crate::error::check;
 use crate::routing::{RETRY_BACKOFF_NS, Route};
 use crate::{
@@ -323,10 +323,10 @@ impl Session {
         connection: &mut Connection,
     ) -> Result<()> {
         if !self.out_of_range.is_empty() {
-            return connection.send(
-                &list_offsets_request(&route.topic, &self.out_of_range, OffsetSpec::Earliest),
-                NEWEST,
-            );
+            let start = |index: &usize| (route.topic.as_str(), *index as i32, At::Earliest);
+            let wanted: Vec<_> = self.out_of_range.iter().map(start).collect();
+            let request = list_offsets_request(&wanted, Visibility::HighWatermark, 0);
+            return connection.send(&request, NEWEST);
         }
         if self.epoch == 0 {
             // Start after the partition that was served last, so that `max_bytes` starves none.

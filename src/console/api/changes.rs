@@ -1,28 +1,19 @@
 //! The calls that change something, and the preview of an offset reset. Each change is sent once, and logged.
 
 use super::{Context, Failure, Output, Result, exact, finish, parse, parse_exact};
-use crate::kafka::groups::OFFSETS_BY_NAME;
-use crate::kafka::topics::{PerPartition, Place, TOPIC_RESOURCE};
+use crate::kafka::topics::{PerPartition, Place};
 use crate::kafka::{View, check};
 use crate::limits::CHANGE_TIMEOUT;
 use millstream::batch::Builder;
-use millstream::types::{LeaderEpoch, Offset, Timestamp};
-use millstream::wire::{
-    ErrorCode, IncrementalAlterConfigsProperty, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterConfigsResponse, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, ProducePartition, ProduceRequest,
-    ProduceResponse, ProduceTopic, Records,
-};
-use millstream_client::NEWEST;
-use millstream_client::admin::{Admin, NewTopic};
+use millstream::types::{LeaderEpoch, Offset, Timestamp, TopicId};
+use millstream::wire::ErrorCode;
+use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
+use millstream_client::internal::{AdminClient, Committer, ConfigChange, To, check_all, resource};
 use millstream_client::partitioner::partition_for_key;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::slice;
-
-/// The last version of Produce that names topics.
-const PRODUCE_BY_NAME: i16 = 12;
 
 impl Context {
     /// Logs a change that succeeded. Names must be formatted with `{:?}`, which escapes line breaks.
@@ -35,7 +26,7 @@ impl Context {
     }
 }
 
-fn connect(view: &View<'_>, node: Option<i32>, role: &str) -> Result<Admin> {
+fn connect(view: &View<'_>, node: Option<i32>, role: &str) -> Result<AdminClient> {
     let address = node.and_then(|node| view.brokers.get(&node));
     let address =
         address.ok_or_else(|| Failure::invalid(format!("The {role} is not available.")))?;
@@ -53,16 +44,15 @@ pub fn create_topic(context: &Context, body: &[u8]) -> Result<Output> {
     }
 
     let request: Request = parse(body)?;
-    context
-        .viewer
-        .client
-        .for_change(None)
-        .create_topic(&NewTopic {
-            name: &request.topic,
-            partitions: request.partitions.unwrap_or(-1),
-            replication_factor: request.replication_factor.unwrap_or(-1),
-            configs: &request.settings,
-        })?;
+    let topic = NewTopic {
+        name: &request.topic,
+        partitions: request.partitions.unwrap_or(-1),
+        replication_factor: request.replication_factor.unwrap_or(-1),
+        configs: &request.settings,
+    };
+    let mut admin = context.viewer.client.for_change(None);
+    let results = admin.create_topics(&[topic], &[], false)?;
+    check_all(results, &format!("create topic {}", request.topic))?;
     context.audit(format_args!("created topic {:?}", request.topic));
     Ok(json!({}).into())
 }
@@ -76,11 +66,10 @@ pub fn add_partitions(context: &Context, body: &[u8]) -> Result<Output> {
     }
 
     let Request { topic, partitions } = parse(body)?;
-    context
-        .viewer
-        .client
-        .for_change(None)
-        .grow_topic(&topic, partitions)?;
+    let mut admin = context.viewer.client.for_change(None);
+    let results = admin.create_partitions(&[&topic], partitions, false)?;
+    let operation = format!("grow topic {topic} to {partitions} partitions");
+    check_all(results, &operation)?;
     context.audit(format_args!(
         "grew topic {topic:?} to {partitions} partitions"
     ));
@@ -97,31 +86,13 @@ pub fn alter_setting(context: &Context, body: &[u8]) -> Result<Output> {
     }
 
     let Request { topic, name, value } = parse(body)?;
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![IncrementalAlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: topic.as_str().into(),
-            configs: vec![IncrementalAlterConfigsProperty {
-                name: name.as_str().into(),
-                // SET is 0, DELETE is 1.
-                config_operation: i8::from(value.is_none()),
-                value: value.as_deref().map(Into::into),
-            }],
-        }],
-        validate_only: false,
-    };
-    let reply = context
-        .viewer
-        .client
-        .for_change(None)
-        .call(None, &request, NEWEST)?;
-    for result in reply.body::<IncrementalAlterConfigsResponse>()?.responses {
-        check(
-            "change the setting",
-            result.error_code,
-            result.error_message.as_deref(),
-        )?;
-    }
+    let change = value
+        .as_deref()
+        .map_or(ConfigChange::Delete, ConfigChange::Set);
+    let mut admin = context.viewer.client.for_change(None);
+    let result =
+        admin.alter_configs(To::Any, resource::TOPIC, &topic, &[(&name, change)], false)?;
+    result.check("change the setting")?;
     context.audit(format_args!("changed {name:?} of topic {topic:?}"));
     Ok(json!({}).into())
 }
@@ -146,7 +117,7 @@ pub fn produce(context: &Context, body: &[u8]) -> Result<Output> {
         let random = millstream::sys::random_bytes::<8>();
         partition_for_key(key.unwrap_or(&random), count) as i32
     });
-    if view.topic(topic)?.partition(partition).is_none() {
+    if view.topic(topic)?.get(partition).is_none() {
         return Err(Failure::invalid("The topic has no such partition."));
     }
     let headers = record.headers.iter();
@@ -160,36 +131,17 @@ pub fn produce(context: &Context, body: &[u8]) -> Result<Output> {
         record.value.as_deref().map(str::as_bytes),
         &headers,
     );
-    let data = ProducePartition {
-        index: partition,
-        records: Records::Bytes(batch.finish().into()),
-    };
-    let data = ProduceTopic {
-        name: topic.into(),
-        partition_data: [data].into_iter().collect(),
-        ..Default::default()
-    };
-    let request = ProduceRequest {
-        transactional_id: None,
-        acks: -1,
-        timeout_ms: CHANGE_TIMEOUT.as_millis() as i32 / 2,
-        topic_data: [data].into_iter().collect(),
-    };
     let mut leader = connect(&view, view.leader(topic, partition), "partition's leader")?;
-    let reply = leader.call(None, &request, PRODUCE_BY_NAME)?;
-    let response: ProduceResponse = reply.body()?;
+    let sent = leader.send_produce(
+        To::Any,
+        (topic, TopicId::default()),
+        &[(partition, &batch.finish())],
+        -1,
+        CHANGE_TIMEOUT.as_millis() as i32 / 2,
+    )?;
     let mut offset = None;
-    for result in response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partition_responses)
-    {
-        check(
-            "produce the record",
-            result.error_code,
-            result.error_message.as_deref(),
-        )?;
-        offset = Some(result.base_offset);
+    for result in leader.receive_produce(sent)? {
+        offset = Some(result.check("produce the record")?.base_offset);
     }
     context.audit(format_args!(
         "produced a record to partition {partition} of topic {topic:?}"
@@ -278,36 +230,14 @@ pub fn reset_offsets(context: &Context, body: &[u8]) -> Result<Output> {
 
     let Request { group: id, offsets } = parse(body)?;
     let view = context.view(Some(&[]))?;
-    let mut request = OffsetCommitRequest {
-        group_id: id.as_str().into(),
-        ..Default::default()
-    };
-    for of_topic in offsets.chunk_by(|a, b| a.0 == b.0) {
-        let partitions = of_topic.iter().map(|(_, index, offset)| {
-            Ok(OffsetCommitPartition {
-                partition_index: *index,
-                committed_offset: parse_exact(offset)?,
-                committed_metadata: Some("".into()),
-                ..Default::default()
-            })
-        });
-        request.topics.push(OffsetCommitTopic {
-            name: of_topic[0].0.as_str().into(),
-            partitions: partitions.collect::<Result<_>>()?,
-            ..Default::default()
-        });
-    }
-    let mut coordinator = connect(
-        &view,
-        Some(view.group(&id)?.coordinator),
-        "group's coordinator",
-    )?;
-    let reply = coordinator.call(None, &request, OFFSETS_BY_NAME)?;
-    let topics = reply.body::<OffsetCommitResponse>()?.topics;
-    let results = topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(move |partition| (&topic.name, partition.error_code))
-    });
+    let offsets = offsets
+        .iter()
+        .map(|(topic, index, offset)| Ok((topic.as_str(), *index, Offset(parse_exact(offset)?))));
+    let offsets = offsets.collect::<Result<Vec<_>>>()?;
+    let node = view.group(&id)?.coordinator;
+    let mut coordinator = connect(&view, Some(node.0), "group's coordinator")?;
+    let results = coordinator.commit_offsets(node, &id, Committer::OUTSIDE, &offsets)?;
+    let results = results.iter().map(|((topic, _), it)| (topic, it.code));
     let reset = results.clone().filter(|(_, code)| code.is_none()).count();
     if reset > 0 {
         context.audit(format_args!("reset {reset} offsets of group {id:?}"));

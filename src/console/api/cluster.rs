@@ -2,17 +2,15 @@
 
 use super::{Context, Output, Result, exact, finish};
 use crate::history::{History, Rate, Throughput};
-use crate::kafka::topics::{LogDir, Partition, setting};
-use crate::kafka::{View, address, check};
+use crate::kafka::View;
+use crate::kafka::topics::{partition_json, setting};
 use crate::limits::PAGE_ROWS;
 use crate::lock;
-use millstream::wire::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumPartition,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic, QuorumReplica,
-};
-use millstream_client::NEWEST;
+use millstream::types::NodeId;
+use millstream::wire::QuorumReplica;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::{Diagnostics, Sections};
+use millstream_client::internal::{AdminClient, LogDir, PartitionState, address};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -20,19 +18,8 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let view = context.view(None)?;
-    let request = DescribeClusterRequest {
-        include_fenced_brokers: true,
-        ..Default::default()
-    };
-    let reply = view
-        .client
-        .query_own(|admin| admin.call(None, &request, NEWEST))?;
-    let mut cluster: DescribeClusterResponse = reply.body()?;
-    check(
-        "describe the cluster",
-        cluster.error_code,
-        cluster.error_message.as_deref(),
-    )?;
+    let cluster = view.client.query_own(AdminClient::describe_cluster)?;
+    let mut cluster = cluster.check("describe the cluster")?;
     cluster.brokers.sort_by_key(|broker| broker.broker_id);
     let log_dirs = view.log_dirs(None);
     let diagnostics = view.diagnostics(view.brokers.keys().copied(), Sections::LOG_DIRS, None);
@@ -43,9 +30,9 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     for partition in view.topics.values().flat_map(|topic| &topic.partitions) {
         for node in &partition.replicas {
             let [leaders, replicas, out_of_sync] = counts.entry(*node).or_default();
-            *leaders += usize::from(partition.leader == Some(*node));
+            *leaders += usize::from(partition.leader == Some(NodeId(*node)));
             *replicas += 1;
-            *out_of_sync += usize::from(!partition.isr.contains(node));
+            *out_of_sync += usize::from(!partition.in_sync.contains(node));
         }
     }
     let history = lock(&context.viewer.history);
@@ -88,7 +75,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
 }
 
 fn health(view: &View<'_>) -> Value {
-    let mut troubled: Vec<(&str, &Partition)> = Vec::new();
+    let mut troubled: Vec<(&str, &PartitionState)> = Vec::new();
     for (name, topic) in &view.topics {
         let partitions = topic.partitions.iter();
         let partitions = partitions.filter(|it| it.leader.is_none() || it.is_under_replicated());
@@ -97,13 +84,13 @@ fn health(view: &View<'_>) -> Value {
     let mut names: Vec<&str> = troubled.iter().map(|(name, _)| *name).collect();
     names.dedup();
     let settings = view.settings(&names, Some(&[MIN_ISR])).unwrap_or_default();
-    let is_below_min = |(name, partition): &(&str, &Partition)| {
+    let is_below_min = |(name, partition): &(&str, &PartitionState)| {
         let minimum = setting(&settings, name, MIN_ISR).and_then(|value| value.parse().ok());
-        partition.isr.len() < partition.replicas.len().min(minimum.unwrap_or(1))
+        partition.in_sync.len() < partition.replicas.len().min(minimum.unwrap_or(1))
     };
     troubled.sort_by_cached_key(|entry| (entry.1.leader.is_some(), !is_below_min(entry)));
     let worst = troubled.iter().take(PAGE_ROWS).map(|entry| {
-        let mut row = json!(entry.1);
+        let mut row = partition_json(entry.1);
         row["topic"] = entry.0.into();
         row["below_min_isr"] = is_below_min(entry).into();
         row
@@ -123,10 +110,10 @@ fn disk(dir: &LogDir, diagnostics: Option<&Diagnostics>) -> Value {
     let forecast = forecasts.find(|known| known.path == dir.path);
     json!({
         "path": dir.path,
-        "online": dir.is_online,
-        "total_bytes": dir.total_bytes,
-        "free_bytes": dir.free_bytes,
-        "log_bytes": dir.sizes.iter().map(|(_, _, bytes)| bytes).sum::<i64>(),
+        "online": dir.error.is_none(),
+        "total_bytes": Some(dir.total_bytes).filter(|bytes| *bytes >= 0),
+        "free_bytes": Some(dir.usable_bytes).filter(|bytes| *bytes >= 0),
+        "log_bytes": dir.sizes().map(|(_, _, bytes)| bytes).sum::<i64>(),
         "bytes_per_day": forecast.and_then(|forecast| forecast.bytes_per_day),
         "full_at_ms": forecast.and_then(|forecast| forecast.full_at_ms),
     })
@@ -160,48 +147,30 @@ fn throughput(context: &Context, history: &History) -> Value {
 
 /// A call of its own, because it waits for a controller that may be down.
 pub fn quorum(context: &Context, _: &[u8]) -> Result<Output> {
-    let request = DescribeQuorumRequest {
-        topics: vec![DescribeQuorumTopic {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
-        }],
-    };
     let client = &context.viewer.client;
-    let reply = client.query_own(|admin| admin.call(None, &request, NEWEST))?;
-    let response: DescribeQuorumResponse = reply.body()?;
-    let operation = "describe the quorum";
-    check(
-        operation,
-        response.error_code,
-        response.error_message.as_deref(),
-    )?;
-    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let log = partitions.next().ok_or_else(|| {
+    let described = client.query_own(AdminClient::describe_quorum)?;
+    let log = described.check("describe the quorum")?.ok_or_else(|| {
         millstream_client::Error::Protocol("the controller did not describe its quorum".into())
     })?;
-    check(operation, log.error_code, log.error_message.as_deref())?;
     let replica = |replica: &QuorumReplica, role: &str| {
         let end = Some(replica.log_end_offset).filter(|offset| *offset >= 0);
         json!({
             "id": replica.replica_id,
-            "role": if replica.replica_id == log.leader_id { "leader" } else { role },
+            "role": if replica.replica_id == log.leader { "leader" } else { role },
             "log_end": exact(end),
             "lag": end.map(|end| log.high_watermark.saturating_sub(end).max(0)),
             "last_fetch_ms": Some(replica.last_fetch_timestamp).filter(|ms| *ms >= 0),
         })
     };
-    let voters = log
-        .current_voters
-        .iter()
-        .map(|voter| replica(voter, "voter"));
+    let voters = log.voters.iter().map(|voter| replica(voter, "voter"));
     let observers = log
         .observers
         .iter()
         .map(|observer| replica(observer, "observer"));
     let document = json!({
         "now_ms": wall_ms(),
-        "leader": log.leader_id,
-        "epoch": log.leader_epoch,
+        "leader": log.leader,
+        "epoch": log.epoch,
         "replicas": voters.chain(observers).collect::<Value>(),
     });
     Ok(document.into())

@@ -1,13 +1,14 @@
 //! The list of consumer groups, and one group's members, lag and rebalances.
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
-use crate::kafka::groups::{Member, lag, total_lag};
+use crate::kafka::groups::{group_json, lag, total_lag};
 use crate::kafka::refusal;
 use crate::kafka::topics::PerPartition;
 use crate::lock;
 use millstream::wire::ErrorCode;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::Sections;
+use millstream_client::internal::GroupMember;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -65,7 +66,7 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
             .collect();
         let lags = history.lag_records.get(&group.id);
         let lags = lags.filter(|_| topic.is_none() && committed.contains_key(&group.id));
-        let mut row = json!(group);
+        let mut row = group_json(group);
         row["members"] = described
             .get(&group.id)
             .map(|group| group.members.len())
@@ -95,9 +96,9 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         .into());
     }
     let members = described.as_ref().map_or(&[][..], |group| &group.members);
-    let mut owners: BTreeMap<(&str, i32), &Member> = BTreeMap::new();
+    let mut owners: BTreeMap<(&str, i32), &GroupMember> = BTreeMap::new();
     for member in members {
-        for (topic, partitions) in &member.assignment {
+        for (topic, partitions) in &member.assigned {
             owners.extend(
                 partitions
                     .iter()
@@ -130,10 +131,10 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     let lagging =
         lagging.filter_map(|&(topic, index)| Some((topic, index, offsets.get(topic, index)?)));
     let timestamps = view.timestamps(&lagging.collect::<Vec<_>>());
-    let diagnostics = view.diagnostics([group.coordinator], Sections::REBALANCES, Some(&id));
+    let diagnostics = view.diagnostics([group.coordinator.0], Sections::REBALANCES, Some(&id));
     let now_ms = wall_ms();
 
-    let mut document = json!(group);
+    let mut document = group_json(&group);
     document["table"] = selection.document(|&(topic, index)| {
         let records = lag_of(topic, index);
         let age_ms = timestamps.get(topic, index).map(|ms| (now_ms - ms).max(0));
@@ -151,12 +152,12 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     });
     document["now_ms"] = now_ms.into();
     document["assignor"] = json!(described.as_ref().map(|group| &group.assignor));
-    document["members"] = json!(members);
+    document["members"] = members.iter().map(member_json).collect();
     document["topics"] = offsets.0.keys().map(String::as_str).collect();
     document["lag"] = total_lag(&offsets, &ends).into();
     document["rebalances"] = json!(
         diagnostics
-            .get(&group.coordinator)
+            .get(&group.coordinator.0)
             .map(|broker| &broker.rebalances)
     );
     let mut history = lock(&context.viewer.history);
@@ -166,4 +167,14 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         .map_or(Value::Array(Vec::new()), |lags| lags.points(None));
     document["lag_seconds"] = history.watch(&id).points(None);
     finish(&view, document)
+}
+
+fn member_json(member: &GroupMember) -> Value {
+    json!({
+        "id": member.id,
+        "instance_id": member.instance,
+        "client_id": member.client_id,
+        "host": member.host,
+        "assignment": BTreeMap::from_iter(&member.assigned),
+    })
 }

@@ -1,12 +1,7 @@
 //! SCRAM users and ACLs.
 
 use super::{Context, Output, Paging, Result, parse};
-use crate::kafka::check;
-use millstream::wire::{
-    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ErrorCode,
-};
-use millstream_client::NEWEST;
+use millstream::wire::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -17,7 +12,6 @@ const PATTERN_TYPES: &str = "Unknown Any Match Literal Prefixed";
 const PERMISSIONS: &str = "Unknown Any Deny Allow";
 const OPERATIONS: &str = "Unknown Any All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
     AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
-const ANY: i8 = 1;
 
 #[derive(Deserialize)]
 struct Request {
@@ -27,72 +21,49 @@ struct Request {
 
 pub fn users(context: &Context, body: &[u8]) -> Result<Output> {
     let Request { paging } = parse(body)?;
-    let request = DescribeUserScramCredentialsRequest { users: None };
     let client = &context.viewer.client;
-    let reply = client.query_own(|admin| admin.call(None, &request, NEWEST))?;
-    let response: DescribeUserScramCredentialsResponse = reply.body()?;
-    check(
-        "list the users",
-        response.error_code,
-        response.error_message.as_deref(),
-    )?;
-    let mut users = response.results;
-    users.retain(|user| paging.matches(&user.user));
-    users.sort_by(|a, b| a.user.cmp(&b.user));
-    let document = paging.select(users).document(|user| {
-        let credentials = user.credential_infos.iter();
+    let described = client.query_own(|admin| admin.describe_users(&[]))?;
+    let mut users = described.check("list the users")?;
+    users.retain(|(user, _)| paging.matches(user));
+    users.sort_by(|a, b| a.0.cmp(&b.0));
+    let document = paging.select(users).document(|(user, credentials)| {
+        let credentials = credentials.value.iter();
         let credentials =
             credentials.map(|info| json!([name(MECHANISMS, info.mechanism), info.iterations]));
-        json!({ "name": user.user, "credentials": credentials.collect::<Value>() })
+        json!({ "name": user, "credentials": credentials.collect::<Value>() })
     });
     Ok(document.into())
 }
 
 pub fn acls(context: &Context, body: &[u8]) -> Result<Output> {
     let Request { paging } = parse(body)?;
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        resource_name_filter: None,
-        pattern_type_filter: ANY,
-        principal_filter: None,
-        host_filter: None,
-        operation: ANY,
-        permission_type: ANY,
-    };
     let client = &context.viewer.client;
-    let reply = client.query_own(|admin| admin.call(None, &request, NEWEST))?;
-    let response: DescribeAclsResponse = reply.body()?;
-    let is_enforced = response.error_code != ErrorCode::SECURITY_DISABLED;
-    if is_enforced {
-        check(
-            "list the ACLs",
-            response.error_code,
-            response.error_message.as_deref(),
-        )?;
-    }
-    let resources = response.resources.iter();
-    let mut acls: Vec<_> = resources
-        .flat_map(|resource| resource.acls.iter().map(move |acl| (acl, resource)))
-        .filter(|(acl, resource)| {
-            paging.matches(&acl.principal) || paging.matches(&resource.resource_name)
-        })
+    let described = client.query_own(|admin| admin.describe_acls(None))?;
+    let is_enforced = described.code != ErrorCode::SECURITY_DISABLED;
+    let acls = match is_enforced {
+        true => described.check("list the ACLs")?,
+        false => Vec::new(),
+    };
+    let mut acls: Vec<_> = acls
+        .iter()
+        .filter(|acl| paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
         .collect();
-    acls.sort_by_key(|&(acl, resource)| {
+    acls.sort_by_key(|&acl| {
         (
             &acl.principal,
-            resource.resource_type,
-            &resource.resource_name,
+            acl.resource_type,
+            &acl.resource_name,
             acl.operation,
         )
     });
-    let mut document = paging.select(acls).document(|(acl, resource)| {
+    let mut document = paging.select(acls).document(|acl| {
         json!({
             "principal": acl.principal,
-            "permission": name(PERMISSIONS, acl.permission_type),
+            "permission": name(PERMISSIONS, acl.permission),
             "operation": name(OPERATIONS, acl.operation),
-            "resource_type": name(RESOURCE_TYPES, resource.resource_type),
-            "resource": resource.resource_name,
-            "pattern": name(PATTERN_TYPES, resource.pattern_type),
+            "resource_type": name(RESOURCE_TYPES, acl.resource_type),
+            "resource": acl.resource_name,
+            "pattern": name(PATTERN_TYPES, acl.pattern_type),
             "host": acl.host,
         })
     });

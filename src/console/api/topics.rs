@@ -1,9 +1,10 @@
 //! The list of topics, and one topic's partitions and settings.
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
-use crate::kafka::topics::{PerPartition, Place, Topic, setting};
+use crate::kafka::topics::{PerPartition, Place, partition_json, setting};
 use crate::lock;
 use millstream_client::clock::wall_ms;
+use millstream_client::internal::TopicState;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -36,8 +37,8 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
         .topics
         .iter()
         .map(|(name, topic)| (name.as_str(), topic));
-    let mut topics: Vec<(&str, &Topic)> = topics
-        .filter(|(name, topic)| (internal || !topic.is_internal) && paging.matches(name))
+    let mut topics: Vec<(&str, &TopicState)> = topics
+        .filter(|(name, topic)| (internal || !topic.internal) && paging.matches(name))
         .collect();
     let rate = |name: &str| {
         lock(&context.viewer.history)
@@ -90,12 +91,12 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     }
     let mut rows: Vec<_> = topic.partitions.iter().collect();
     if paging.sort == "size" {
-        rows.sort_by_cached_key(|partition| sizes.get(&name, partition.partition));
+        rows.sort_by_cached_key(|partition| sizes.get(&name, partition.index));
     }
     document["table"] = paging.select(rows).document(|partition| {
-        let index = partition.partition;
+        let index = partition.index;
         let (start, end) = (starts.get(&name, index), ends.get(&name, index));
-        let mut row = json!(partition);
+        let mut row = partition_json(partition);
         row["start"] = exact(start);
         row["end"] = exact(end);
         row["offsets"] = start
@@ -124,7 +125,7 @@ pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
 
 fn summary(
     name: &str,
-    topic: &Topic,
+    topic: &TopicState,
     starts: &PerPartition,
     ends: &PerPartition,
     sizes: &PerPartition,
@@ -133,8 +134,8 @@ fn summary(
     let offsets = starts.sum(name, topic).zip(ends.sum(name, topic));
     json!({
         "name": name,
-        "id": topic.id,
-        "internal": topic.is_internal,
+        "id": topic.id.to_string(),
+        "internal": topic.internal,
         "partitions": topic.partitions.len(),
         "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
         "offline": partitions().filter(|partition| partition.leader.is_none()).count(),

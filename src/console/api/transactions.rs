@@ -1,23 +1,12 @@
 //! Transactional ids and their open transactions.
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
-use crate::kafka::check;
-use millstream::wire::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
-    ListTransactionsResponse,
-};
-use millstream_client::NEWEST;
 use millstream_client::clock::wall_ms;
+use millstream_client::internal::{OPEN_STATES, Outcome, To, TransactionFilter, group_by};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const OPEN_STATES: [&str; 4] = [
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "PrepareEpochFence",
-];
 /// Open transactions that are described, to put the oldest first.
 const SORTED_MAX: usize = 2000;
 
@@ -33,21 +22,15 @@ struct Request {
 pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let Request { paging, all } = parse(body)?;
     let view = context.view(Some(&[]))?;
-    let request = ListTransactionsRequest {
-        state_filters: OPEN_STATES
-            .into_iter()
-            .filter(|_| !all)
-            .map(Into::into)
-            .collect(),
+    let filter = TransactionFilter {
+        states: if all { &[] } else { &OPEN_STATES },
         ..Default::default()
     };
-    let listed = view.query_all(|admin| {
-        let reply = admin.call(None, &request, NEWEST)?;
-        let response: ListTransactionsResponse = reply.body()?;
-        check("list the transactions", response.error_code, None)?;
-        let ids = response.transaction_states.into_iter();
-        let ids = ids.map(|listed| listed.transactional_id.into_owned());
-        Ok(ids.filter(|id| paging.matches(id)).collect::<Vec<_>>())
+    let listed = view.query_all(|admin, node| {
+        let listed = admin.list_transactions(node, &filter)?;
+        let mut ids = listed.check("list the transactions")?.ids;
+        ids.retain(|id| paging.matches(id));
+        Ok(ids)
     });
     let ids = listed
         .iter()
@@ -60,45 +43,28 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     } else {
         paging.select(ids.clone()).rows
     };
-    let mut shares: BTreeMap<i32, DescribeTransactionsRequest> = BTreeMap::new();
-    for (id, node) in to_describe {
-        shares
-            .entry(node)
-            .or_default()
-            .transactional_ids
-            .push(id.into());
-    }
-    let replies = view.query_each(&shares, |admin, request| admin.call(None, request, NEWEST));
-    let mut described = BTreeMap::new();
-    for reply in replies.values() {
-        let states = reply
-            .body::<DescribeTransactionsResponse>()?
-            .transaction_states;
-        let states = states
-            .into_iter()
-            .filter(|state| state.error_code.is_none());
-        described.extend(states.map(|state| (state.transactional_id.to_string(), state)));
-    }
+    let shares = group_by(to_describe.into_iter().map(|(id, node)| (node, id)));
+    let described = view.query_each(&shares, |admin, node, ids| {
+        admin.describe_transactions(To::Node(node), ids)
+    });
+    let described = described.into_values().flatten().filter_map(Outcome::ok);
+    let described: BTreeMap<String, _> = described.map(|it| (it.id.clone(), it)).collect();
     if is_sorted_by_age {
-        ids.sort_by_key(|(id, _)| {
-            described
-                .get(*id)
-                .map_or(i64::MAX, |state| state.transaction_start_time_ms)
-        });
+        ids.sort_by_key(|(id, _)| described.get(*id).map_or(i64::MAX, |state| state.started.0));
     }
     let mut document = paging.select(ids).document(|&(id, coordinator)| {
         let state = described.get(id);
-        let open = state.filter(|state| OPEN_STATES.contains(&&*state.transaction_state));
-        let topics = state.into_iter().flat_map(|state| &state.topics);
+        let started = state.and_then(|state| state.open_since());
+        let topics = state.into_iter().flat_map(|state| &state.partitions);
         json!({
             "id": id,
             "coordinator": coordinator,
-            "state": state.map(|state| &state.transaction_state),
+            "state": state.map(|state| &state.state),
             "producer_id": exact(state.map(|state| state.producer_id)),
             "epoch": state.map(|state| state.producer_epoch),
-            "timeout_ms": state.map(|state| state.transaction_timeout_ms),
-            "started_ms": open.map(|state| state.transaction_start_time_ms).filter(|ms| *ms >= 0),
-            "partitions": topics.map(|topic| json!([topic.topic, topic.partitions])).collect::<Value>(),
+            "timeout_ms": state.map(|state| state.timeout_ms),
+            "started_ms": started.map(|time| time.0).filter(|ms| *ms >= 0),
+            "partitions": topics.map(|topic| json!(topic)).collect::<Value>(),
         })
     });
     document["now_ms"] = wall_ms().into();

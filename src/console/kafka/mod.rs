@@ -1,4 +1,4 @@
-//! A blocking client of the cluster that queries brokers in parallel, and carries on without those that fail.
+//! A viewer's admin clients: a pool that queries brokers in parallel, and carries on without those that fail.
 
 pub mod groups;
 pub mod records;
@@ -8,17 +8,19 @@ pub mod topics;
 use crate::limits::CHANGE_TIMEOUT;
 use crate::lock;
 use crate::settings::ListenerTls;
-use millstream::wire::{ErrorCode, MetadataRequest, MetadataResponse, MetadataTopic};
+use millstream::sorted::SortedMap;
+use millstream::types::NodeId;
+use millstream::wire::ErrorCode;
 use millstream_client::admin::Admin;
 use millstream_client::blocking::Connection;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::{Config, Error, NEWEST, Result};
+use millstream_client::internal::{AdminClient, Outcome, To, TopicState};
+use millstream_client::{Config, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use topics::Topic;
 
 /// Connections are replaced this often, so that a deleted user or a changed password ends the session.
 const CONNECTION_NS: u64 = 60 * SECOND_NS;
@@ -40,7 +42,7 @@ pub struct Client {
 
 struct Pooled {
     address: String,
-    admin: Admin,
+    admin: AdminClient,
     opened_ns: u64,
 }
 
@@ -95,12 +97,12 @@ impl Client {
     }
 
     /// A new connection for a change, which must not be sent twice. The default address is this node's.
-    pub fn for_change(&self, address: Option<&str>) -> Admin {
+    pub fn for_change(&self, address: Option<&str>) -> AdminClient {
         let config = Config {
             timeout: CHANGE_TIMEOUT,
             ..self.config()
         };
-        Admin::pinned(config, address.unwrap_or(&self.own_address).to_owned())
+        AdminClient::pinned(config, address.unwrap_or(&self.own_address).to_owned())
     }
 
     pub fn close_old_connections(&self) {
@@ -108,7 +110,7 @@ impl Client {
     }
 
     /// Runs a query on this node.
-    pub fn query_own<T>(&self, query: impl Fn(&mut Admin) -> Result<T>) -> Result<T> {
+    pub fn query_own<T>(&self, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
         let result = self.query(&self.own_address, query);
         if matches!(result, Err(Error::Handshake(_))) && self.config.security.sasl.is_some() {
             self.is_rejected.store(true, Ordering::Relaxed);
@@ -117,7 +119,7 @@ impl Client {
     }
 
     /// Runs a query without side effects. It is repeated if an idle connection turns out to be closed.
-    fn query<T>(&self, address: &str, query: impl Fn(&mut Admin) -> Result<T>) -> Result<T> {
+    fn query<T>(&self, address: &str, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
         self.close_old_connections();
         let mut reused = {
             let mut idle = lock(&self.idle);
@@ -128,7 +130,7 @@ impl Client {
             let may_be_stale = reused.is_some();
             let mut pooled = reused.take().unwrap_or_else(|| Pooled {
                 address: address.to_owned(),
-                admin: Admin::pinned(self.config(), address.to_owned()),
+                admin: AdminClient::pinned(self.config(), address.to_owned()),
                 opened_ns: now_ns(),
             });
             match query(&mut pooled.admin) {
@@ -152,7 +154,7 @@ pub struct View<'a> {
     /// The addresses of the unfenced brokers.
     pub brokers: BTreeMap<i32, String>,
     /// The requested topics that exist and that the viewer may describe.
-    pub topics: BTreeMap<String, Topic>,
+    pub topics: BTreeMap<String, TopicState>,
     /// Why the other requested topics are missing.
     topic_errors: BTreeMap<String, ErrorCode>,
     unreachable: Mutex<BTreeMap<i32, Error>>,
@@ -176,38 +178,27 @@ impl<'a> View<'a> {
 
     /// Adds the metadata of these topics, or of all.
     pub fn load(&mut self, topics: Option<&[&str]>) -> Result<()> {
-        let named = |name: &&str| MetadataTopic {
-            name: Some((*name).to_owned().into()),
-            ..Default::default()
-        };
-        let request = MetadataRequest {
-            topics: topics.map(|names| names.iter().map(named).collect()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
         let client = self.client;
-        let reply = client.query_own(|admin| admin.call(None, &request, NEWEST))?;
-        let response: MetadataResponse = reply.body()?;
-        for broker in &response.brokers {
-            let address = if broker.node_id == client.own_node {
+        let cluster = client.query_own(|admin| admin.metadata(To::Any, topics))?;
+        for (NodeId(node), advertised) in cluster.brokers {
+            let address = if node == client.own_node {
                 client.own_address.clone()
             } else {
-                address(&broker.host, broker.port)
+                advertised
             };
-            self.brokers.insert(broker.node_id, address);
+            self.brokers.insert(node, address);
         }
-        for mut topic in response.topics {
-            let name = topic.name.take().unwrap_or_default().into_owned();
-            if topic.error_code.is_none() {
-                self.topics.insert(name, Topic::from(topic));
+        for topic in cluster.topics {
+            if topic.error.is_none() {
+                self.topics.insert(topic.name.clone(), topic);
             } else {
-                self.topic_errors.insert(name, topic.error_code);
+                self.topic_errors.insert(topic.name, topic.error);
             }
         }
         Ok(())
     }
 
-    pub fn topic(&self, name: &str) -> Result<&Topic> {
+    pub fn topic(&self, name: &str) -> Result<&TopicState> {
         self.topics.get(name).ok_or_else(|| {
             let code = self.topic_errors.get(name).copied();
             let code = code.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
@@ -216,7 +207,7 @@ impl<'a> View<'a> {
     }
 
     /// Runs a query on one broker.
-    pub fn query<T>(&self, node: i32, query: impl Fn(&mut Admin) -> Result<T>) -> Result<T> {
+    pub fn query<T>(&self, node: i32, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
         if let Some(error) = lock(&self.unreachable).get(&node) {
             return Err(error.clone());
         }
@@ -235,29 +226,28 @@ impl<'a> View<'a> {
     /// for a lack of rights, which only leaves figures out.
     pub fn query_each<W: Sync, T: Send>(
         &self,
-        shares: &BTreeMap<i32, W>,
-        query: impl Fn(&mut Admin, &W) -> Result<T> + Sync,
+        shares: &SortedMap<i32, W>,
+        query: impl Fn(&mut AdminClient, NodeId, &W) -> Result<T> + Sync,
     ) -> BTreeMap<i32, T> {
         let results = Mutex::new(BTreeMap::new());
         let nodes: Vec<i32> = shares.keys().copied().collect();
-        in_parallel(
-            &nodes,
-            &|node| match self.query(node, |admin| query(admin, &shares[&node])) {
-                Ok(result) => drop(lock(&results).insert(node, result)),
-                Err(error) if error.code().is_some_and(is_denial) => {}
-                Err(error) => self.warn(format!("Broker {node}: {error}")),
-            },
-        );
+        in_parallel(&nodes, &|node| match self
+            .query(node, |admin| query(admin, NodeId(node), &shares[&node]))
+        {
+            Ok(result) => drop(lock(&results).insert(node, result)),
+            Err(error) if error.code().is_some_and(is_denial) => {}
+            Err(error) => self.warn(format!("Broker {node}: {error}")),
+        });
         std::mem::take(&mut *lock(&results))
     }
 
     /// The same on every broker.
     pub fn query_all<T: Send>(
         &self,
-        query: impl Fn(&mut Admin) -> Result<T> + Sync,
+        query: impl Fn(&mut AdminClient, NodeId) -> Result<T> + Sync,
     ) -> BTreeMap<i32, T> {
-        let shares: BTreeMap<i32, ()> = self.brokers.keys().map(|node| (*node, ())).collect();
-        self.query_each(&shares, |admin, ()| query(admin))
+        let shares = self.brokers.keys().map(|node| (*node, ())).collect();
+        self.query_each(&shares, |admin, node, ()| query(admin, node))
     }
 
     /// The diagnostics of those of these brokers that have them and grant them.
@@ -273,10 +263,10 @@ impl<'a> View<'a> {
             refused_ns.is_none_or(|at_ns| now_ns() > at_ns + DIAGNOSTICS_RETRY_NS)
         };
         let shares = nodes.into_iter().filter(is_due).map(|node| (node, ()));
-        let documents = self.query_each(&shares.collect(), |admin, ()| {
+        let documents = self.query_each(&shares.collect(), |admin, node, ()| {
             // A stale connection would look like a refusal.
-            admin.cluster()?;
-            admin.diagnostics(None, sections, group)
+            admin.brokers()?;
+            admin.diagnostics(To::Node(node), sections, group)
         });
         let mut refusals = lock(refusals);
         let documents = documents.into_iter().filter_map(|(node, document)| {
@@ -313,21 +303,9 @@ fn in_parallel(nodes: &[i32], work: &(dyn Fn(i32) + Sync)) {
     });
 }
 
-pub fn address(host: &str, port: i32) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 /// Turns an error code into an error of the operation, such as "list the groups".
 pub fn check(operation: &str, code: ErrorCode, message: Option<&str>) -> Result<()> {
-    if code.is_none() {
-        Ok(())
-    } else {
-        Err(refusal(operation.to_owned(), code, message))
-    }
+    Outcome::new(code, message.map(Into::into), ()).check(operation)
 }
 
 pub fn refusal(operation: String, code: ErrorCode, message: Option<&str>) -> Error {

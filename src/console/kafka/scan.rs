@@ -4,10 +4,12 @@
 //! continues it with no record lost or repeated. Kafka can only fetch forwards, so a backward scan fetches a window
 //! before its position, sized from the batches that it has seen.
 
-use super::records::{Fetched, Wanted, fetch};
+use super::records::{self, fetch};
 use super::{View, check, is_denial};
 use millstream::batch::{self, Header};
+use millstream::sorted::SortedMap;
 use millstream_client::clock::{MILLISECOND_NS, now_ns};
+use millstream_client::internal::{Fetched, Wanted};
 use millstream_client::{Error, Result};
 use regex::bytes::Regex;
 use std::collections::{BTreeMap, VecDeque};
@@ -163,7 +165,11 @@ impl Scan<'_> {
     }
 
     /// One request for each leader, for the cursors that have nothing to merge.
-    fn plan(&self, view: &View<'_>, cursors: &mut [Cursor]) -> BTreeMap<i32, Vec<(usize, Wanted)>> {
+    fn plan(
+        &self,
+        view: &View<'_>,
+        cursors: &mut [Cursor],
+    ) -> SortedMap<i32, Vec<(usize, Wanted)>> {
         let mut hungry: Vec<(usize, &mut Cursor)> = cursors
             .iter_mut()
             .enumerate()
@@ -172,7 +178,7 @@ impl Scan<'_> {
             })
             .collect();
         hungry.sort_by_key(|(_, cursor)| cursor.turns);
-        let mut shares: BTreeMap<i32, Vec<(usize, Wanted)>> = BTreeMap::new();
+        let mut shares: SortedMap<i32, Vec<(usize, Wanted)>> = SortedMap::new();
         let mut planned_bytes: BTreeMap<i32, usize> = BTreeMap::new();
         for (index, cursor) in hungry {
             let partition = cursor.partition;
@@ -196,12 +202,12 @@ impl Scan<'_> {
     fn fill(
         &self,
         view: &View<'_>,
-        shares: &BTreeMap<i32, Vec<(usize, Wanted)>>,
+        shares: &SortedMap<i32, Vec<(usize, Wanted)>>,
         cursors: &mut [Cursor],
         outcome: &mut Outcome,
         spent_bytes: &mut usize,
     ) -> Result<()> {
-        let responses = view.query_each(shares, |admin, share| {
+        let responses = view.query_each(shares, |admin, _, share| {
             let wanted: Vec<Wanted> = share.iter().map(|(_, wanted)| *wanted).collect();
             fetch(admin, self.topic, &wanted, self.is_committed_only)
         });
@@ -258,7 +264,7 @@ impl Scan<'_> {
         // Short headers take many times their encoded size, so one batch can exceed the budget.
         let mut found_bytes = 0usize;
         let (mut bytes, mut largest, mut scanned) = (0usize, 0usize, 0u64);
-        let mut batches = fetched.batches();
+        let mut batches = records::batches(fetched);
         while covered.end < kept.end && *spent_bytes < SCAN_BYTES_MAX {
             let Some(batch) = batches.next().transpose()? else {
                 break;
@@ -273,7 +279,7 @@ impl Scan<'_> {
             };
             let header = &contents.header;
             for record in batch::records(&contents.records) {
-                let record = record.map_err(|fault| fetched.corrupt(header, fault))?;
+                let record = record.map_err(|fault| records::corrupt(fetched, header, fault))?;
                 let at = header.offset_of(&record).0;
                 covered.start = covered.start.min(at);
                 if !kept.contains(&at) {
@@ -304,7 +310,11 @@ impl Scan<'_> {
                 cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(self.fetch_bytes_max());
                 return Ok(());
             }
-            if !fetched.bytes.is_empty() || fetched.readable_end < end {
+            let readable_end = match self.is_committed_only {
+                true => fetched.last_stable_offset,
+                false => fetched.high_watermark,
+            };
+            if !fetched.bytes.is_empty() || readable_end < end {
                 let partition = cursor.partition;
                 let message =
                     format!("Partition {partition} has no readable batch at offset {offset}.");
@@ -469,9 +479,10 @@ mod tests {
         Fetched {
             partition: 0,
             error: ErrorCode::NONE,
-            readable_end: i64::MAX,
+            high_watermark: i64::MAX,
+            last_stable_offset: i64::MAX,
             aborted: Vec::new(),
-            bytes,
+            bytes: bytes.into(),
         }
     }
 

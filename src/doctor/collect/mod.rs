@@ -9,11 +9,12 @@ use crate::Options;
 use crate::observation::{Broker, Observation};
 use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
-use millstream_client::blocking::Reply;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::{Error, NEWEST, Result};
-use millstream_formats::wire::{Body, ErrorCode, MetadataRequest, MetadataResponse};
+use millstream_client::internal::{AdminClient, Outcome, To, client_of};
+use millstream_client::{Error, Result};
+use millstream_formats::types::NodeId;
+use millstream_formats::wire::{ApiKey, ErrorCode};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -95,29 +96,22 @@ impl Collector<'_> {
         Ok(())
     }
 
-    fn client(&mut self, node: Option<i32>) -> &mut Admin {
-        match &mut self.local {
+    /// The client for a broker or for any, and where it is to send.
+    fn client(&mut self, node: Option<i32>) -> (&mut AdminClient, To) {
+        let admin = match &mut self.local {
             Some((local, direct)) if node == Some(*local) => direct,
             _ => &mut *self.admin,
-        }
+        };
+        let to = node.map_or(To::Any, |node| To::Node(NodeId(node)));
+        (client_of(admin), to)
     }
 
     /// Connects to each broker, and to all but the local one at its advertised address.
     fn find_brokers(&mut self) -> Result<()> {
         let cluster = self.admin.cluster()?;
-        let request = MetadataRequest {
-            topics: Some(Vec::new()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
         for (node, address) in cluster.brokers {
-            let cluster_id = self
-                .client(Some(node))
-                .call(Some(node), &request, NEWEST)
-                .and_then(|reply| {
-                    let response: MetadataResponse = reply.body()?;
-                    Ok(response.cluster_id.unwrap_or_default().into_owned())
-                });
+            let (client, to) = self.client(Some(node));
+            let cluster_id = client.metadata(to, Some(&[])).map(|it| it.cluster_id);
             let broker = Broker {
                 address,
                 ..Broker::default()
@@ -193,10 +187,8 @@ impl Collector<'_> {
     }
 
     fn diagnostics(&mut self, node: i32, sections: Sections) -> Option<Diagnostics> {
-        let reason = match self
-            .client(Some(node))
-            .diagnostics(Some(node), sections, None)
-        {
+        let (client, to) = self.client(Some(node));
+        let reason = match client.diagnostics(to, sections, None) {
             Ok(Some(diagnostics)) => return Some(diagnostics),
             Ok(None) => format!("broker {node} does not serve Millstream's diagnostics"),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -236,40 +228,40 @@ impl Collector<'_> {
         }
     }
 
-    /// Sends a request and passes its reply to `read`. On failure, the `checks` are skipped.
-    fn ask<'q, Q: Body<'q>, T>(
+    /// Makes a call of this API at a broker or at any. On failure, the `checks` are skipped.
+    fn ask<T>(
         &mut self,
         node: Option<i32>,
-        (request, cap): (&Q, i16),
+        api: ApiKey,
         checks: &[Check],
-        read: impl FnOnce(&mut Self, &Reply) -> Result<T>,
+        call: impl FnOnce(&mut AdminClient, To) -> Result<T>,
     ) -> Option<T> {
         if node.is_some_and(|node| self.lost.contains(&node)) {
             return None;
         }
-        let reply = self.client(node).call(node, request, cap);
-        match (reply.and_then(|reply| read(self, &reply)), node) {
+        let (client, to) = self.client(node);
+        match (call(client, to), node) {
             (Ok(value), _) => return Some(value),
             (Err(error @ (Error::Network(_) | Error::Timeout { .. })), Some(node)) => {
                 self.lose(node, format!("broker {node}: {error}"));
                 self.skip(checks, format!("broker {node}: {error}"));
             }
-            (Err(error), _) => self.skip(checks, format!("{}: {error}", Q::KEY)),
+            (Err(error), _) => self.skip(checks, format!("{api}: {error}")),
         }
         None
     }
 
-    /// Whether `code` is no error. Otherwise the `checks` are skipped for `subject`.
-    fn is_ok(
+    /// Whether the outcome has no error. Otherwise the `checks` are skipped for `subject`.
+    fn is_ok<T>(
         &mut self,
-        code: ErrorCode,
+        outcome: &Outcome<T>,
         checks: &[Check],
         subject: std::fmt::Arguments<'_>,
     ) -> bool {
-        if !code.is_none() {
-            self.skip(checks, format!("{subject}: {}", code.name()));
+        if !outcome.code.is_none() {
+            self.skip(checks, format!("{subject}: {}", outcome.code.name()));
         }
-        code.is_none()
+        outcome.code.is_none()
     }
 
     fn skip(&mut self, checks: &[Check], reason: String) {

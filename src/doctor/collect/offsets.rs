@@ -3,18 +3,11 @@
 use super::{BATCH, Collector, LAG_CHECKS};
 use crate::observation::{RETENTION_WARNING, TopicPartition};
 use crate::report::Check;
-use millstream_client::NEWEST;
-use millstream_formats::wire::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
+use millstream_client::internal::Visibility::{HighWatermark, LastStable};
+use millstream_client::internal::{At, Visibility, group_by};
+use millstream_formats::types::Timestamp;
+use millstream_formats::wire::ApiKey;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The timestamps with which ListOffsets asks for the ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-
-const READ_UNCOMMITTED: i8 = 0;
-const READ_COMMITTED: i8 = 1;
 
 /// How long a broker may search its remote storage.
 const TIMEOUT_MS: i32 = 10_000;
@@ -26,7 +19,7 @@ impl Collector<'_> {
             &[Check::HotPartition, Check::BlockingTransaction],
         ]
         .concat();
-        let ends = self.list_offsets(READ_UNCOMMITTED, &checks, |_, _| Some(LATEST));
+        let ends = self.list_offsets(HighWatermark, &checks, |_, _| Some(At::Latest));
         for ((topic, index), end) in ends {
             if let Some(partition) = self.seen.partition_mut(&topic, index) {
                 partition.ends.push(end.max(0));
@@ -36,7 +29,7 @@ impl Collector<'_> {
 
     pub(super) fn stable_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
         let checks = &[Check::BlockingTransaction];
-        self.list_offsets(READ_COMMITTED, checks, |_, _| Some(LATEST))
+        self.list_offsets(LastStable, checks, |_, _| Some(At::Latest))
     }
 
     /// Finds where the logs start that groups lag on, and which of their records expire soon.
@@ -52,21 +45,21 @@ impl Collector<'_> {
             })
             .map(|(id, _)| id.clone())
             .collect();
-        let cutoffs: BTreeMap<String, i64> = seen
+        let cutoffs: BTreeMap<String, At> = seen
             .topics
             .iter()
             .filter_map(|(name, topic)| {
                 let age_ms = topic.retention("retention.ms")? as f64 * RETENTION_WARNING;
                 let cutoff = seen.now_ms.saturating_sub(age_ms as i64);
-                (cutoff > 0).then(|| (name.clone(), cutoff))
+                (cutoff > 0).then(|| (name.clone(), At::Time(Timestamp(cutoff))))
             })
             .collect();
         let is_lagging = |topic: &str, index| lagging.contains(&(topic.to_owned(), index));
         let checks = &[Check::LagNearRetention, Check::LagBeyondPageCache];
-        let starts = self.list_offsets(READ_UNCOMMITTED, checks, |topic, index| {
-            is_lagging(topic, index).then_some(EARLIEST)
+        let starts = self.list_offsets(HighWatermark, checks, |topic, index| {
+            is_lagging(topic, index).then_some(At::Earliest)
         });
-        let safe = self.list_offsets(READ_UNCOMMITTED, &checks[..1], |topic, index| {
+        let safe = self.list_offsets(HighWatermark, &checks[..1], |topic, index| {
             cutoffs
                 .get(topic)
                 .copied()
@@ -83,55 +76,40 @@ impl Collector<'_> {
         }
     }
 
-    /// The offsets of the partitions for which `timestamp` returns one.
+    /// The offsets of the partitions for which `at` returns a place; -1 where there is no such record.
     fn list_offsets(
         &mut self,
-        isolation_level: i8,
+        visibility: Visibility,
         checks: &[Check],
-        timestamp: impl Fn(&str, i32) -> Option<i64>,
+        at: impl Fn(&str, i32) -> Option<At>,
     ) -> BTreeMap<TopicPartition, i64> {
-        let mut by_leader: BTreeMap<i32, Vec<(String, i32, i64)>> = BTreeMap::new();
-        for (topic, index, partition) in self.seen.partitions() {
-            if let Some((leader, timestamp)) = partition.leader.zip(timestamp(topic, index)) {
-                let wanted = by_leader.entry(leader).or_default();
-                wanted.push((topic.to_owned(), index, timestamp));
-            }
-        }
+        let wanted = self
+            .seen
+            .partitions()
+            .filter_map(|(topic, index, partition)| {
+                Some((
+                    partition.leader?,
+                    (topic.to_owned(), index, at(topic, index)?),
+                ))
+            });
         let mut offsets = BTreeMap::new();
-        for (leader, wanted) in by_leader {
+        for (leader, wanted) in group_by(wanted) {
             for wanted in wanted.chunks(BATCH) {
-                let topics = wanted.chunk_by(|a, b| a.0 == b.0).map(|of_topic| {
-                    let partitions =
-                        of_topic
-                            .iter()
-                            .map(|(_, index, timestamp)| ListOffsetsPartition {
-                                partition_index: *index,
-                                timestamp: *timestamp,
-                                ..Default::default()
-                            });
-                    ListOffsetsTopic {
-                        name: of_topic[0].0.as_str().into(),
-                        partitions: partitions.collect(),
-                    }
+                let wanted = wanted
+                    .iter()
+                    .map(|(topic, index, at)| (&**topic, *index, *at));
+                let found = self.ask(Some(leader), ApiKey::LIST_OFFSETS, checks, |client, to| {
+                    client.list_offsets(to, &Vec::from_iter(wanted), visibility, TIMEOUT_MS)
                 });
-                let request = ListOffsetsRequest {
-                    replica_id: -1,
-                    isolation_level,
-                    topics: topics.collect(),
-                    timeout_ms: TIMEOUT_MS,
-                };
-                self.ask(Some(leader), (&request, NEWEST), checks, |this, reply| {
-                    for topic in reply.body::<ListOffsetsResponse>()?.topics {
-                        for partition in &topic.partitions {
-                            let (name, index) = (&*topic.name, partition.partition_index);
-                            let subject = format_args!("the offsets of {name}-{index}");
-                            if this.is_ok(partition.error_code, checks, subject) {
-                                offsets.insert((name.to_owned(), index), partition.offset);
-                            }
-                        }
+                for ((name, index), found) in found.unwrap_or_default() {
+                    if self.is_ok(
+                        &found,
+                        checks,
+                        format_args!("the offsets of {name}-{index}"),
+                    ) {
+                        offsets.insert((name, index), found.value.offset.map_or(-1, |it| it.0));
                     }
-                    Ok(())
-                });
+                }
             }
         }
         offsets

@@ -3,15 +3,10 @@
 use super::{BATCH, Collector};
 use crate::observation::{Partition, Topic};
 use crate::report::Check;
-use millstream_client::{NEWEST, Result};
-use millstream_formats::wire::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, MetadataRequest, MetadataResponse,
-};
+use millstream_client::Result;
+use millstream_client::internal::{LogDir, client_of, resource};
+use millstream_formats::wire::ApiKey;
 use std::collections::BTreeMap;
-
-/// Kafka's resource type.
-const TOPIC: i8 = 2;
 
 const SETTINGS: [&str; 7] = [
     "cleanup.policy",
@@ -49,32 +44,26 @@ impl Collector<'_> {
     }
 
     fn read_topics(&mut self) -> Result<BTreeMap<String, Topic>> {
-        let request = MetadataRequest {
-            topics: None,
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let reply = self.admin.call(None, &request, NEWEST)?;
-        let response: MetadataResponse = reply.body()?;
-        let topics = response.topics.into_iter().filter_map(|topic| {
+        let topics = client_of(self.admin).topics(None, false)?;
+        let topics = topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|partition| {
-                let replicas = partition.replica_nodes.iter().copied();
+                let replicas = partition.replicas.iter().copied();
                 let state = Partition {
-                    leader: Some(partition.leader_id).filter(|leader| *leader >= 0),
-                    is_offline: partition.leader_id < 0,
+                    leader: partition.leader.map(|leader| leader.0),
+                    is_offline: partition.leader.is_none(),
                     out_of_sync: replicas
-                        .filter(|replica| !partition.isr_nodes.contains(replica))
+                        .filter(|replica| !partition.in_sync.contains(replica))
                         .collect(),
-                    replicas: partition.replica_nodes,
+                    replicas: partition.replicas,
                     ..Partition::default()
                 };
-                (partition.partition_index, state)
+                (partition.index, state)
             });
             let state = Topic {
                 partitions: partitions.collect(),
                 ..Topic::default()
             };
-            Some((topic.name?.into_owned(), state))
+            (topic.name, state)
         });
         Ok(topics.collect())
     }
@@ -83,60 +72,38 @@ impl Collector<'_> {
         let checks = &[Check::WeakReplication, Check::LagNearRetention];
         let names: Vec<String> = self.seen.topics.keys().cloned().collect();
         for names in names.chunks(BATCH) {
-            let resources = names.iter().map(|name| DescribeConfigsResource {
-                resource_type: TOPIC,
-                resource_name: name.into(),
-                configuration_keys: Some(SETTINGS.into_iter().map(Into::into).collect()),
+            let described = self.ask(None, ApiKey::DESCRIBE_CONFIGS, checks, |client, to| {
+                client.config_values(to, resource::TOPIC, names, &SETTINGS)
             });
-            let request = DescribeConfigsRequest {
-                resources: resources.collect(),
-                ..Default::default()
-            };
-            self.ask(None, (&request, NEWEST), checks, |this, reply| {
-                for result in reply.body::<DescribeConfigsResponse>()?.results {
-                    let name = &*result.resource_name;
-                    if this.is_ok(
-                        result.error_code,
-                        checks,
-                        format_args!("the settings of {name}"),
-                    ) && let Some(topic) = this.seen.topics.get_mut(name)
-                    {
-                        topic
-                            .configs
-                            .extend(result.configs.iter().filter_map(|config| {
-                                Some((config.name.to_string(), config.value.as_ref()?.to_string()))
-                            }));
-                    }
+            for (name, values) in described.unwrap_or_default() {
+                if self.is_ok(&values, checks, format_args!("the settings of {name}"))
+                    && let Some(topic) = self.seen.topics.get_mut(&name)
+                {
+                    topic.configs.extend(values.value);
                 }
-                Ok(())
-            });
+            }
         }
     }
 
     /// The size of each partition on its leader.
     pub(super) fn measure_sizes(&mut self) {
         let checks = &[Check::LagNearRetention, Check::LagBeyondPageCache];
-        let request = DescribeLogDirsRequest { topics: None };
         for node in self.reachable() {
-            self.ask(Some(node), (&request, NEWEST), checks, |this, reply| {
-                let response: DescribeLogDirsResponse = reply.body()?;
-                this.is_ok(
-                    response.error_code,
-                    checks,
-                    format_args!("the sizes of logs"),
-                );
-                for topic in response.results.iter().flat_map(|dir| &dir.topics) {
-                    for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
-                        if let Some(partition) =
-                            this.seen.partition_mut(&topic.name, log.partition_index)
-                            && partition.leader == Some(node)
-                        {
-                            partition.bytes = u64::try_from(log.partition_size).ok();
-                        }
-                    }
+            let dirs = self.ask(
+                Some(node),
+                ApiKey::DESCRIBE_LOG_DIRS,
+                checks,
+                |client, to| client.describe_log_dirs(to, None),
+            );
+            let dirs = dirs.unwrap_or_default();
+            self.is_ok(&dirs, checks, format_args!("the sizes of logs"));
+            for (topic, index, bytes) in dirs.value.iter().flat_map(LogDir::sizes) {
+                if let Some(partition) = self.seen.partition_mut(topic, index)
+                    && partition.leader == Some(node)
+                {
+                    partition.bytes = u64::try_from(bytes).ok();
                 }
-                Ok(())
-            });
+            }
         }
     }
 }

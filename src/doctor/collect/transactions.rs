@@ -3,29 +3,19 @@
 use super::{BATCH, Collector};
 use crate::observation::{Blocker, TopicPartition, Transaction};
 use crate::report::Check;
-use millstream_client::NEWEST;
-use millstream_formats::wire::{
-    DescribeProducersRequest, DescribeProducersResponse, DescribeProducersTopic,
-    DescribeTransactionsRequest, DescribeTransactionsResponse, ErrorCode, ListTransactionsRequest,
-    ListTransactionsResponse,
-};
+use millstream_client::internal::{self, OPEN_STATES, TransactionFilter};
+use millstream_formats::types::NodeId;
+use millstream_formats::wire::{ApiKey, ErrorCode};
 use std::collections::BTreeMap;
 
 const CHECKS: &[Check] = &[Check::BlockingTransaction];
-
-const OPEN_STATES: [&str; 4] = [
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "PrepareEpochFence",
-];
 
 const STATE_TOPIC: &str = "__transaction_state";
 /// A transactional id that only a user with rights on all of them may describe.
 const UNUSED_ID: &str = "any transactional id";
 
-/// Open transactions by producer id, each with its partitions.
-type Open = BTreeMap<i64, (Transaction, Vec<TopicPartition>)>;
+/// Open transactions by producer id.
+type Open = BTreeMap<i64, internal::Transaction>;
 
 impl Collector<'_> {
     /// `first` are the last stable offsets at the start of the interval.
@@ -50,8 +40,12 @@ impl Collector<'_> {
             };
             let transaction = open
                 .get(&producer_id)
-                .filter(|(_, partitions)| partitions.contains(&id))
-                .map(|(transaction, _)| transaction.clone());
+                .filter(|open| open.includes(&id.0, id.1))
+                .map(|open| Transaction {
+                    id: open.id.clone(),
+                    started_ms: open.started.0,
+                    timeout_ms: open.timeout_ms,
+                });
             if transaction.is_some()
                 || (is_complete
                     && *is_conclusive.get_or_insert_with(|| self.sees_all_transactions()))
@@ -78,14 +72,9 @@ impl Collector<'_> {
             self.skip(CHECKS, format!("a partition of {STATE_TOPIC} is offline"));
             return false;
         }
-        let request = DescribeTransactionsRequest {
-            transactional_ids: vec![UNUSED_ID.into()],
-        };
-        let is_denied = self.ask(None, (&request, NEWEST), CHECKS, |_, reply| {
-            let response: DescribeTransactionsResponse = reply.body()?;
-            let mut states = response.transaction_states.iter();
-            Ok(states
-                .any(|state| state.error_code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
+        let is_denied = self.ask(None, ApiKey::DESCRIBE_TRANSACTIONS, CHECKS, |client, to| {
+            let mut described = client.describe_transactions(to, &[UNUSED_ID])?.into_iter();
+            Ok(described.any(|it| it.code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
         });
         if is_denied == Some(true) {
             let reason =
@@ -99,78 +88,49 @@ impl Collector<'_> {
     fn open_transactions(&mut self) -> (Open, bool) {
         let mut open = Open::new();
         let mut is_complete = self.lost.is_empty();
-        let request = ListTransactionsRequest {
-            state_filters: OPEN_STATES.into_iter().map(Into::into).collect(),
+        let filter = TransactionFilter {
+            states: &OPEN_STATES,
             ..Default::default()
         };
         for node in self.reachable() {
-            let ids = self.ask(Some(node), (&request, NEWEST), CHECKS, |this, reply| {
-                let response: ListTransactionsResponse = reply.body()?;
-                let subject = format_args!("the transactions of broker {node}");
-                is_complete &= this.is_ok(response.error_code, CHECKS, subject);
-                let listed = response.transaction_states.into_iter();
-                Ok(Vec::from_iter(
-                    listed.map(|listed| listed.transactional_id.into_owned()),
-                ))
-            });
-            is_complete &= ids.is_some();
-            for ids in ids.unwrap_or_default().chunks(BATCH) {
-                is_complete &= self.describe_transactions(node, ids, &mut open) == Some(true);
+            let listed = self.ask(
+                Some(node),
+                ApiKey::LIST_TRANSACTIONS,
+                CHECKS,
+                |client, _| client.list_transactions(NodeId(node), &filter),
+            );
+            is_complete &= listed.is_some();
+            let listed = listed.unwrap_or_default();
+            let subject = format_args!("the transactions of broker {node}");
+            is_complete &= self.is_ok(&listed, CHECKS, subject);
+            for ids in listed.value.ids.chunks(BATCH) {
+                let api = ApiKey::DESCRIBE_TRANSACTIONS;
+                let described = self.ask(Some(node), api, CHECKS, |client, to| {
+                    client.describe_transactions(to, ids)
+                });
+                is_complete &= described.is_some();
+                for described in described.unwrap_or_default() {
+                    let subject = format_args!("transaction {}", described.value.id);
+                    is_complete &= self.is_ok(&described, CHECKS, subject);
+                    open.insert(described.value.producer_id, described.value);
+                }
             }
         }
         (open, is_complete)
     }
 
-    fn describe_transactions(
-        &mut self,
-        node: i32,
-        ids: &[String],
-        open: &mut Open,
-    ) -> Option<bool> {
-        let request = DescribeTransactionsRequest {
-            transactional_ids: ids.iter().map(Into::into).collect(),
-        };
-        self.ask(Some(node), (&request, NEWEST), CHECKS, |this, reply| {
-            let mut is_complete = true;
-            for state in reply
-                .body::<DescribeTransactionsResponse>()?
-                .transaction_states
-            {
-                let subject = format_args!("transaction {}", state.transactional_id);
-                is_complete &= this.is_ok(state.error_code, CHECKS, subject);
-                let partitions = state.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partitions.iter();
-                    partitions.map(|index| (topic.topic.to_string(), *index))
-                });
-                let transaction = Transaction {
-                    id: state.transactional_id.to_string(),
-                    started_ms: state.transaction_start_time_ms,
-                    timeout_ms: state.transaction_timeout_ms,
-                };
-                open.insert(state.producer_id, (transaction, partitions.collect()));
-            }
-            Ok(is_complete)
-        })
-    }
-
     /// The id and the last timestamp of the producer whose open transaction starts at `offset`.
     fn blocking_producer(&mut self, id: &TopicPartition, offset: i64) -> Option<(i64, i64)> {
         let leader = self.seen.partition(id)?.leader?;
-        let request = DescribeProducersRequest {
-            topics: vec![DescribeProducersTopic {
-                name: id.0.as_str().into(),
-                partition_indexes: vec![id.1],
-            }],
-        };
-        self.ask(Some(leader), (&request, NEWEST), CHECKS, |this, reply| {
-            let response: DescribeProducersResponse = reply.body()?;
-            let subject = format_args!("the producers of {}-{}", id.0, id.1);
-            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            let producer = partitions
-                .filter(|partition| this.is_ok(partition.error_code, CHECKS, subject))
-                .flat_map(|partition| &partition.active_producers)
-                .find(|producer| producer.current_txn_start_offset == offset);
-            Ok(producer.map(|producer| (producer.producer_id, producer.last_timestamp)))
-        })?
+        let api = ApiKey::DESCRIBE_PRODUCERS;
+        let described = self.ask(Some(leader), api, CHECKS, |client, _| {
+            client.describe_producers(NodeId(leader), &id.0, vec![id.1])
+        });
+        let (_, producers) = described?.pop()?;
+        let subject = format_args!("the producers of {}-{}", id.0, id.1);
+        self.is_ok(&producers, CHECKS, subject);
+        let mut producers = producers.ok()?.into_iter();
+        let producer = producers.find(|producer| producer.current_txn_start_offset == offset)?;
+        Some((producer.producer_id, producer.last_timestamp))
     }
 }

@@ -1,6 +1,6 @@
 //! Collects the sources of a recovery: the named directories and brokers, and the brokers that those know.
 
-use crate::client::{Connect, Direct};
+use crate::client::Connect;
 use crate::failure::Failure;
 use millstream::config::Address;
 use millstream::metadata::{Endpoint, Image, LogPosition, State};
@@ -8,14 +8,9 @@ use millstream::recover::{self, Origin, Replica, Source};
 use millstream::sorted::SortedSet;
 use millstream::sys::Files;
 use millstream::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex};
-use millstream::wire::{
-    DescribeClusterRequest, DescribeClusterResponse, ErrorCode, RecoveryStateRequest,
-    RecoveryStateResponse,
-};
+use millstream::wire::{ErrorCode, RecoveryStateRequest, RecoveryStateResponse};
+use millstream_client::internal::describe_controllers;
 use std::path::PathBuf;
-
-/// The `endpoint_type` of controllers in DescribeCluster (KIP-919).
-const CONTROLLER_ENDPOINTS: i8 = 2;
 
 #[derive(Default)]
 pub(super) struct Gathered {
@@ -110,8 +105,10 @@ impl Gathered {
         let request = RecoveryStateRequest {
             controller_id: controller.0,
         };
-        let reply = Direct::open(connect, address).and_then(|mut broker| {
-            broker.call(0, &request).map_err(|_| {
+        let reply = connect.open(address).and_then(|mut broker| {
+            // ApiVersions does not list it.
+            let reply = broker.send_as(0, &request).and_then(|()| broker.receive());
+            reply.map_err(|_| {
                 Failure::new(format!(
                     "{address} did not answer the recovery request, which Apache Kafka and older releases do not know, and \
                      which needs ClusterAction under ACLs"
@@ -144,20 +141,15 @@ impl Gathered {
 
     /// The lock on the directories does not reveal a controller that runs on another disk or machine.
     fn check_controllers(&self, connect: &Connect) -> Result<(), Failure> {
-        let request = DescribeClusterRequest {
-            endpoint_type: CONTROLLER_ENDPOINTS,
-            ..Default::default()
-        };
         let controllers = self.newest_image().into_iter().flat_map(Image::controllers);
         for address in
             controllers.flat_map(|controller| controller.endpoints.iter().map(address_of))
         {
             // A controller that denies the request does not name its cluster, but it is running.
-            if let Ok(reply) =
-                Direct::open(connect, &address).and_then(|mut node| node.call(1, &request))
-                && let Ok(response) = reply.body::<DescribeClusterResponse>()
-                && (*response.cluster_id == self.sources[0].cluster_id
-                    || response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+            if let Ok(mut node) = connect.open(&address)
+                && let Ok(described) = describe_controllers(&mut node)
+                && (described.value.cluster_id == self.sources[0].cluster_id
+                    || described.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
             {
                 return Err(running_controller(&address));
             }

@@ -1,0 +1,94 @@
+//! The blocking admin client of the command line, the console and the doctor.
+//!
+//! ```text
+//! connections    connections by address, and routing to a node, the controller or any broker
+//! coordinators   coordinator lookup, and retries while a coordinator moves
+//! deadline       time limits and the backoff between attempts
+//! outcome        error codes as data
+//! aborted        the batches that `read_committed` skips
+//! the others     the calls, one file per subject
+//! ```
+//!
+//! A call is a method of [`AdminClient`] that builds one request, sends it once to the broker that the caller names,
+//! and returns owned results. `Err` means that no response was read. The error codes of a response are returned as
+//! [`Outcome`]s, because the tools word them differently, and some carry on without the failed part.
+
+mod aborted;
+mod cluster;
+mod configs;
+mod connections;
+mod coordinators;
+mod deadline;
+mod groups;
+mod log_dirs;
+mod offsets;
+mod outcome;
+mod records;
+mod security;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod transactions;
+
+pub use aborted::Aborted;
+pub use cluster::{Cluster, ClusterState, Quorum, describe_controllers};
+pub use configs::{ConfigChange, ConfigDetails, ConfigProperty, resource};
+pub use connections::{AdminClient, Routing, Sent, Settings, To, Unreachable};
+pub use coordinators::{CoordinatorKey, is_moving};
+pub use deadline::{Deadline, RETRY_BACKOFF};
+pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, ListedGroup};
+pub use log_dirs::LogDir;
+pub(crate) use offsets::list_offsets_request;
+pub use offsets::{At, OffsetAt, Visibility, is_stale};
+pub use outcome::{ByName, ByPartition, Outcome, check_all};
+pub use records::{FetchLimits, Fetched, Produced, Wanted};
+pub use security::AclBinding;
+pub use topics::{CreatedTopic, PartitionState, TopicState};
+pub use transactions::{ListedTransactions, OPEN_STATES, Transaction, TransactionFilter};
+
+use millstream_formats::sorted::SortedMap;
+use millstream_formats::wire::Str;
+
+/// A partition by its topic's name.
+pub type Part = (String, i32);
+/// Partitions by topic.
+pub type Parts = SortedMap<String, Vec<i32>>;
+
+/// Groups values by key, such as partitions by leader. Each group keeps its order.
+pub fn group_by<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> SortedMap<K, Vec<V>> {
+    let mut groups: SortedMap<K, Vec<V>> = SortedMap::new();
+    for (key, value) in pairs {
+        groups.entry(key).or_default().push(value);
+    }
+    groups
+}
+
+/// The topics of a request: one for each run of partitions with the same topic name.
+fn by_topic<'a, V: Copy, P>(
+    partitions: &[(&'a str, i32, V)],
+    entry: impl Fn(i32, V) -> P,
+) -> impl Iterator<Item = (Str<'a>, Vec<P>)> {
+    partitions.chunk_by(|a, b| a.0 == b.0).map(move |run| {
+        let entries = run.iter().map(|&(_, index, value)| entry(index, value));
+        (run[0].0.into(), entries.collect())
+    })
+}
+
+/// Merges the entries of each topic, and sorts its partitions.
+fn sorted_parts<'a>(topics: impl IntoIterator<Item = (Str<'a>, Vec<i32>)>) -> Parts {
+    let mut parts = Parts::new();
+    for (name, indexes) in topics {
+        let known = parts.entry(name.into_owned()).or_default();
+        known.extend(indexes);
+        known.sort_unstable();
+    }
+    parts
+}
+
+fn strings(names: &[impl AsRef<str>]) -> Vec<Str<'_>> {
+    names.iter().map(|name| name.as_ref().into()).collect()
+}
+
+fn owned(text: Str<'_>) -> Str<'static> {
+    text.into_owned().into()
+}

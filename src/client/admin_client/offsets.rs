@@ -1,0 +1,121 @@
+//! The offsets of partitions, by time or at the ends of their logs.
+
+use super::{AdminClient, ByPartition, Outcome, To, by_topic};
+use crate::Result;
+use millstream_formats::types::{Offset, Timestamp};
+use millstream_formats::wire::{
+    ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+
+/// Which offset of a partition to look up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum At {
+    /// Where the log starts.
+    Earliest,
+    /// Where the next record goes.
+    Latest,
+    /// The record with the largest timestamp. It needs version 7.
+    MaxTimestamp,
+    /// The first record that is not older.
+    Time(Timestamp),
+}
+
+/// How much of a log a lookup sees.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Visibility {
+    /// The leader's log up to the high watermark.
+    HighWatermark,
+    /// The leader's log up to the last stable offset.
+    LastStable,
+    /// The whole log of the broker that is asked, leader or not.
+    OwnLog,
+}
+
+impl Visibility {
+    /// What a consumer sees at this isolation level.
+    pub fn of_consumer(read_committed: bool) -> Visibility {
+        match read_committed {
+            true => Visibility::LastStable,
+            false => Visibility::HighWatermark,
+        }
+    }
+}
+
+/// What a broker answered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OffsetAt {
+    /// None if there is no such record.
+    pub offset: Option<Offset>,
+    /// Of the record found; none for the log's ends.
+    pub timestamp: Option<Timestamp>,
+}
+
+/// Codes that a look at new metadata may cure, or time: a leader may not have learned of a new partition yet.
+pub fn is_stale(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NOT_LEADER_OR_FOLLOWER
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::LEADER_NOT_AVAILABLE
+            | ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::UNKNOWN_LEADER_EPOCH
+            | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::REPLICA_NOT_AVAILABLE
+            | ErrorCode::BROKER_NOT_AVAILABLE
+    )
+}
+
+impl AdminClient {
+    /// ListOffsets, for partitions that are sorted by topic. The broker may search its remote storage for
+    /// `remote_timeout_ms`, or with 0 for as long as it is configured to.
+    pub fn list_offsets(
+        &mut self,
+        to: To,
+        wanted: &[(&str, i32, At)],
+        visibility: Visibility,
+        remote_timeout_ms: i32,
+    ) -> Result<ByPartition<OffsetAt>> {
+        let request = list_offsets_request(wanted, visibility, remote_timeout_ms);
+        let reply = self.call(to, &request)?;
+        let mut offsets = Vec::new();
+        for topic in reply.body::<ListOffsetsResponse>()?.topics {
+            offsets.extend(topic.partitions.iter().map(|it| {
+                let found = OffsetAt {
+                    offset: (it.offset >= 0).then_some(Offset(it.offset)),
+                    timestamp: (it.timestamp >= 0).then_some(Timestamp(it.timestamp)),
+                };
+                let part = (topic.name.to_string(), it.partition_index);
+                (part, Outcome::new(it.error_code, None, found))
+            }));
+        }
+        Ok(offsets)
+    }
+}
+
+pub(crate) fn list_offsets_request<'a>(
+    wanted: &[(&'a str, i32, At)],
+    visibility: Visibility,
+    timeout_ms: i32,
+) -> ListOffsetsRequest<'a> {
+    let topics = by_topic(wanted, |partition_index, at| ListOffsetsPartition {
+        partition_index,
+        timestamp: match at {
+            At::Latest => -1,
+            At::Earliest => -2,
+            At::MaxTimestamp => -3,
+            At::Time(time) => time.0,
+        },
+        ..Default::default()
+    });
+    let topics = topics.map(|(name, partitions)| ListOffsetsTopic { name, partitions });
+    ListOffsetsRequest {
+        replica_id: if visibility == Visibility::OwnLog {
+            -2
+        } else {
+            -1
+        },
+        isolation_level: i8::from(visibility == Visibility::LastStable),
+        topics: topics.collect(),
+        timeout_ms,
+    }
+}
