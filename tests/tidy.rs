@@ -18,17 +18,24 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("sorted", &[]),
     ("mutation", &[]),
     ("text", &[]),
+    ("random", &[]),
     ("config", &["text"]),
     ("metrics", &[]),
     // the kernel, fenced
     ("io", &[]),
+    ("job", &["io"]),
     ("sys", &["io"]),
     // pure: bytes and decisions
     ("wire", &[]),
     ("batch", &[]),
     ("log", &["batch"]),
     ("metadata", &["wire", "batch"]),
-    ("controller", &["wire", "batch", "metadata"]),
+    (
+        "controller",
+        &[
+            "wire", "batch", "metadata", "config", "replica", "security", "txn",
+        ],
+    ),
     ("group", &["wire", "batch", "metadata", "security"]),
     ("txn", &["wire", "batch", "metadata"]),
     ("replica", &["metadata"]),
@@ -36,13 +43,36 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("quota", &[]),
     ("quorum", &["wire", "batch", "metadata", "config"]),
     // the machine
-    ("store", &["io", "log", "batch"]),
+    ("store", &["io", "job", "log", "batch"]),
     ("net", &["io", "wire", "metrics"]),
-    ("shard", &[PURE, "io", "store", "config", "metrics"]),
-    ("api", &[PURE, "io", "net", "shard", "config", "metrics"]),
+    ("mail", &[PURE, "io", "job", "store", "config", "metrics"]),
+    (
+        "shard_env",
+        &["log", "metadata", "io", "job", "store", "mail", "config"],
+    ),
+    (
+        HOST,
+        &[PURE, "io", "job", "store", "mail", "shard_env", "config"],
+    ),
+    (
+        "shard",
+        &[
+            PURE,
+            "io",
+            "job",
+            "store",
+            "mail",
+            "shard_env",
+            "config",
+            "metrics",
+        ],
+    ),
+    ("api", &[PURE, "io", "net", "mail", "config", "metrics"]),
     (
         "cluster",
-        &[PURE, "io", "store", "net", "shard", "config", "metrics"],
+        &[
+            PURE, "io", "job", "store", "net", "mail", "shard", "config", "metrics",
+        ],
     ),
     // `server` only for the released path `console::start`.
     (
@@ -51,11 +81,46 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
     ("recover", &[PURE, "io", "store", "shard", "config"]),
     ("server", &[ALL]),
+    ("compat", &[ALL]),
     ("lib", &[ALL]),
 ];
 
+/// The folders `controller/host` and `quorum/host`, which run their pure rooms on a shard.
+const HOST: &str = "host";
+
+/// What each folder of `shard` may name of the others. `Shard` is the type that holds them all.
+const SHARD_FOLDERS: &[(&str, &[&str])] = &[
+    ("data", &[]),
+    ("control", &[]),
+    ("coordinators", &["data"]),
+    ("upkeep", &["data"]),
+    ("replication", &["Shard", "data", "upkeep"]),
+    (
+        "lifecycle",
+        &[
+            "Shard",
+            "data",
+            "control",
+            "coordinators",
+            "upkeep",
+            "replication",
+        ],
+    ),
+    (
+        "reports",
+        &[
+            "Shard",
+            "data",
+            "control",
+            "coordinators",
+            "upkeep",
+            "replication",
+        ],
+    ),
+];
+
 /// The vocabulary that every room shares.
-const EVERYWHERE: &[&str] = &["types", "limits", "cost", "sorted", "mutation"];
+const EVERYWHERE: &[&str] = &["types", "limits", "cost", "sorted", "mutation", "random"];
 /// Stands for every pure room.
 const PURE: &str = "the pure rooms";
 const PURE_ROOMS: &[&str] = &[
@@ -92,7 +157,7 @@ const CLOCKS: &[&str] = &[
 #[test]
 fn rooms_import_only_what_the_table_allows() {
     nothing(rooms().iter().flat_map(|file| {
-        imports(&file.code)
+        imports(&without_released_paths(&file.code))
             .into_iter()
             .filter(|target| !may_import(&file.room, target))
             .map(|target| format!("{}: {} may not import {target}", file.name, file.room))
@@ -109,6 +174,39 @@ fn nobody_imports_a_room_around_the_table() {
             .map(|target| format!("{}: say crate::{target}, not super::{target}", file.name))
             .collect::<Vec<_>>()
     }));
+}
+
+#[test]
+fn folders_of_the_shard_import_only_what_their_table_allows() {
+    let sources = rooms();
+    let in_folders = sources.iter().filter_map(|file| {
+        let (folder, _) = file
+            .name
+            .strip_prefix("src/broker/shard/")?
+            .split_once('/')?;
+        Some((file, folder))
+    });
+    assert!(
+        in_folders.clone().count() > 40,
+        "the folders were not found"
+    );
+    nothing(in_folders.flat_map(|(file, folder)| {
+        let targets = forbidden_in_shard(folder, &file.code).into_iter();
+        targets.map(move |target| format!("{}: {folder} may not name {target}", file.name))
+    }));
+}
+
+#[test]
+fn pure_rooms_do_not_use_their_hosts() {
+    let uses_host = |file: &&Source| {
+        PURE_ROOMS.contains(&file.room.as_str()) && !paths_below(HOST, &file.code).is_empty()
+    };
+    nothing(
+        rooms()
+            .iter()
+            .filter(uses_host)
+            .map(|file| format!("{}: uses a host", file.name)),
+    );
 }
 
 #[test]
@@ -198,9 +296,39 @@ fn each_of_the_thirty_behaviours_has_a_test_of_its_name() {
 
 /// The rooms that a file's code names by `crate::`, groups included.
 fn imports(code: &str) -> BTreeSet<String> {
+    paths_below("crate", code)
+}
+
+/// The code without its re-exports of `compat`, which give released items their paths.
+fn without_released_paths(code: &str) -> String {
+    let is_released_path = |statement: &&str| {
+        statement
+            .trim_start()
+            .starts_with("pub use crate::compat::")
+    };
+    code.split_inclusive(';')
+        .filter(|statement| !is_released_path(statement))
+        .collect()
+}
+
+/// What a file in a folder of `shard` names against [`SHARD_FOLDERS`].
+fn forbidden_in_shard(folder: &str, code: &str) -> Vec<String> {
+    let Some((_, allowed)) = SHARD_FOLDERS.iter().find(|(name, _)| *name == folder) else {
+        return vec!["anything, because it is not in the table".to_owned()];
+    };
+    let is_folder = |word: &String| SHARD_FOLDERS.iter().any(|(name, _)| name == word);
+    let mut named = paths_below("shard", code);
+    named.extend(paths_below("super", code).into_iter().filter(is_folder));
+    named.extend(has_word(code, "Shard").then(|| "Shard".to_owned()));
+    named.retain(|target| target != folder && !allowed.contains(&target.as_str()));
+    named.into_iter().collect()
+}
+
+/// The names that follow `root::` in the code, groups included.
+fn paths_below(root: &str, code: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for start in positions(code, "crate") {
-        let rest = code[start + "crate".len()..].trim_start();
+    for start in positions(code, root) {
+        let rest = code[start + root.len()..].trim_start();
         let Some(rest) = rest.strip_prefix("::") else {
             continue;
         };
@@ -249,7 +377,7 @@ fn may_import(room: &str, target: &str) -> bool {
     target == room
         || EVERYWHERE.contains(&target)
         || allowed.contains(&target)
-        || allowed.contains(&ALL)
+        || allowed.contains(&ALL) && target != "compat"
         || allowed.contains(&PURE) && PURE_ROOMS.contains(&target)
 }
 
@@ -389,6 +517,10 @@ fn package(room: &str) -> &'static str {
 
 /// The room of a file, or the package of one that has no rooms.
 fn room(path: &Path) -> String {
+    let hosts = ["src/broker/controller/host", "src/broker/quorum/host"];
+    if hosts.iter().any(|folder| path.starts_with(folder)) {
+        return HOST.to_owned();
+    }
     let has_rooms = ROOMS.iter().any(|package| path.starts_with(package));
     let name = path.components().nth(if has_rooms { 2 } else { 1 });
     let name = name.expect("a file in src").as_os_str();
@@ -565,10 +697,35 @@ fn a_planted_import_around_the_table_is_seen() {
 }
 
 #[test]
+fn a_planted_import_between_folders_of_the_shard_is_seen() {
+    let planted =
+        "use crate::shard::{data::A, upkeep::B}; use super::super::{control::C, D}; impl Shard {}";
+    assert_eq!(
+        forbidden_in_shard("data", planted),
+        ["Shard", "control", "upkeep"]
+    );
+    assert_eq!(forbidden_in_shard("replication", planted), ["control"]);
+    assert!(forbidden_in_shard("lifecycle", planted).is_empty());
+    assert_eq!(
+        forbidden_in_shard("upkeep", "use crate::shard::Checkpoints;"),
+        ["Checkpoints"]
+    );
+    assert_eq!(forbidden_in_shard("new", "").len(), 1);
+}
+
+#[test]
+fn only_a_re_export_may_name_compat() {
+    let names_compat = |code| imports(&without_released_paths(code)).contains("compat");
+    assert!(!names_compat("mod a;\npub use crate::compat::api::{A, B};"));
+    assert!(names_compat("use crate::compat::api::A;"));
+    assert!(names_compat("pub(crate) use crate::compat::api::A;"));
+}
+
+#[test]
 fn the_table_says_no_where_it_must() {
     assert!(may_import("wire", "types") && may_import("wire", "wire"));
     assert!(may_import("log", "batch") && may_import("log", "mutation"));
-    assert!(may_import("shard", "metadata") && may_import("api", "shard"));
+    assert!(may_import("shard", "metadata") && may_import("api", "mail"));
     assert!(may_import("server", "sys"));
     for (room, target) in [
         ("wire", "io"),
@@ -578,6 +735,10 @@ fn the_table_says_no_where_it_must() {
         ("io", "sys"),
         ("shard", "sys"),
         ("shard", "api"),
+        ("api", "shard"),
+        ("server", "compat"),
+        ("controller", "store"),
+        (HOST, "shard"),
         ("store", "shard"),
         ("net", "log"),
         ("store", "metrics"),
@@ -691,4 +852,5 @@ fn rooms_are_told_by_their_path() {
     assert_eq!(room(Path::new("src/formats/types.rs")), "types");
     assert_eq!(room(Path::new("src/broker/net/connection/mod.rs")), "net");
     assert_eq!(room(Path::new("src/cli/log/dump.rs")), "cli");
+    assert_eq!(room(Path::new("src/broker/quorum/host/mod.rs")), HOST);
 }

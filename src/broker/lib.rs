@@ -1,35 +1,75 @@
-//! Millstream: a log broker for Linux that speaks Kafka's wire protocol and keeps Kafka's files on
-//! disk. One pinned thread per core owns its partitions and its io_uring; only budgets and quotas are shared.
+//! Millstream: a log broker for Linux that speaks Kafka's wire protocol and keeps Kafka's files on disk.
 //!
-//! This page is the architecture. Modules stand in the order in which a record meets them; each may
-//! import only what stands in the table of `tests/tidy.rs`.
+//! This page is the architecture. Each module may import only what the tables in `tests/tidy.rs` allow.
+//!
+//! # Shards
+//!
+//! One pinned thread per core runs a *shard*: its own connections, partitions and io_uring. A connection's shard asks
+//! the partition's owner by a message (`mail`), and messages leave in batches. Shards share no partition state. They
+//! share memory budgets, quota ledgers, the immutable metadata image, and the feed by which owners tell a fetch session
+//! what has changed.
 //!
 //! ```text
-//! produce   socket -> net: frame in pool pieces -> wire: envelope; record sets stay ranges
-//!           -> api/produce -> (mail to the owning shard) -> log: CRC, header, sequence; offsets in place
-//!           -> store: one vectored append in flight per partition -> completion -> log end moves
-//!           -> waiters -> reply slot -> socket
+//! produce   socket -> net: frame -> wire: envelope; record sets stay ranges -> api/produce -> (mail to the owner)
+//!           -> shard/data: checks -> log: sequence, offsets -> store: one vectored append in flight
+//!           -> completion -> commit -> reply slot -> socket
 //!
-//! fetch     socket -> net -> wire -> api/fetch -> (mail) -> log: offset -> segment, position
+//! fetch     socket -> net -> wire -> api/fetch -> (mail) -> shard/data -> log: offset -> segment, position
 //!           -> reply = [header bytes, file range, bytes, file range ...] -> sendfile
 //! ```
 //!
+//! `server/round.rs` is the event loop, `server/worker.rs` joins a shard's connections to its partitions, and
+//! [`shard`] lists the parts that own the partitions.
+//!
 //! # The kernel as plain data
 //!
-//! Nothing between `sys` and the client blocks, locks or reads a clock. Whatever waits is an
-//! [`io::Operation`] that goes out and an [`io::Completion`] that comes back; `sys` performs
-//! operations for real and `tests/sim` performs the same ones in memory, so that one seed replays a
-//! broker of several shards, crash included.
+//! Nothing between [`sys`] and the client blocks or reads a clock. Whatever waits is an [`io::Operation`] that goes out
+//! and an [`io::Completion`] that comes back. Work that blocks, such as a sync or a compaction, is a `job::Job` in a
+//! thread pool. [`sys`] performs operations on Linux. `tests/sim` runs the same rounds and performs them in memory, so
+//! that one seed replays a cluster, crashes included.
+//!
+//! Decisions are state machines without I/O: [`log`], [`replica`], [`group`], [`txn`], [`controller`], `quorum`.
+//!
+//! # Metadata and the quorum
+//!
+//! The active [`controller`] decides each change on the current image and appends it to the metadata log. A single
+//! controller commits by a local sync (`controller/host`); three or five voters commit by Raft (`quorum/host`). Both run
+//! on shard 0. A broker follows the log of either, or of Apache Kafka's controllers ([`cluster`]), replays it into a new
+//! [`metadata::Image`], and installs that on every shard, which opens, configures and deletes logs accordingly.
+//!
+//! # Replication
+//!
+//! The image names each partition's leader and epoch. Followers fetch over their shard's own connections
+//! (`cluster/followers.rs`) and truncate by leader epochs. The leader derives the high watermark from their fetches
+//! ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.
+//!
+//! # Groups and transactions
+//!
+//! The leader of each partition of `__consumer_offsets` and `__transaction_state` runs a coordinator
+//! (`shard/coordinators`). It applies a change at once and releases the reply when the records are committed. Markers
+//! and the verification of transactional batches go to the current leader, on this broker or another. Producer state,
+//! the last stable offset and aborted transactions belong to each [`log`].
+//!
+//! # Security
+//!
+//! TLS ends in [`net`], with handshakes in a pool of their own, and SASL in `api/login.rs`; the protocols are in the
+//! package `millstream-auth`. Credentials and ACLs are part of the image. The table in `api/table.rs` names the rights
+//! of each API, and [`security`] decides.
+//!
+//! # The released API
+//!
+//! The package `millstream` exports a fixed list of items, which never grow. Where the engine needed more it has private
+//! successors, and `compat` converts at the public entry points. New items are `pub(crate)`.
 //!
 //! # Words of its own
 //!
 //! | Word | Means |
 //! |---|---|
-//! | shard | A thread with its own partitions, connections and io_uring |
 //! | room | A top-level module |
-//! | mail | Messages between shards. An *ask* is a question; its *ticket* says where the answer goes |
+//! | mail | Messages between shards. An *ask* is a request; its *ticket* says where the answer goes |
 //! | piece | A buffer of 64 KiB that received bytes stay in |
 //! | lane | The operations of a partition's files that have to run in order |
+//! | slot | A partition's index on its shard |
 //! | stray | A partition's directory without a topic |
 //! | standing | How far a consumer group has come |
 
@@ -38,10 +78,12 @@ pub mod config;
 mod cost;
 pub mod metrics;
 pub mod mutation;
+mod random;
 pub mod text;
 pub use millstream_formats::{limits, sorted, types};
 // -- the kernel, fenced
 pub mod io;
+mod job;
 pub mod sys;
 // -- pure: bytes and decisions
 pub mod controller;
@@ -58,21 +100,25 @@ pub use millstream_formats::{batch, wire};
 pub mod api;
 pub mod cluster;
 pub mod console;
+mod mail;
 pub mod net;
 pub mod recover;
 pub mod server;
 pub mod shard;
+mod shard_env;
 pub mod store;
+// -- the released API
+mod compat;
 
 /// What the other packages of the workspace need beyond the released API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::config::client_file::ClientFile;
     pub use crate::config::shard_cpus::listed_cpus;
+    pub use crate::job::BoxedJob as Task;
     pub use crate::mutation::bug::Bug;
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::round::{Batch, Command, Host, Round};
-    pub use crate::store::Task;
     pub use crate::sys::tls::enable_key_choice;
 
     /// A TLS client for the current stores of a loaded listener, which presents no certificate.

@@ -9,7 +9,7 @@ pub mod sorted;
 pub mod types;
 pub mod wire;
 
-/// For the broker only. It does not re-export this module, which is unstable.
+/// For the other libraries of the workspace. They do not re-export this module, which is unstable.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::wire::bounded::{ArrayEncoder, decode_request, encode_response_within};

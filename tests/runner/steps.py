@@ -71,7 +71,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
-    yield Step("doc", "tests/lint/doc", FULL, nice=IDLE, writes="debug")
+    yield Step("doc", "tests/lint/doc", CI, nice=IDLE, writes="debug")
     yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
     yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
     yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)

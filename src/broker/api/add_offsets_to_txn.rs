@@ -1,6 +1,7 @@
 //! AddOffsetsToTxn: adds the group's partition of `__consumer_offsets` to the transaction.
 
-use super::{Context, Head, Progress, internal_topics, txn_calls};
+use super::request::{Context, Head, Progress};
+use super::{internal_topics, txn_calls};
 use crate::io::Pieces;
 use crate::metadata::{OFFSETS_TOPIC_NAME, coordinating_partition};
 use crate::security::Operation;

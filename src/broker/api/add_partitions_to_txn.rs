@@ -1,7 +1,8 @@
 //! AddPartitionsToTxn. A transaction gets all its partitions or none. The transactions of a broker's batch (version 4
 //! and later) run concurrently, except those that share a transactional id.
 
-use super::{Context, Head, Progress, internal_topics, partition_of, txn_calls};
+use super::request::{Context, Head, Progress, partition_of};
+use super::{internal_topics, txn_calls};
 use crate::io::Pieces;
 use crate::security::Operation;
 use crate::sorted::SortedMap;

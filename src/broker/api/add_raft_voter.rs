@@ -1,7 +1,8 @@
 //! AddRaftVoter: makes a controller that observes the quorum a voter, once it has caught up. The controller reports its
 //! listeners itself, so those of the request are not stored.
 
-use super::{Context, Head, Progress, voters};
+use super::request::{Context, Head, Progress};
+use super::voters;
 use crate::io::Pieces;
 use crate::quorum::VoterChange;
 use crate::types::NodeId;

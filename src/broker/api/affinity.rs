@@ -1,8 +1,8 @@
 //! Which shards a request concerns, and which one owns most of a connection's records.
 
-use super::Context;
+use super::request::Context;
 use crate::limits;
-use crate::shard::TopicOwners;
+use crate::mail::TopicOwners;
 use crate::types::{Few, Now, PartitionId, ShardId};
 use smallvec::SmallVec;
 
@@ -83,7 +83,7 @@ pub(super) fn by_owner<T>(
         return Few::new();
     };
     let mut topic = first.topic;
-    let mut owners = TopicOwners::new(context.image, topic, context.shards);
+    let mut owners = TopicOwners::new(context.owners, topic, context.shards);
     let mut groups = Few::from_buf([(owners.get(first.index), Few::from_buf([part]))]);
     let shards = usize::from(context.shards);
     // By shard, the index of its group. A request of one part does without.
@@ -96,7 +96,7 @@ pub(super) fn by_owner<T>(
         }
         if partition.topic != topic {
             topic = partition.topic;
-            owners = TopicOwners::new(context.image, topic, context.shards);
+            owners = TopicOwners::new(context.owners, topic, context.shards);
         }
         let owner = owners.get(partition.index);
         let place = &mut places[usize::from(owner.0)];

@@ -1,9 +1,11 @@
 //! AlterClientQuotas: quotas into the metadata log, from where they bind every client at once.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::QuotaChange;
-use crate::shard::{AdminAnswer, AdminAsk, Alteration, Ask};
 use crate::wire::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterQuotaEntryResult, DecodeError,
     ErrorCode, QuotaEntityPart,

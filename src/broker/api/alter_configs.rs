@@ -1,11 +1,14 @@
 //! AlterConfigs: a resource gets these settings and loses all others. What it shares with
 //! IncrementalAlterConfigs is here too: what a request may say at all, and the answers in its order.
 
-use super::{Context, Head, Pending, Progress, forwarded};
+use super::forwarded;
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::{ConfigChange, ConfigEdit, ConfigStep, Refusal, Resource};
 use crate::security::Operation;
-use crate::shard::{self, AdminAnswer, AdminAsk, Ask};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::wire::{
     AlterConfigsProperty, AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse,
@@ -232,7 +235,7 @@ impl AlterConfigs {
             .into_iter()
             .partition(|change| change.resource.kind == Resource::BROKER);
         changes = others;
-        let judged = shard::judge(context.image, context.config, &brokers);
+        let judged = crate::controller::settings::judge(context.image, context.config, &brokers);
         for (change, (resource, result)) in brokers.into_iter().zip(judged) {
             match result {
                 Ok(()) => changes.push(change),

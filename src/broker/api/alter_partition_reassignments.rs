@@ -1,9 +1,11 @@
 //! AlterPartitionReassignments: the controller begins, replaces and calls off moves (KIP-455).
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::controller::Reassignment;
+use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration};
 use crate::io::Pieces;
-use crate::shard::{AdminAnswer, AdminAsk, Alteration, Ask};
+use crate::mail::Ask;
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, DecodeError,

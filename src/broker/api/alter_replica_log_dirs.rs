@@ -4,17 +4,19 @@
 //! A replica that this broker does not have yet gets an error. As in Kafka, its log directory is remembered, and the
 //! replica is created there.
 
+use super::pending::Pending;
+use super::request::{Context, Head, Progress, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Pending, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
-use crate::shard::{Answer, Ask, MovePart, PreferredDirs};
+use crate::mail::{Answer, Ask, MovePart, PreferredDir};
 use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, PartitionIndex, ShardId};
 use crate::wire::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse, DecodeError, ErrorCode,
 };
+use std::sync::Arc;
 
 /// `.<32 hex>-future`, which the directory of a copy is called besides.
 const FUTURE_SUFFIX_BYTES: usize = ".-future".len() + 32;
@@ -39,11 +41,11 @@ pub(super) fn begin(
                 if let Ok(log_dir) = log_dir
                     && !partition
                         .is_ok_and(|id| context.image.has_replica(id, context.config.node_id))
-                    && absent.len() < PreferredDirs::ENTRIES_MAX
+                    && absent.len() < PreferredDir::ENTRIES_MAX
                 {
-                    absent.push(MovePart {
-                        index: 0,
-                        partition: PreferredDirs::key(&topic.name, PartitionIndex(*index)),
+                    absent.push(PreferredDir {
+                        topic: Arc::from(&*topic.name),
+                        index: PartitionIndex(*index),
                         log_dir,
                     });
                 }
@@ -62,8 +64,9 @@ pub(super) fn begin(
     let mut asked = 0;
     if !absent.is_empty() {
         asked = context.shards;
+        let absent = Arc::<[_]>::from(absent);
         for shard in 0..asked {
-            let ask = Ask::MoveReplicas(absent.clone());
+            let ask = Ask::PreferDirs(absent.clone());
             context.asks.asks.push((ShardId(shard), ask));
         }
     }
@@ -104,7 +107,7 @@ fn destination(
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let mut log_dirs = context.config.log_dirs.iter();
-    let log_dir = log_dirs.position(|dir| super::absolute(dir).as_os_str() == path);
+    let log_dir = log_dirs.position(|dir| super::request::absolute(dir).as_os_str() == path);
     log_dir.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)
 }
 

@@ -1,6 +1,8 @@
 //! AlterUserScramCredentials: validates each user's change and derives the keys; the salted password is not stored.
 
-use super::{Context, Head, Pending, Progress, credentials};
+use super::credentials;
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{CredentialChange, Refusal, Scram};

@@ -1,6 +1,7 @@
 //! ApiVersions: what this broker serves, and the features of the cluster.
 
-use super::{APIS, Api, Context, Head, Identity, Progress, table};
+use super::request::{Context, Head, Progress};
+use super::{APIS, Api, Identity, table};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::metadata::versions::FEATURES;

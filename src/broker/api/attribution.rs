@@ -1,7 +1,9 @@
 //! Tells the controller which client a metadata change is for, and applies the throttle that it returns.
 
-use super::{Context, Head, throttle};
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
+use super::request::{Context, Head};
+use super::throttle;
+use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::mail::Ask;
 use crate::wire::ApiKey;
 
 /// For an API that counts against `controller_mutation_rate`, its first version with THROTTLING_QUOTA_EXCEEDED.

@@ -3,8 +3,8 @@
 //! The `authorize` methods are for resources that the client named: a denial goes to the audit log. The `may` methods
 //! filter listings and try alternatives, and log nothing. Without an authorizer everything is allowed.
 
-use super::Context;
 use super::grants::Grants;
+use super::request::Context;
 use crate::metadata::{AclIndex, Resource, Topic};
 use crate::security::{
     AUDIT, Authorizer, CLUSTER_NAME, Operation, Principal, Requester, ResourceType, Rule,

@@ -3,7 +3,7 @@
 //! The check precedes forwarding and authorization, which cost as much per entry. The responses repeat only what the
 //! request said.
 
-use super::{Head, Progress};
+use super::request::{Head, Progress};
 use crate::cost::BATCH_ENTRIES_MAX;
 use crate::io::Pieces;
 use crate::wire::{self, Body, DecodeError, ErrorCode, Str};

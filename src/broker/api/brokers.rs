@@ -1,7 +1,7 @@
 //! The brokers of the cluster as clients are told of them: where they listen by the client's own listener's
 //! name, and which replicas cannot be reached.
 
-use super::Context;
+use super::request::Context;
 use crate::metadata::{Broker, Endpoint, NO_LEADER, Partition};
 use crate::types::NodeId;
 

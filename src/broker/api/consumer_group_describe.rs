@@ -1,7 +1,8 @@
 //! ConsumerGroupDescribe: consumer groups and their members (KIP-848).
 
 use super::consumer_group_heartbeat::are_served;
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{
     Call, ConsumerDescribe, ConsumerDescribed, ConsumerDescribedMember, DescribedTopic, Reply,
 };

@@ -1,7 +1,8 @@
 //! ConsumerGroupHeartbeat: the one request by which members of consumer groups join, stay and leave
 //! (KIP-848).
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, ConsumerBeat, ConsumerHeartbeat, Partitions, Reply};
 use crate::io::Pieces;
 use crate::metadata::GROUP_VERSION;

@@ -1,9 +1,11 @@
 //! CreateAcls: answered when every shard of the controller's node enforces the new ACLs.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAsk, Alteration};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask};
 use crate::metadata::{Acl, Refusal};
-use crate::shard::{AdminAsk, Alteration, Answer, Ask};
 use crate::wire::{
     AclCreationResult, CreateAclsRequest, CreateAclsResponse, DecodeError, ErrorCode,
 };

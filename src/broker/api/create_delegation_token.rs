@@ -1,6 +1,7 @@
 //! CreateDelegationToken: issues a token for the caller or, with the right to, for another user.
 
-use super::{Context, Head, Progress, credentials, forwarded};
+use super::request::{Context, Head, Progress};
+use super::{credentials, forwarded};
 use crate::io::Pieces;
 use crate::metadata::{CredentialChange, DelegationToken};
 use crate::security::{Operation, Principal, ResourceType};

@@ -1,12 +1,15 @@
 //! CreatePartitions: handed to the shard that owns the metadata log, answered when every shard knows
 //! the new partitions.
 
+use super::attribution;
 use super::create_topics::repeated;
-use super::{Context, Head, Pending, Progress, attribution};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::MorePartitions;
 use crate::security::{Operation, ResourceType};
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::types::NodeId;
 use crate::wire::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, DecodeError,

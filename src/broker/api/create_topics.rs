@@ -1,12 +1,15 @@
 //! CreateTopics: handed to the shard that owns the metadata log, answered when every shard knows the
 //! new topics.
 
-use super::{Context, Head, Pending, Progress, attribution, listing};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use super::{attribution, listing};
 use crate::config;
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::{CreatedTopic, METADATA_TOPIC_NAME, NewTopic, Refusal};
 use crate::security::{Operation, ResourceType};
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex};
 use crate::wire::{

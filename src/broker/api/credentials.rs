@@ -1,10 +1,12 @@
 //! Steps shared by the handlers of SCRAM credentials and delegation tokens.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::config::TokenConfig;
+use crate::controller::admin::{AdminAsk, Alteration};
+use crate::mail::{Answer, Ask};
 use crate::metadata::{CredentialChange, DelegationToken, Refusal};
 use crate::security::{AUDIT, Principal};
-use crate::shard::{AdminAsk, Alteration, Answer, Ask};
 use crate::wire::ErrorCode;
 use millstream_auth::internal::TokenHmac;
 use std::sync::Arc;

@@ -1,11 +1,13 @@
 //! DeleteAcls: the controller applies the filters, so that they see every committed ACL.
 
 use super::create_acls::no_authorizer;
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask};
 use crate::metadata::{Acl, Refusal};
 use crate::security::AclFilter;
-use crate::shard::{AdminAnswer, AdminAsk, Answer, Ask};
 use crate::wire::{
     DecodeError, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse,

@@ -1,7 +1,8 @@
 //! DeleteGroups: groups without members go, with what they have committed. A group that is named twice
 //! is answered once, as in Kafka.
 
-use super::{Context, Head, Progress, group_calls, repeats};
+use super::request::{Context, Head, Progress};
+use super::{group_calls, repeats};
 use crate::group::{Call, Delete, Reply};
 use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};

@@ -1,11 +1,12 @@
 //! DeleteRecords: the logs begin further on.
 
+use super::request::{Context, Head, Progress, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, internal_topics, partition_of, repeats};
+use super::{internal_topics, repeats};
 use crate::cost;
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask, DeletePart};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask, DeletePart};
 use crate::types::{Few, Offset};
 use crate::wire::{
     DecodeError, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,

@@ -3,10 +3,13 @@
 //! A topic that a request names twice, or by a name and an id, stays: it may be a mistake, and a deletion
 //! cannot be undone.
 
-use super::{Context, Head, Pending, Progress, attribution};
+use super::attribution;
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk, TopicName};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::security::{Operation, ResourceType};
-use crate::shard::{AdminAnswer, AdminAsk, Ask, TopicName};
 use crate::sorted::SortedMap;
 use crate::types::Uuid;
 use crate::wire::{

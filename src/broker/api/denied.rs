@@ -1,7 +1,7 @@
 //! Responses for callers that lack the operation on the cluster that an API requires. They have the shape of Kafka's,
 //! and repeat only what the request said.
 
-use super::{Head, Progress};
+use super::request::{Head, Progress};
 use crate::io::Pieces;
 use crate::wire::{self, DecodeError, ErrorCode};
 use std::borrow::Cow;

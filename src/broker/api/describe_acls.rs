@@ -1,7 +1,7 @@
 //! DescribeAcls: the ACLs that this node enforces, by resource pattern. Without an authorizer the answer is
 //! SECURITY_DISABLED, which tools that copy ACLs between clusters expect.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::security::AclFilter;
 use crate::sorted::SortedMap;

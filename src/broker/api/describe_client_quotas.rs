@@ -1,6 +1,6 @@
 //! DescribeClientQuotas: the quotas that the metadata log holds.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::{self, QuotaMatch, Refusal};
 use crate::wire::{

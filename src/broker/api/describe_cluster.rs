@@ -1,6 +1,6 @@
 //! DescribeCluster: who is there (KIP-700).
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::wire::{
     DecodeError, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, ErrorCode,

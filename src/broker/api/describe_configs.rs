@@ -1,7 +1,8 @@
 //! DescribeConfigs: every setting of a topic or of this broker, with default, source, type,
 //! documentation and synonyms, from the one table of properties.
 
-use super::{Context, Head, Progress, listing};
+use super::listing;
+use super::request::{Context, Head, Progress};
 use crate::config::{self, Entry, Source};
 use crate::io::Pieces;
 use crate::metadata::{self, Refusal, Resource};

@@ -1,6 +1,7 @@
 //! DescribeDelegationToken: the tokens that name the caller or that an ACL lets it describe, with their secrets.
 
-use super::{Context, Head, Progress, credentials};
+use super::credentials;
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::DelegationToken;
 use crate::security::{Operation, ResourceType};

@@ -2,11 +2,12 @@
 //!
 //! The request needs Describe on the cluster. The document names a topic or a group only if the caller may describe it.
 
-use super::{Context, Head, Pending, Progress, absolute};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress, absolute};
 use crate::io::{Pieces, Space};
+use crate::mail::{Answer, Ask, InspectAsk, Inspected};
 use crate::metrics::{Growth, SLOW_PER_MINUTE, ShardDiagnostics, full_after};
 use crate::security::{Operation, ResourceType};
-use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::sorted::SortedMap;
 use crate::types::ShardId;
 use crate::wire::{DecodeError, DescribeDiagnosticsRequest, DescribeDiagnosticsResponse};

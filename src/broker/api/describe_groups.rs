@@ -1,6 +1,7 @@
 //! DescribeGroups: classic groups and their members.
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Describe, Described, DescribedMember, Reply};
 use crate::io::Pieces;
 use crate::security::ResourceType;

@@ -1,10 +1,11 @@
 //! DescribeLogDirs: what lies in the log directories, asked of every shard, and what room is left
 //! there. Partitions that are not here are passed over, as in Kafka.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::io::{Pieces, Space};
+use crate::mail::{Ask, InspectAsk, Inspected, LogSize};
 use crate::metadata::versions::CORDONED_DIRECTORIES;
-use crate::shard::{Ask, InspectAsk, Inspected, LogSize};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::ShardId;
 use crate::wire::{
@@ -89,7 +90,7 @@ impl DescribeLogDirs {
         let results = directories
             .enumerate()
             .map(|(index, ((path, topics), space))| {
-                let log_dir = super::absolute(path).display().to_string().into();
+                let log_dir = super::request::absolute(path).display().to_string().into();
                 let Some(space) = space else {
                     return DescribeLogDirsResult {
                         error_code: ErrorCode::KAFKA_STORAGE_ERROR,

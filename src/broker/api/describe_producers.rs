@@ -1,13 +1,13 @@
 //! DescribeProducers: who produces, from the logs' own state of their producers.
 
+use super::request::{Context, Head, Progress, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, partition_of};
 use crate::cost;
 use crate::io::Pieces;
 use crate::log::ProducerState;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected};
 use crate::metadata::{self, Refusal};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::Few;
 use crate::wire::{
     DecodeError, DescribeProducersPartitionResult, DescribeProducersRequest,

@@ -1,10 +1,11 @@
 //! DescribeQuorum: the metadata log's quorum, of which this broker is the only voter and the leader. Other brokers
 //! observe it.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
+use crate::mail::{Ask, InspectAsk, Inspected};
 use crate::metadata::METADATA_TOPIC_NAME;
-use crate::shard::{Ask, InspectAsk, Inspected};
 use crate::types::Now;
 use crate::wire::{
     DecodeError, DescribeQuorumListener, DescribeQuorumNode, DescribeQuorumPartitionResult,

@@ -7,7 +7,7 @@
 use super::brokers::offline_replicas;
 use super::internal_topics::is_internal;
 use super::metadata::ids;
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::cost;
 use crate::io::Pieces;
 use crate::metadata::{self, Topic};

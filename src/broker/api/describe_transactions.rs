@@ -2,10 +2,11 @@
 //! describe.
 
 use super::listing::{self, Listing};
-use super::{Context, Head, Progress, repeats, txn_calls};
+use super::request::{Context, Head, Progress};
+use super::{repeats, txn_calls};
 use crate::io::Pieces;
+use crate::mail::Answer;
 use crate::security::{Operation, ResourceType};
-use crate::shard::Answer;
 use crate::txn::{Call, Described, Reply};
 use crate::wire::{
     DecodeError, DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,

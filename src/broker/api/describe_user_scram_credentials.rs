@@ -1,6 +1,6 @@
 //! DescribeUserScramCredentials: the users whose credentials the metadata log holds.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};

@@ -1,10 +1,12 @@
 //! ElectLeaders: the controller elects leaders of the partitions that are named, or of all that need it.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::controller::ElectionKind;
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::Refusal;
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::types::PartitionIndex;
 use crate::wire::{
     DecodeError, ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse,

@@ -1,6 +1,7 @@
 //! EndTxn: answered when the decision is committed. The markers follow.
 
-use super::{Context, Head, Progress, txn_calls};
+use super::request::{Context, Head, Progress};
+use super::txn_calls;
 use crate::io::Pieces;
 use crate::security::Operation;
 use crate::txn::{Call, End, Outcome, Producer};

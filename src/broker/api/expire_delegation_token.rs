@@ -1,6 +1,7 @@
 //! ExpireDelegationToken: revokes a token, or sets its expiry time within its maximum lifetime.
 
-use super::{Context, Head, Progress, credentials, forwarded};
+use super::request::{Context, Head, Progress};
+use super::{credentials, forwarded};
 use crate::io::Pieces;
 use crate::metadata::CredentialChange;
 use crate::types::Timestamp;

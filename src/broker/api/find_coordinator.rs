@@ -4,12 +4,15 @@
 //! Share groups are not served: their clients get an error that they do not retry.
 
 use super::brokers::Reachable;
-use super::{Context, Head, Pending, Progress, internal_topics, listing};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use super::{internal_topics, listing};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::cost;
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::{OFFSETS_TOPIC_NAME, Refusal, coordinating_partition};
 use crate::security::{Operation, ResourceType};
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::txn;
 use crate::wire::{
     DecodeError, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResult,

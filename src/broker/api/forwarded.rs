@@ -1,13 +1,16 @@
 //! Requests that only the controller may answer, in a cluster with controllers of its own: they are handed on as
 //! they came, with who sent them, and the answer comes back whole (KIP-590).
 
+use super::attribution;
 use super::authorize::Caller;
-use super::{Context, Head, Pending, Progress, attribution};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::config::Controllers;
+use crate::controller::admin::AdminAsk;
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::net::{Part, Parts, Reply};
 use crate::security::Requester;
-use crate::shard::{AdminAsk, Ask};
 use crate::wire::{Reader, decode_response_header};
 use bytes::Bytes;
 use std::net::IpAddr;

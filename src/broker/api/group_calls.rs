@@ -1,10 +1,12 @@
 //! What requests about groups share: each group becomes a call to its coordinator's shard.
 
+use super::internal_topics;
 use super::listing::{self, Listing};
-use super::{Context, Head, Pending, Progress, internal_topics};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Reply};
+use crate::mail::{Answer, Ask};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask};
 use crate::wire::Body;
 
 /// A request that waits for a coordinator.

@@ -1,6 +1,7 @@
 //! Heartbeat: a member is there, and hears whether its group rebalances.
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Heartbeat, Reply};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, HeartbeatRequest, HeartbeatResponse};

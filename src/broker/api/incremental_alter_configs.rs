@@ -3,7 +3,7 @@
 use super::alter_configs::{
     self, APPEND, DELETE, SET, SUBTRACT, check_names, check_resource, invalid,
 };
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::{ConfigEdit, ConfigStep, Refusal, Resource};
 use crate::wire::{

@@ -1,10 +1,13 @@
 //! InitProducerId (KIP-98, KIP-360). An idempotent producer always gets a new id; a transactional one asks its
 //! coordinator.
 
-use super::{Context, Head, Pending, Progress, txn_calls};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use super::txn_calls;
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::security::Operation;
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::txn::{Call, InitProducer, Producer};
 use crate::wire::{DecodeError, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 

@@ -1,7 +1,7 @@
 //! The topics that the broker keeps for itself: which they are, how they are created,
 //! and the coordinator of a group.
 
-use super::Context;
+use super::request::Context;
 use crate::config::Controllers;
 use crate::metadata::{self, NewTopic, OFFSETS_TOPIC_NAME, Topic};
 use crate::txn;

@@ -1,7 +1,8 @@
 //! JoinGroup: answered when the rebalance has gathered its members. A client that goes away meanwhile
 //! stays a member until its session ends, as in Kafka.
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::cost;
 use crate::group::{Call, Join, Joined, JoinedMember, Protocol, Reply};
 use crate::io::Pieces;

@@ -1,7 +1,7 @@
 //! Who leads a partition, for clients that have asked another broker (KIP-951): they go there at once instead of
 //! asking for metadata first.
 
-use super::Context;
+use super::request::Context;
 use crate::metadata::NO_LEADER;
 use crate::types::{LeaderEpoch, NodeId, PartitionId};
 use crate::wire::ErrorCode;

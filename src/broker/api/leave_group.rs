@@ -1,7 +1,8 @@
 //! LeaveGroup: of the member that asks, or (version 3 on) of several, whom an administrator may name by
 //! their instance ids (KIP-345).
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Leave, Leaving, Left, Reply};
 use crate::io::Pieces;
 use crate::wire::{

@@ -1,7 +1,7 @@
 //! ListConfigResources: the names of everything that has settings. Groups and client metrics subscriptions
 //! are listed if any of theirs is set.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::Resource;
 use crate::wire::{

@@ -1,10 +1,11 @@
 //! ListGroups: asked of every shard, answered by group id.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::group::{self, ListFilter};
 use crate::io::Pieces;
+use crate::mail::{Ask, InspectAsk, Inspected};
 use crate::security::{Operation, ResourceType};
-use crate::shard::{Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{DecodeError, ErrorCode, ListGroupsRequest, ListGroupsResponse, ListedGroup};
 

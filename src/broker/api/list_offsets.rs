@@ -1,11 +1,12 @@
 //! ListOffsets: offsets by time, or by Kafka's names for them.
 
+use super::repeats;
+use super::request::{Context, Head, Progress, isolation, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, isolation, partition_of, repeats};
 use crate::io::Pieces;
 use crate::log::Isolation;
+use crate::mail::{Answer, Ask, OffsetPart, OffsetResult};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask, OffsetPart, OffsetResult};
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::{
     DecodeError, ErrorCode, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,

@@ -1,7 +1,7 @@
 //! ListPartitionReassignments: what is on the move by the metadata log, which a lone broker never
 //! begins itself.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::metadata::Topic;
 use crate::types::{NodeId, PartitionIndex};

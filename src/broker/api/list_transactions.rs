@@ -1,10 +1,11 @@
 //! ListTransactions: asks every shard, and lists the ids that the caller may describe, sorted.
 
 use super::id_pattern::IdPattern;
-use super::{Context, Head, Progress, listing, txn_calls};
+use super::request::{Context, Head, Progress};
+use super::{listing, txn_calls};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::security::{Operation, ResourceType};
-use crate::shard::Ask;
 use crate::txn::{ListFilter, Listed, Reply, State};
 use crate::types::{ProducerId, ShardId, Timestamp};
 use crate::wire::{

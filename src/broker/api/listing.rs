@@ -3,11 +3,12 @@
 //! Each entry is encoded as soon as it is known, so only the response's bytes accumulate. The work is done in turns,
 //! between which the shard serves its other connections.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
 use crate::cost::{self, ClientMemory};
+use crate::mail::Answer;
 use crate::metadata::Refusal;
 use crate::net::{Part, Parts, Reply};
-use crate::shard::Answer;
 use crate::wire::{self, Body, ErrorCode, Field};
 use bytes::BytesMut;
 use millstream_formats::internal::ArrayEncoder;

@@ -8,7 +8,9 @@
 //! A transition takes the phase out of the session and leaves `Failed`, from which nothing leads on. Requests reach
 //! the fast paths and the other handlers only while [`Login::is_valid`]; otherwise [`intercept`] gets them.
 
-use super::{Context, Head, Pending, Progress, Session, api_versions, table};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use super::{Session, api_versions, table};
 use crate::config::{InitialUsers, ListenerRole};
 use crate::io::Pieces;
 use crate::metadata::Image;
@@ -165,7 +167,7 @@ pub(super) fn intercept(context: &mut Context<'_>, frame: Pieces) -> Progress {
         ),
     };
     // The decoding error is not logged: the frame may be a password.
-    let Ok(head) = super::head(context, &frame) else {
+    let Ok(head) = super::request::head(context, &frame) else {
         return fail(
             context,
             "the client did not send a Kafka request",
@@ -346,7 +348,7 @@ const FAILED: &str = "SASL authentication failed";
 
 /// A failed login whose response is delayed, which slows guessing and hides how long the check took.
 pub struct FailedLogin {
-    pub(super) deadline_us: u64,
+    pub(crate) deadline_us: u64,
     reply: Box<Reply>,
 }
 

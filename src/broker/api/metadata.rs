@@ -7,13 +7,16 @@
 
 use super::brokers::offline_replicas;
 use super::metadata_cache::Key;
-use super::{Context, Head, Pending, Progress, attribution, internal_topics, listing, repeats};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use super::{attribution, internal_topics, listing, repeats};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::cost;
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::{self, NO_LEADER, Partition, Topic};
 use crate::net::Reply;
 use crate::security::{Operation, ResourceType};
-use crate::shard::{AdminAnswer, AdminAsk, Ask};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, PartitionIndex, Uuid};
 use crate::wire::{

@@ -2,7 +2,7 @@
 //! partitions one is 400 KB. They hold until the image changes; each is sent as it lies here, behind
 //! the eight bytes of its own size and correlation id.
 
-use super::Head;
+use super::request::Head;
 use crate::metadata::Image;
 use crate::net::{Part, Parts, Reply};
 use bytes::{Bytes, BytesMut};

@@ -4,7 +4,8 @@
 //! Version 1, which Kafka 4 no longer has, brings a time with each offset. librdkafka before 1.3, for which
 //! it is served, leaves that to the broker, and so it is.
 
-use super::{Context, Head, Progress, group_calls, partition_of};
+use super::group_calls;
+use super::request::{Context, Head, Progress, partition_of};
 use crate::group::{Call, Commit, CommitPartition, CommitTopic, Reply};
 use crate::io::Pieces;
 use crate::metadata::Topic;

@@ -1,7 +1,8 @@
 //! OffsetDelete: committed offsets go. Partitions that do not exist are refused one by one; the
 //! coordinator hears of the others alone, as in Kafka.
 
-use super::{Context, Head, Progress, group_calls, partition_of};
+use super::group_calls;
+use super::request::{Context, Head, Progress, partition_of};
 use crate::group::{Call, DeleteOffsets, OffsetsDeleted, Reply};
 use crate::io::Pieces;
 use crate::security::Operation;

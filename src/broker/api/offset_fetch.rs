@@ -1,7 +1,8 @@
 //! OffsetFetch: what groups have committed; of one group, or (version 8 on, KIP-709) of several. A
 //! partition without an offset is answered with -1 and without an error, whether it exists or not.
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, FetchOffsets, FetchTopic, FetchedOffset, OffsetsFetched, Reply};
 use crate::io::Pieces;
 use crate::security::{Operation, ResourceType};

@@ -1,10 +1,10 @@
 //! OffsetForLeaderEpoch: where epochs end, from the leader's own epochs.
 
+use super::request::{Context, Head, Progress, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask, EpochEnd, EpochPart, InspectAsk, Inspected};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask, EpochEnd, EpochPart, InspectAsk, Inspected};
 use crate::types::{Few, LeaderEpoch};
 use crate::wire::{
     DecodeError, EpochEndOffset, ErrorCode, OffsetForLeaderEpochRequest,

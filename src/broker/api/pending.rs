@@ -1,17 +1,17 @@
 //! A request that waits for answers.
 
+use super::request::{Admission, Context, Progress};
 use super::{
-    Admission, Context, Progress, alter_client_quotas, alter_configs,
-    alter_partition_reassignments, create_partitions, create_topics, delete_topics,
-    describe_log_dirs, describe_quorum, elect_leaders, fetch, find_coordinator, forwarded,
-    group_calls, init_producer_id, list_groups, login, metadata, produce, quorum,
-    unregister_broker, update_features,
+    alter_client_quotas, alter_configs, alter_partition_reassignments, create_partitions,
+    create_topics, delete_topics, describe_log_dirs, describe_quorum, elect_leaders, fetch,
+    find_coordinator, forwarded, group_calls, init_producer_id, list_groups, login, metadata,
+    produce, quorum, unregister_broker, update_features,
 };
-use crate::shard::Answer;
+use crate::mail::Answer;
 use crate::types::Now;
 
 /// What a waiting request hears.
-pub enum Event {
+pub(crate) enum Event {
     /// An answer to one of its asks.
     Answer(Answer),
     /// A partition that it watches has more to read.
@@ -30,9 +30,6 @@ pub enum Pending {
     Produce(Box<produce::Produce>),
     /// For bytes to read, or its deadline.
     Fetch(Box<fetch::Fetch>),
-    /// For offsets.
-    #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    ListOffsets(Continuation),
     /// For topics to be made on the way.
     Metadata(metadata::AutoCreate),
     /// For topics to be made.
@@ -43,20 +40,8 @@ pub enum Pending {
     CreatePartitions(create_partitions::CreatePartitions),
     /// For topics to be deleted.
     DeleteTopics(delete_topics::DeleteTopics),
-    /// For logs to begin further on.
-    #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    DeleteRecords(Continuation),
     /// For the sizes of all logs.
     DescribeLogDirs(describe_log_dirs::DescribeLogDirs),
-    /// For the state of producers.
-    #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    DescribeProducers(Continuation),
-    /// For the ends of epochs.
-    #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    OffsetForLeaderEpoch(Continuation),
-    /// For partitions to be on their way.
-    #[deprecated(note = "the request waits as `Pending::Boxed`")]
-    AlterReplicaLogDirs(Continuation),
     /// For how the quorum stands.
     DescribeQuorum(describe_quorum::DescribeQuorum),
     /// For other levels of features.
@@ -99,6 +84,15 @@ enum Resume {
 type OnAnswer = dyn FnOnce(&mut Context<'_>, Answer) -> Progress + Send;
 type NextTurn = dyn FnOnce(&mut Context<'_>) -> Progress + Send;
 
+impl Continuation {
+    pub(crate) fn deadline_us(&self) -> Option<u64> {
+        match self.0 {
+            Resume::OnAnswer(_) => None,
+            Resume::At(due_us, _) => Some(due_us),
+        }
+    }
+}
+
 impl Pending {
     /// Waits for one answer, and passes it to `resume`.
     pub(super) fn boxed(
@@ -119,18 +113,18 @@ impl Pending {
     }
 
     /// When it wants to hear [`Event::Timeout`], microseconds on the monotonic clock.
-    pub fn deadline_us(&self) -> Option<u64> {
+    pub(crate) fn deadline_us(&self) -> Option<u64> {
         match self {
             Pending::Fetch(fetch) => fetch.deadline_us(),
             Pending::FailedLogin(login) => Some(login.deadline_us),
-            Pending::Boxed(Continuation(Resume::At(due_us, _))) => Some(*due_us),
+            Pending::Boxed(continuation) => continuation.deadline_us(),
             Pending::FromBroker(quorum::FromBroker::Envelope(_, _, inner)) => inner.deadline_us(),
             _ => None,
         }
     }
 
     /// Takes what it waited for.
-    pub fn handle(self, context: &mut Context<'_>, event: Event) -> Progress {
+    pub(crate) fn handle(self, context: &mut Context<'_>, event: Event) -> Progress {
         match (self, event) {
             (Pending::Admission(it), Event::Answer(Answer::Charged { held_ms })) => {
                 it.charged(context, held_ms)
@@ -213,7 +207,7 @@ impl Pending {
     }
 
     /// Whether it, or the shards that it asked, hold pieces of its frame.
-    pub fn lends_pieces(&self) -> bool {
+    pub(crate) fn lends_pieces(&self) -> bool {
         matches!(
             self,
             Pending::SingleProduce(_) | Pending::Produce(_) | Pending::Admission(_)
@@ -221,7 +215,7 @@ impl Pending {
     }
 
     /// The connection is gone: what the request began is ended.
-    pub fn abandon(self, context: &mut Context<'_>) {
+    pub(crate) fn abandon(self, context: &mut Context<'_>) {
         if let Pending::Fetch(mut fetch) = self {
             fetch.abandon(context);
         }

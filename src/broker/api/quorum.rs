@@ -5,17 +5,20 @@
 //! controller are the same as at a broker, and are answered by the same handlers.
 
 use super::forwarded::OriginalClient;
+use super::pending::{Event, Pending};
+use super::request::{Context, Head, Progress};
 use super::table::{self, Forwarding};
-use super::{Context, Event, Head, Pending, Progress, voters};
+use super::voters;
 use crate::controller::Registration;
+use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
 use crate::io::Pieces;
+use crate::mail::{
+    Answer, Ask, LogAnswer, LogAsk, LogReader, Pulse, PulseSource, QuorumAsk, SnapshotPart,
+};
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
 use crate::security::Requester;
-use crate::shard::{
-    AdminAnswer, AdminAsk, Answer, Ask, BrokerAnswer, BrokerAsk, LogAnswer, LogAsk, LogReader,
-    Pulse, PulseSource, QuorumAsk, SnapshotPart,
-};
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
 use crate::wire::{
     ApiKey, BrokerHeartbeatRequest, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker,

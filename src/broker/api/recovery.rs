@@ -3,11 +3,12 @@
 //! The request needs ClusterAction. Without an authorizer any client has that, so the response leaves out credentials
 //! and the settings that DescribeConfigs hides.
 
-use super::{Context, Head, Pending, Progress, respond_with};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress, respond_with};
 use crate::config::{self, Controllers};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected};
 use crate::metadata::{Image, Resource, State};
-use crate::shard::{Answer, Ask, InspectAsk, Inspected};
 use crate::types::ShardId;
 use crate::wire::{
     ConfigRecord, DecodeError, MetadataRecord, RecoveryStateRequest, RecoveryStateResponse,

@@ -1,6 +1,7 @@
 //! RemoveRaftVoter: makes a voter an observer, unless the remaining voters would have no running majority.
 
-use super::{Context, Head, Progress, voters};
+use super::request::{Context, Head, Progress};
+use super::voters;
 use crate::io::Pieces;
 use crate::quorum::VoterChange;
 use crate::types::NodeId;

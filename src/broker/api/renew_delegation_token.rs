@@ -1,6 +1,7 @@
 //! RenewDelegationToken: extends a token by at most one renewal period, within its maximum lifetime.
 
-use super::{Context, Head, Progress, credentials, forwarded};
+use super::request::{Context, Head, Progress};
+use super::{credentials, forwarded};
 use crate::io::Pieces;
 use crate::metadata::CredentialChange;
 use crate::types::Timestamp;

@@ -1,6 +1,7 @@
 //! SaslAuthenticate: one round of the exchange that SaslHandshake has started.
 
-use super::{Context, Head, Progress, login};
+use super::login;
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 

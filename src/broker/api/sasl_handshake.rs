@@ -1,6 +1,6 @@
 //! SaslHandshake: selects the mechanism of a login or a re-authentication.
 
-use super::{Context, Head, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, ErrorCode, SaslHandshakeRequest, SaslHandshakeResponse};
 

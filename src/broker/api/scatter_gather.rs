@@ -1,8 +1,10 @@
 //! Requests about partitions that several shards own: each owner gets one message with its parts, and the results come
 //! back in the order of the request. Produce and fetch have their own paths, which do not allocate.
 
-use super::{Context, Pending, Progress, by_owner};
-use crate::shard::{Answer, Ask};
+use super::affinity::by_owner;
+use super::pending::Pending;
+use super::request::{Context, Progress};
+use crate::mail::{Answer, Ask};
 use crate::types::{Few, PartitionId};
 
 /// Topics in the order of the request, each with the numbers and the outcomes of its partitions.

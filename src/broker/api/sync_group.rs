@@ -1,6 +1,7 @@
 //! SyncGroup: answered when the group's leader has sent the assignment.
 
-use super::{Context, Head, Progress, group_calls};
+use super::group_calls;
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Reply, Sync};
 use crate::io::Pieces;
 use crate::wire::{DecodeError, ErrorCode, SyncGroupRequest, SyncGroupResponse};

@@ -1,9 +1,13 @@
 //! The table of APIs: versions, listeners, forwarding, and the rights that each request needs.
 
+use super::request::{Context, Progress};
 use super::*;
+use crate::io::Pieces;
 use crate::security::Operation::{self, *};
 use crate::security::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
-use crate::wire::{DescribeDiagnosticsRequest, RecoveryStateRequest};
+use crate::wire::{
+    ApiKey, Body, DecodeError, DescribeDiagnosticsRequest, QuorumRequest, RecoveryStateRequest,
+};
 
 type Handler = fn(&mut Context<'_>, &Head, Pieces) -> Result<Progress, DecodeError>;
 
@@ -21,9 +25,10 @@ pub struct Api {
     /// The listeners that serve it.
     pub listeners: Listeners,
     /// The rights that a request needs.
-    pub access: Access,
+    pub access: super::Access,
     /// Whether a SASL listener serves it before the client has authenticated.
     pub allowed_before_login: bool,
+    pub(crate) rights: Rights,
     pub(super) forwarding: Forwarding,
     pub(super) batch_limit: Option<batch_limits::Check>,
     pub(super) begin: Handler,
@@ -45,8 +50,7 @@ pub enum Listeners {
 
 /// The rights that a request needs.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
-pub enum Access {
+pub(crate) enum Rights {
     /// None.
     Open,
     /// An operation on the cluster, checked before the handler runs. The function answers a denied request.
@@ -75,170 +79,170 @@ pub(super) enum Forwarding {
 #[rustfmt::skip]
 pub const APIS_OF_ALL_LISTENERS: &[Api] = &[
     Api::new(ApiKey::PRODUCE, "produce", (0, 13), produce::begin,
-        Access::Resources(&[(Write, Topic), (Write, TransactionalId)])).parsed_from(3),
+        Rights::Resources(&[(Write, Topic), (Write, TransactionalId)])).parsed_from(3),
     Api::new(ApiKey::FETCH, "fetch", (4, 18), fetch::begin,
-        Access::Resources(&[(Read, Topic), (ClusterAction, Cluster)])),
+        Rights::Resources(&[(Read, Topic), (ClusterAction, Cluster)])),
     Api::new(ApiKey::LIST_OFFSETS, "list_offsets", (0, 11), list_offsets::begin,
-        Access::Resources(&[(Describe, Topic)])),
+        Rights::Resources(&[(Describe, Topic)])),
     Api::new(ApiKey::METADATA, "metadata", (0, 13), metadata::begin,
-        Access::Resources(&[(Describe, Topic), (Create, Topic), (Create, Cluster)])),
+        Rights::Resources(&[(Describe, Topic), (Create, Topic), (Create, Cluster)])),
     Api::new(ApiKey::OFFSET_COMMIT, "offset_commit", (1, 10), offset_commit::begin,
-        Access::Resources(&[(Read, Group), (Read, Topic)])),
+        Rights::Resources(&[(Read, Group), (Read, Topic)])),
     Api::new(ApiKey::OFFSET_FETCH, "offset_fetch", (1, 10), offset_fetch::begin,
-        Access::Resources(&[(Describe, Group), (Describe, Topic)])),
+        Rights::Resources(&[(Describe, Group), (Describe, Topic)])),
     Api::new(ApiKey::FIND_COORDINATOR, "find_coordinator", (0, 6), find_coordinator::begin,
-        Access::Resources(&[(Describe, Group), (Describe, TransactionalId)])),
+        Rights::Resources(&[(Describe, Group), (Describe, TransactionalId)])),
     Api::new(ApiKey::JOIN_GROUP, "join_group", (0, 9), join_group::begin,
-        Access::Resources(&[(Read, Group)]))
+        Rights::Resources(&[(Read, Group)]))
         .limited_by(batch_limits::join_group),
     Api::new(ApiKey::HEARTBEAT, "heartbeat", (0, 4), heartbeat::begin,
-        Access::Resources(&[(Read, Group)])),
+        Rights::Resources(&[(Read, Group)])),
     Api::new(ApiKey::LEAVE_GROUP, "leave_group", (0, 5), leave_group::begin,
-        Access::Resources(&[(Read, Group)])),
+        Rights::Resources(&[(Read, Group)])),
     Api::new(ApiKey::SYNC_GROUP, "sync_group", (0, 5), sync_group::begin,
-        Access::Resources(&[(Read, Group)])),
+        Rights::Resources(&[(Read, Group)])),
     Api::new(ApiKey::DESCRIBE_GROUPS, "describe_groups", (0, 6), describe_groups::begin,
-        Access::Resources(&[(Describe, Group)])),
+        Rights::Resources(&[(Describe, Group)])),
     Api::new(ApiKey::LIST_GROUPS, "list_groups", (0, 5), list_groups::begin,
-        Access::Resources(&[(Describe, Group), (Describe, Cluster)])),
+        Rights::Resources(&[(Describe, Group), (Describe, Cluster)])),
     Api::new(ApiKey::SASL_HANDSHAKE, "sasl_handshake", (0, 1), sasl_handshake::begin,
-        Access::Open).on_controllers_too().before_login(),
+        Rights::Open).on_controllers_too().before_login(),
     Api::new(ApiKey::API_VERSIONS, "api_versions", (0, 5), api_versions::begin,
-        Access::Open).on_controllers_too().before_login(),
+        Rights::Open).on_controllers_too().before_login(),
     Api::new(ApiKey::CREATE_TOPICS, "create_topics", (2, 7), create_topics::begin,
-        Access::Resources(&[(Create, Topic), (Create, Cluster)])).forwarded()
+        Rights::Resources(&[(Create, Topic), (Create, Cluster)])).forwarded()
         .limited_by(batch_limits::create_topics),
     Api::new(ApiKey::DELETE_TOPICS, "delete_topics", (1, 6), delete_topics::begin,
-        Access::Resources(&[(Delete, Topic), (Delete, Cluster)])).forwarded()
+        Rights::Resources(&[(Delete, Topic), (Delete, Cluster)])).forwarded()
         .limited_by(batch_limits::delete_topics),
     Api::new(ApiKey::DELETE_RECORDS, "delete_records", (0, 2), delete_records::begin,
-        Access::Resources(&[(Delete, Topic)])),
+        Rights::Resources(&[(Delete, Topic)])),
     Api::new(ApiKey::INIT_PRODUCER_ID, "init_producer_id", (0, 5), init_producer_id::begin,
-        Access::Resources(&[(Write, TransactionalId), (Write, Topic), (IdempotentWrite, Cluster)])),
+        Rights::Resources(&[(Write, TransactionalId), (Write, Topic), (IdempotentWrite, Cluster)])),
     Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, "offset_for_leader_epoch", (2, 4), offset_for_leader_epoch::begin,
-        Access::Resources(&[(Describe, Topic), (ClusterAction, Cluster)])),
+        Rights::Resources(&[(Describe, Topic), (ClusterAction, Cluster)])),
     Api::new(ApiKey::ADD_PARTITIONS_TO_TXN, "add_partitions_to_txn", (0, 5), add_partitions_to_txn::begin,
-        Access::Resources(&[(Write, TransactionalId), (Write, Topic), (ClusterAction, Cluster)])),
+        Rights::Resources(&[(Write, TransactionalId), (Write, Topic), (ClusterAction, Cluster)])),
     Api::new(ApiKey::ADD_OFFSETS_TO_TXN, "add_offsets_to_txn", (0, 4), add_offsets_to_txn::begin,
-        Access::Resources(&[(Write, TransactionalId), (Read, Group)])),
+        Rights::Resources(&[(Write, TransactionalId), (Read, Group)])),
     Api::new(ApiKey::END_TXN, "end_txn", (0, 5), end_txn::begin,
-        Access::Resources(&[(Write, TransactionalId)])),
+        Rights::Resources(&[(Write, TransactionalId)])),
     Api::new(ApiKey::WRITE_TXN_MARKERS, "write_txn_markers", (1, 2), write_txn_markers::begin,
-        Access::Resources(&[(ClusterAction, Cluster), (Alter, Cluster)])),
+        Rights::Resources(&[(ClusterAction, Cluster), (Alter, Cluster)])),
     Api::new(ApiKey::TXN_OFFSET_COMMIT, "txn_offset_commit", (0, 6), txn_offset_commit::begin,
-        Access::Resources(&[(Write, TransactionalId), (Read, Group), (Read, Topic)])),
+        Rights::Resources(&[(Write, TransactionalId), (Read, Group), (Read, Topic)])),
     Api::new(ApiKey::DESCRIBE_ACLS, "describe_acls", (1, 3), describe_acls::begin,
-        Access::Cluster(Describe, denied::describe_acls)).on_controllers_too(),
+        Rights::Cluster(Describe, denied::describe_acls)).on_controllers_too(),
     Api::new(ApiKey::CREATE_ACLS, "create_acls", (1, 3), create_acls::begin,
-        Access::Cluster(Alter, denied::create_acls)).forwarded().limited_by(batch_limits::create_acls),
+        Rights::Cluster(Alter, denied::create_acls)).forwarded().limited_by(batch_limits::create_acls),
     Api::new(ApiKey::DELETE_ACLS, "delete_acls", (1, 3), delete_acls::begin,
-        Access::Cluster(Alter, denied::delete_acls)).forwarded(),
+        Rights::Cluster(Alter, denied::delete_acls)).forwarded(),
     Api::new(ApiKey::DESCRIBE_CONFIGS, "describe_configs", (1, 4), describe_configs::begin,
-        Access::Resources(&[(DescribeConfigs, Topic), (DescribeConfigs, Group), (DescribeConfigs, Cluster)]))
+        Rights::Resources(&[(DescribeConfigs, Topic), (DescribeConfigs, Group), (DescribeConfigs, Cluster)]))
         .on_controllers_too(),
     Api::new(ApiKey::ALTER_CONFIGS, "alter_configs", (0, 2), alter_configs::begin,
-        Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
+        Rights::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
         .forwarded_by_handler()
         .limited_by(batch_limits::alter_configs),
     Api::new(ApiKey::ALTER_REPLICA_LOG_DIRS, "alter_replica_log_dirs", (1, 2), alter_replica_log_dirs::begin,
-        Access::Cluster(Alter, denied::alter_replica_log_dirs))
+        Rights::Cluster(Alter, denied::alter_replica_log_dirs))
         .limited_by(batch_limits::alter_replica_log_dirs),
     Api::new(ApiKey::DESCRIBE_LOG_DIRS, "describe_log_dirs", (0, 5), describe_log_dirs::begin,
-        Access::Cluster(Describe, denied::describe_log_dirs)),
+        Rights::Cluster(Describe, denied::describe_log_dirs)),
     Api::new(ApiKey::SASL_AUTHENTICATE, "sasl_authenticate", (0, 2), sasl_authenticate::begin,
-        Access::Open).on_controllers_too().before_login(),
+        Rights::Open).on_controllers_too().before_login(),
     Api::new(ApiKey::CREATE_PARTITIONS, "create_partitions", (0, 3), create_partitions::begin,
-        Access::Resources(&[(Alter, Topic)])).forwarded()
+        Rights::Resources(&[(Alter, Topic)])).forwarded()
         .limited_by(batch_limits::create_partitions),
     Api::new(ApiKey::CREATE_DELEGATION_TOKEN, "create_delegation_token", (1, 3), create_delegation_token::begin,
-        Access::Resources(&[(CreateTokens, ResourceType::User)])).forwarded_by_handler(),
+        Rights::Resources(&[(CreateTokens, ResourceType::User)])).forwarded_by_handler(),
     Api::new(ApiKey::RENEW_DELEGATION_TOKEN, "renew_delegation_token", (1, 2), renew_delegation_token::begin,
-        Access::Open).forwarded_by_handler(),
+        Rights::Open).forwarded_by_handler(),
     Api::new(ApiKey::EXPIRE_DELEGATION_TOKEN, "expire_delegation_token", (1, 2), expire_delegation_token::begin,
-        Access::Open).forwarded_by_handler(),
+        Rights::Open).forwarded_by_handler(),
     Api::new(ApiKey::DESCRIBE_DELEGATION_TOKEN, "describe_delegation_token", (1, 3), describe_delegation_token::begin,
-        Access::Resources(&[(Describe, ResourceType::DelegationToken), (DescribeTokens, ResourceType::User)])),
+        Rights::Resources(&[(Describe, ResourceType::DelegationToken), (DescribeTokens, ResourceType::User)])),
     Api::new(ApiKey::DELETE_GROUPS, "delete_groups", (0, 3), delete_groups::begin,
-        Access::Resources(&[(Delete, Group)])),
+        Rights::Resources(&[(Delete, Group)])),
     Api::new(ApiKey::ELECT_LEADERS, "elect_leaders", (0, 2), elect_leaders::begin,
-        Access::Cluster(Alter, denied::elect_leaders)).forwarded(),
+        Rights::Cluster(Alter, denied::elect_leaders)).forwarded(),
     Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, "incremental_alter_configs", (0, 1), incremental_alter_configs::begin,
-        Access::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
+        Rights::Resources(&[(AlterConfigs, Topic), (AlterConfigs, Group), (AlterConfigs, Cluster)]))
         .forwarded_by_handler()
         .limited_by(batch_limits::incremental_alter_configs),
     Api::new(ApiKey::ALTER_PARTITION_REASSIGNMENTS, "alter_partition_reassignments", (0, 1),
         alter_partition_reassignments::begin,
-        Access::Cluster(Alter, denied::alter_partition_reassignments)).forwarded(),
+        Rights::Cluster(Alter, denied::alter_partition_reassignments)).forwarded(),
     Api::new(ApiKey::LIST_PARTITION_REASSIGNMENTS, "list_partition_reassignments", (0, 0),
         list_partition_reassignments::begin,
-        Access::Cluster(Describe, denied::list_partition_reassignments)).forwarded(),
+        Rights::Cluster(Describe, denied::list_partition_reassignments)).forwarded(),
     Api::new(ApiKey::OFFSET_DELETE, "offset_delete", (0, 0), offset_delete::begin,
-        Access::Resources(&[(Delete, Group), (Read, Topic)])),
+        Rights::Resources(&[(Delete, Group), (Read, Topic)])),
     Api::new(ApiKey::DESCRIBE_CLIENT_QUOTAS, "describe_client_quotas", (0, 1), describe_client_quotas::begin,
-        Access::Cluster(DescribeConfigs, denied::describe_client_quotas)),
+        Rights::Cluster(DescribeConfigs, denied::describe_client_quotas)),
     Api::new(ApiKey::ALTER_CLIENT_QUOTAS, "alter_client_quotas", (0, 1), alter_client_quotas::begin,
-        Access::Cluster(AlterConfigs, denied::alter_client_quotas)).forwarded()
+        Rights::Cluster(AlterConfigs, denied::alter_client_quotas)).forwarded()
         .limited_by(batch_limits::alter_client_quotas),
     Api::new(ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS, "describe_user_scram_credentials", (0, 0),
         describe_user_scram_credentials::begin,
-        Access::Cluster(Describe, denied::describe_user_scram_credentials))
+        Rights::Cluster(Describe, denied::describe_user_scram_credentials))
         .limited_by(batch_limits::describe_user_scram_credentials),
     Api::new(ApiKey::ALTER_USER_SCRAM_CREDENTIALS, "alter_user_scram_credentials", (0, 0),
         alter_user_scram_credentials::begin,
-        Access::Cluster(Alter, alter_user_scram_credentials::denied)).forwarded()
+        Rights::Cluster(Alter, alter_user_scram_credentials::denied)).forwarded()
         .limited_by(batch_limits::alter_user_scram_credentials),
     Api::new(ApiKey::DESCRIBE_QUORUM, "describe_quorum", (0, 2), describe_quorum::begin,
-        Access::Cluster(Describe, denied::describe_quorum)).forwarded(),
+        Rights::Cluster(Describe, denied::describe_quorum)).forwarded(),
     Api::new(ApiKey::UPDATE_FEATURES, "update_features", (0, 2), update_features::begin,
-        Access::Cluster(Alter, denied::update_features)).forwarded()
+        Rights::Cluster(Alter, denied::update_features)).forwarded()
         .limited_by(batch_limits::update_features),
     Api::new(ApiKey::DESCRIBE_CLUSTER, "describe_cluster", (0, 2), describe_cluster::begin,
-        Access::Open),
+        Rights::Open),
     Api::new(ApiKey::DESCRIBE_PRODUCERS, "describe_producers", (0, 0), describe_producers::begin,
-        Access::Resources(&[(Read, Topic)])),
+        Rights::Resources(&[(Read, Topic)])),
     Api::new(ApiKey::UNREGISTER_BROKER, "unregister_broker", (0, 0), unregister_broker::begin,
-        Access::Cluster(Alter, denied::unregister_broker)).forwarded(),
+        Rights::Cluster(Alter, denied::unregister_broker)).forwarded(),
     Api::new(ApiKey::DESCRIBE_TRANSACTIONS, "describe_transactions", (0, 0), describe_transactions::begin,
-        Access::Resources(&[(Describe, TransactionalId), (Describe, Topic)])),
+        Rights::Resources(&[(Describe, TransactionalId), (Describe, Topic)])),
     Api::new(ApiKey::LIST_TRANSACTIONS, "list_transactions", (0, 2), list_transactions::begin,
-        Access::Resources(&[(Describe, TransactionalId)])),
+        Rights::Resources(&[(Describe, TransactionalId)])),
     Api::new(ApiKey::CONSUMER_GROUP_HEARTBEAT, "consumer_group_heartbeat", (0, 1), consumer_group_heartbeat::begin,
-        Access::Resources(&[(Read, Group), (Describe, Topic)])),
+        Rights::Resources(&[(Read, Group), (Describe, Topic)])),
     Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, "consumer_group_describe", (0, 1), consumer_group_describe::begin,
-        Access::Resources(&[(Describe, Group), (Describe, Topic)])),
+        Rights::Resources(&[(Describe, Group), (Describe, Topic)])),
     Api::new(ApiKey::LIST_CONFIG_RESOURCES, "list_config_resources", (0, 1), list_config_resources::begin,
-        Access::Cluster(DescribeConfigs, denied::list_config_resources)),
+        Rights::Cluster(DescribeConfigs, denied::list_config_resources)),
     Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, "describe_topic_partitions", (0, 0), describe_topic_partitions::begin,
-        Access::Resources(&[(Describe, Topic)])),
+        Rights::Resources(&[(Describe, Topic)])),
     Api::new(ApiKey::ADD_RAFT_VOTER, "add_raft_voter", (0, 1), add_raft_voter::begin,
-        Access::Cluster(Alter, denied::add_raft_voter)).forwarded(),
+        Rights::Cluster(Alter, denied::add_raft_voter)).forwarded(),
     Api::new(ApiKey::REMOVE_RAFT_VOTER, "remove_raft_voter", (0, 0), remove_raft_voter::begin,
-        Access::Cluster(Alter, denied::remove_raft_voter)).forwarded(),
+        Rights::Cluster(Alter, denied::remove_raft_voter)).forwarded(),
     // -- controller listeners only
     Api::of_controller(ApiKey::FETCH, (17, 18), quorum::fetch,
-        Access::Cluster(ClusterAction, denied::fetch)),
+        Rights::Cluster(ClusterAction, denied::fetch)),
     Api::of_controller(ApiKey::ALTER_PARTITION, (2, 3), quorum::decide,
-        Access::Cluster(ClusterAction, denied::alter_partition)),
+        Rights::Cluster(ClusterAction, denied::alter_partition)),
     Api::of_controller(ApiKey::ENVELOPE, (0, 0), quorum::envelope,
-        Access::Cluster(ClusterAction, denied::envelope)),
+        Rights::Cluster(ClusterAction, denied::envelope)),
     Api::of_controller(ApiKey::FETCH_SNAPSHOT, (0, 1), quorum::fetch_snapshot,
-        Access::Cluster(ClusterAction, denied::fetch_snapshot)),
+        Rights::Cluster(ClusterAction, denied::fetch_snapshot)),
     Api::of_controller(ApiKey::DESCRIBE_CLUSTER, (1, 2), quorum::describe_cluster,
-        Access::Cluster(Alter, denied::describe_cluster)),
+        Rights::Cluster(Alter, denied::describe_cluster)),
     Api::of_controller(ApiKey::BROKER_REGISTRATION, (0, 4), quorum::decide,
-        Access::Cluster(ClusterAction, denied::broker_registration)),
+        Rights::Cluster(ClusterAction, denied::broker_registration)),
     Api::of_controller(ApiKey::BROKER_HEARTBEAT, (0, 2), quorum::decide,
-        Access::Cluster(ClusterAction, denied::broker_heartbeat)),
+        Rights::Cluster(ClusterAction, denied::broker_heartbeat)),
     Api::of_controller(ApiKey::ALLOCATE_PRODUCER_IDS, (0, 0), quorum::decide,
-        Access::Cluster(ClusterAction, denied::allocate_producer_ids)),
+        Rights::Cluster(ClusterAction, denied::allocate_producer_ids)),
     Api::of_controller(ApiKey::ASSIGN_REPLICAS_TO_DIRS, (0, 0), quorum::decide,
-        Access::Cluster(ClusterAction, denied::assign_replicas_to_dirs)),
+        Rights::Cluster(ClusterAction, denied::assign_replicas_to_dirs)),
     // -- Millstream's own
     Api::of_controller(QuorumRequest::KEY, (0, 0), voters::exchange,
-        Access::Cluster(ClusterAction, denied::quorum)),
-    Api::recovery(Access::Cluster(ClusterAction, denied::recovery_state)),
+        Rights::Cluster(ClusterAction, denied::quorum)),
+    Api::recovery(Rights::Cluster(ClusterAction, denied::recovery_state)),
     Api::new(DescribeDiagnosticsRequest::KEY, "describe_diagnostics", (0, 0), describe_diagnostics::begin,
-        Access::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
+        Rights::Cluster(Describe, denied::describe_diagnostics)).unadvertised(),
 ];
 
 /// The APIs that a broker listener advertises, by key.
@@ -277,7 +281,7 @@ impl Api {
         file: &'static str,
         versions: (i16, i16),
         begin: Handler,
-        access: Access,
+        rights: Rights,
     ) -> Api {
         Api {
             key,
@@ -285,7 +289,8 @@ impl Api {
             advertised: versions,
             parsed_from: versions.0,
             listeners: Listeners::Broker,
-            access,
+            access: rights.released(),
+            rights,
             allowed_before_login: false,
             forwarding: Forwarding::Never,
             batch_limit: None,
@@ -297,15 +302,15 @@ impl Api {
         key: ApiKey,
         versions: (i16, i16),
         begin: Handler,
-        access: Access,
+        rights: Rights,
     ) -> Api {
         Api {
             listeners: Listeners::Controller,
-            ..Api::new(key, "quorum", versions, begin, access)
+            ..Api::new(key, "quorum", versions, begin, rights)
         }
     }
 
-    const fn recovery(access: Access) -> Api {
+    const fn recovery(rights: Rights) -> Api {
         Api {
             listeners: Listeners::BrokerUnadvertised,
             ..Api::new(
@@ -313,7 +318,7 @@ impl Api {
                 "recovery",
                 (0, 0),
                 recovery::begin,
-                access,
+                rights,
             )
         }
     }

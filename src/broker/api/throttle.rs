@@ -11,12 +11,12 @@
 //! bytes, every other request before it begins. ApiVersions alone cannot be told: its throttle time
 //! does not stand first.
 
-use super::{Context, Head};
+use super::request::{Context, Head};
 use crate::limits;
+use crate::mail::{Ask, Debit, Resource, Way};
 use crate::metadata::{
     self, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, QuotaEntity, QuotaOwner, REQUEST_PERCENTAGE,
 };
-use crate::shard::{Ask, Debit, Resource, Way};
 use crate::sorted::SortedMap;
 use crate::wire::ApiKey;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
 //! What the handlers of transactional requests share: routing a call to its coordinator, and fetching a producer id
 //! when the coordinator needs one.
 
-use super::{Context, Pending, Progress};
-use crate::shard::{AdminAnswer, AdminAsk, Answer, Ask};
+use super::pending::Pending;
+use super::request::{Context, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::mail::{Answer, Ask};
 use crate::txn::{self, Call, End, InitProducer, Producer, Reply};
 use crate::wire::ErrorCode;
 

@@ -1,7 +1,8 @@
 //! TxnOffsetCommit: like OffsetCommit, but the offsets stay pending until the transaction's marker arrives.
 
+use super::group_calls;
 use super::offset_commit::{self, Asked};
-use super::{Context, Head, Progress, group_calls};
+use super::request::{Context, Head, Progress};
 use crate::group::{Call, Commit, CommitPartition, TxnCommit};
 use crate::io::Pieces;
 use crate::security::Operation;

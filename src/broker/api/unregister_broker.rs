@@ -1,8 +1,10 @@
 //! UnregisterBroker: forgets a broker that is gone.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration};
 use crate::io::Pieces;
-use crate::shard::{AdminAnswer, AdminAsk, Alteration, Ask};
+use crate::mail::Ask;
 use crate::types::NodeId;
 use crate::wire::{DecodeError, UnregisterBrokerRequest, UnregisterBrokerResponse};
 

@@ -1,9 +1,11 @@
 //! UpdateFeatures: other finalized levels, all of them or none.
 
-use super::{Context, Head, Pending, Progress};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress};
+use crate::controller::admin::{AdminAnswer, AdminAsk, Alteration};
 use crate::io::Pieces;
+use crate::mail::Ask;
 use crate::metadata::{FeatureUpdate, UpgradeType};
-use crate::shard::{AdminAnswer, AdminAsk, Alteration, Ask};
 use crate::wire::{
     DecodeError, ErrorCode, FeatureUpdateResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };

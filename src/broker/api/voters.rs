@@ -1,12 +1,13 @@
 //! What the controller listener of a quorum of several serves differently from that of a single controller: the
 //! voters' own exchange, and every response that depends on who leads.
 
+use super::pending::Pending;
 use super::quorum::{CONTROLLER_ENDPOINTS, Leader, is_foreign, report_pulse, routine};
-use super::{Context, Head, Pending, Progress};
+use super::request::{Context, Head, Progress};
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask, PulseSource, QuorumAnswer, QuorumAsk, QuorumView};
 use crate::metadata::METADATA_TOPIC_NAME;
 use crate::quorum::{ReplicaView, Status, VoterChange};
-use crate::shard::{Answer, Ask, PulseSource, QuorumAnswer, QuorumAsk, QuorumView};
 use crate::types::{LeaderEpoch, Uuid};
 use crate::wire::{
     DecodeError, DescribeClusterBroker, DescribeClusterResponse, DescribeQuorumListener,

@@ -1,12 +1,12 @@
 //! WriteTxnMarkers: a coordinator on another broker ends transactions, or an operator aborts a hanging one. The
 //! response is sent when the markers are committed.
 
+use super::request::{Context, Head, Progress, partition_of};
 use super::scatter_gather::{Gathered, ScatterGather};
-use super::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
 use crate::log::TxnMarker;
+use crate::mail::{Answer, Ask, MarkerPart};
 use crate::security::Operation;
-use crate::shard::{Answer, Ask, MarkerPart};
 use crate::sorted::SortedMap;
 use crate::types::{Few, ProducerEpoch, ProducerId};
 use crate::wire::{

@@ -14,13 +14,15 @@ use super::membership::{LogDirs, Membership, Phase, Said};
 use super::peers::{PeerContext, PeerId, Peers};
 use super::unsupported::FeatureGate;
 use crate::config::BrokerConfig;
+use crate::controller::brokers::BrokerAnswer;
 use crate::controller::may_become_candidate;
 use crate::io::Pieces;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected};
 use crate::metadata::NO_LOG_DIRECTORY;
 use crate::metadata::versions;
 use crate::mutation::{Mutation, planted};
 use crate::replica::ChangeAnswer;
-use crate::shard::{Answer, Ask, BrokerAnswer, InspectAsk, Inspected, Shard};
+use crate::shard::Shard;
 use crate::types::{NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
 use crate::wire::{BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode};
 
@@ -155,7 +157,6 @@ impl Controllers {
     pub(super) fn decide(&mut self, from: ReturnTo, ask: Ask, context: &mut PeerContext<'_>) {
         let now = context.now;
         match ask {
-            Ask::Forward { frame, client } => self.decisions.forward(now, from, frame, client),
             Ask::Admin(ask) => self.decisions.ask(now, from, ask, context.out),
             Ask::Inspect(InspectAsk::CommittedMetadata) if let Some(link) = self.link.remote() => {
                 let state = Box::new(link.state().clone());

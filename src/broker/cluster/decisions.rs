@@ -5,10 +5,11 @@ use super::Question;
 use super::controllers::AGAIN_US;
 use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
+use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
+use crate::mail::{Answer, Outbox};
 use crate::metadata::{CreatedTopic, Image, NewTopic, Refusal};
-use crate::security::{Principal, Requester};
-use crate::shard::{AdminAnswer, AdminAsk, Answer, Outbox};
+use crate::security::Requester;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, ProducerId, ReturnTo};
 use crate::wire::{
@@ -18,7 +19,6 @@ use crate::wire::{
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -81,15 +81,6 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
-    /// Forwards an anonymous client's request.
-    pub(super) fn forward(&mut self, now: Now, from: ReturnTo, frame: Bytes, client: IpAddr) {
-        let client = Requester {
-            principal: Principal::anonymous(),
-            address: client,
-        };
-        self.forward_as(now, from, frame, Box::new(client));
-    }
-
     fn forward_as(&mut self, now: Now, from: ReturnTo, frame: Bytes, client: Box<Requester>) {
         let until_us = now.monotonic_us + PATIENCE_US;
         let wish = Wish::Request {

@@ -12,11 +12,12 @@ use super::peers::{PeerContext, PeerId, Peers};
 use crate::config::Replication;
 use crate::io::Pieces;
 use crate::log::Cut;
+use crate::mail::{Ask, Mail, ReplicaNews, Way};
 use crate::quota::UsedUp;
 use crate::replica::{
     EpochEnd, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, PartitionAnswer, Step,
 };
-use crate::shard::{Ask, Mail, ReplicaNews, Shard, Way};
+use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{
     Desk, Few, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId,
@@ -180,7 +181,7 @@ impl Followers {
                     .fetcher(id)
                     .and_then(|it| it.appended(id, end, last_epoch));
                 if let Some(marks) = marks {
-                    shard.follow_marks(context.now, id, marks, context.out);
+                    shard.on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::Failed(id) => {
@@ -188,7 +189,7 @@ impl Followers {
                 if let Some(fetcher) = self.fetcher(id)
                     && let Some(marks) = fetcher.append_failed_with_marks(context.now, id, position)
                 {
-                    shard.follow_marks(context.now, id, marks, context.out);
+                    shard.on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::BeginsEarlier(id, first) => {
@@ -208,7 +209,7 @@ impl Followers {
                 fetcher.moved(id, position);
                 // A closed log ignores the leader's offsets, and a session reports each change only once.
                 if let Some(marks) = fetcher.marks(id) {
-                    shard.follow_marks(context.now, id, marks, context.out);
+                    shard.on_leader_marks(context.now, id, marks, context.out);
                 }
             }
             ReplicaNews::Change { .. }
@@ -455,13 +456,13 @@ impl Followers {
             Step::AskOffsets(id, epoch) => {
                 self.ask_offset(peer, (id, epoch), None, shard, peers, context);
             }
-            Step::Mark(id, marks) => shard.follow_marks(context.now, id, marks, context.out),
+            Step::Mark(id, marks) => shard.on_leader_marks(context.now, id, marks, context.out),
         }
     }
 }
 
 fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
-    if let Err(error) = shard.truncate(id, cut, context.out) {
+    if let Err(error) = shard.truncate_log(id, cut, context.out) {
         let (partition, offset) = (partition_name(shard, id), cut.at());
         tracing::warn!(
             "failed to truncate {partition} to offset {offset}: {}",

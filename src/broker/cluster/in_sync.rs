@@ -4,9 +4,10 @@
 use super::Question;
 use super::link::{Link, Request};
 use super::peers::{PeerContext, Peers};
+use crate::controller::brokers::{alteration, alteration_result};
 use crate::limits::METADATA_BATCH_RECORDS_MAX;
+use crate::mail::{Answer, Outbox};
 use crate::replica::{ChangeAnswer, IsrChange};
-use crate::shard::{Answer, Outbox, alteration, alteration_result};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, PartitionId, ReturnTo};
 use crate::wire::{AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic, ErrorCode};

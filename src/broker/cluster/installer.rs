@@ -4,9 +4,10 @@
 //! Shards see this broker's offline replicas without a leader at once, because the controller may be unreachable or
 //! unable to write.
 
+use super::assignment::ShardAssigner;
 use crate::config::BrokerConfig;
+use crate::mail::{Ask, Change, Mail, Outbox};
 use crate::metadata::Image;
-use crate::shard::{Ask, Change, Mail, Outbox, ShardAssigner};
 use crate::sorted::SortedSet;
 use crate::types::{Desk, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId};
 use std::sync::Arc;
@@ -112,13 +113,13 @@ impl Installer {
         if !self.offline.is_empty() {
             shown = shown.without_leaders(self.node, &self.offline);
         }
-        shown.set_owners(
-            self.assigner
-                .update(&self.image, &committed, touched.iter().copied()),
-        );
+        let owners = self
+            .assigner
+            .update(&self.image, &committed, touched.iter().copied());
         let change = Arc::new(Change {
             touched: touched.into_iter().collect(),
             image: Arc::new(shown),
+            owners,
             offset,
         });
         self.in_flight = Some(InFlight {
@@ -136,7 +137,10 @@ impl Installer {
     /// Sends the image in flight to all shards.
     pub(super) fn send(&self, out: &mut Outbox) {
         let in_flight = self.in_flight.as_ref().expect("an image is in flight");
-        in_flight.change.send(REPLY_TO, self.shards, out);
+        out.broadcast(self.shards, || Mail::Ask {
+            from: REPLY_TO,
+            ask: Ask::Install(in_flight.change.clone()),
+        });
     }
 
     /// Counts one shard's acknowledgement. After the last one, returns the previous image and the change.

@@ -1,5 +1,5 @@
 //! Carries a shard's transaction markers and verifications to other brokers, as WriteTxnMarkers and
-//! AddPartitionsToTxn. The shard routes and retries them (`shard::leader_channel`).
+//! AddPartitionsToTxn. The shard routes and retries them (`shard/data/leader_channel.rs`).
 //!
 //! Connections are opened on first use, and are not shared with replica fetchers, whose long polls would delay them.
 //! Each has one request in flight; everything that is queued meanwhile goes into the next one.

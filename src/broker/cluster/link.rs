@@ -5,9 +5,12 @@ use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
 use super::quorum_link::QuorumLink;
 use crate::controller::Registration;
+use crate::controller::admin::AdminAsk;
+use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
 use crate::io::Pieces;
+use crate::mail::{Ask, Mail};
 use crate::metadata::Image;
-use crate::shard::{AdminAsk, Ask, BrokerAnswer, BrokerAsk, Mail, Shard};
+use crate::shard::Shard;
 use crate::types::{Desk, Offset, ShardId};
 use crate::wire::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignReplicasToDirsRequest,

@@ -8,10 +8,11 @@
 //! shard 0    watch         of a controller: whether the processes of the other brokers live
 //! ```
 //!
-//! Nothing here waits. Questions leave over connections of this shard's own ([`peers`]); what their answers
-//! mean is decided by machines that know no connection ([`observer`], [`membership`]).
+//! Nothing here waits. Questions leave over connections of this shard's own (`peers`); what their answers
+//! mean is decided by machines that know no connection (`observer`, `membership`).
 
 mod absent;
+mod assignment;
 mod controllers;
 mod copy_writer;
 mod decisions;
@@ -25,26 +26,28 @@ mod lineage;
 mod link;
 mod membership;
 mod observer;
-mod peers;
+pub(crate) mod peers;
 mod quorum_link;
 mod stored_metadata;
 mod unsupported;
 mod voters;
 mod watch;
 
+pub use crate::compat::cluster::PeerContext;
 pub use controllers::Controllers;
 pub use in_sync::Proposal;
 pub use membership::Phase;
-pub use peers::PeerContext;
 pub use stored_metadata::StoredMetadata;
 pub(crate) use voters::check_voter_apis;
 
 use crate::config::{Address, BrokerConfig};
+use crate::controller::admin::AdminAnswer;
 use crate::io::{Outcome, Pieces};
+use crate::job::JobOutput;
+use crate::mail::{Answer, Ask, Mail, Pulse, ReplicaNews};
 use crate::metadata::{Identity, Image};
 use crate::net::Budget;
-use crate::shard::{AdminAnswer, Answer, Ask, Mail, Pulse, ReplicaNews, Shard};
-use crate::store::TaskOutcome;
+use crate::shard::Shard;
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Uuid};
 use followers::Followers;
 use installer::Installer;
@@ -165,23 +168,18 @@ impl Cluster {
         self
     }
 
-    /// Whether [`Cluster::handle_timeout`] has to poll for a loan from the broker-wide budget.
+    /// Whether [`Cluster::on_timeout`] has to poll for a loan from the broker-wide budget.
     pub(crate) fn awaits_loan(&self) -> bool {
         self.peers.budget.awaits_loan()
     }
 
-    /// Begins to talk with the controllers (shard 0).
-    pub fn join(&mut self, config: &BrokerConfig, joining: Joining, context: &mut PeerContext<'_>) {
-        self.join_from(config, joining, None, context);
-    }
-
-    /// Like [`Cluster::join`], starting from the broker's copy of the metadata log.
+    /// Begins to talk with the controllers, starting from the broker's copy of the metadata log (shard 0).
     pub(crate) fn join_from(
         &mut self,
         config: &BrokerConfig,
         joining: Joining,
         stored: Option<StoredMetadata>,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         let replication = &config.replication;
         let link = if joining.servers.is_empty() {
@@ -244,7 +242,7 @@ impl Cluster {
         id: PartitionId,
         is_offline: bool,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         if let Some(controllers) = &mut self.controllers {
             controllers.installer.set_offline(id, is_offline);
@@ -268,7 +266,11 @@ impl Cluster {
     }
 
     /// The broker is to stop, once others lead what it leads: [`Phase::Gone`].
-    pub fn leave(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+    pub(crate) fn begin_leaving(
+        &mut self,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
         if let Some(controllers) = &mut self.controllers {
             controllers.leave(context.now);
         }
@@ -304,7 +306,7 @@ impl Cluster {
     }
 
     /// Does what has become due.
-    pub fn handle_timeout(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+    pub(crate) fn on_timeout(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         self.peers.budget.release_unused_loan();
         self.peers.handle_timeout(context);
         if self.watch.poll_timeout().is_some() {
@@ -314,12 +316,12 @@ impl Cluster {
     }
 
     /// Takes the completion of an operation under that token.
-    pub fn handle(
+    pub(crate) fn on_completion(
         &mut self,
         token: u64,
-        outcome: Outcome<TaskOutcome>,
+        outcome: Outcome<JobOutput>,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         match self
             .controllers
@@ -335,7 +337,12 @@ impl Cluster {
     }
 
     /// Takes the answer of a shard.
-    pub fn answered(&mut self, answer: Answer, shard: &mut Shard, context: &mut PeerContext<'_>) {
+    pub(crate) fn on_answer(
+        &mut self,
+        answer: Answer,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
         match (answer, &mut self.controllers) {
             (Answer::Installed, Some(controllers)) => controllers.installed(context.now),
             (Answer::StraysForgotten, Some(controllers)) => controllers.installer.send(context.out),
@@ -346,7 +353,7 @@ impl Cluster {
                     answer,
                 },
                 _,
-            ) => shard.change_answered(context.now, id, partition_epoch, answer, context.out),
+            ) => shard.on_isr_response(context.now, id, partition_epoch, answer, context.out),
             (Answer::Admin(AdminAnswer::Broker(response)), Some(controllers)) => {
                 controllers.answered_locally(&response, context)
             }
@@ -357,11 +364,11 @@ impl Cluster {
     }
 
     /// A leader on any shard wants another in-sync set (shard 0).
-    pub fn propose(
+    pub(crate) fn on_proposal(
         &mut self,
         proposal: Proposal,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         if let Some(controllers) = &mut self.controllers {
             controllers.propose(proposal, &self.peers, context);
@@ -370,12 +377,12 @@ impl Cluster {
     }
 
     /// A replica on any shard lies in that directory (shard 0).
-    pub fn note_directory(
+    pub(crate) fn on_directory(
         &mut self,
         id: PartitionId,
         directory: Uuid,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         if let Some(controllers) = &mut self.controllers {
             controllers.note_directory(id, directory);
@@ -396,12 +403,12 @@ impl Cluster {
     }
 
     /// A client's request, or a wish of this broker's own, is the controller's to decide (shard 0).
-    pub fn decide(
+    pub(crate) fn on_ask(
         &mut self,
         from: ReturnTo,
         ask: Ask,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         if let Some(controllers) = &mut self.controllers {
             controllers.decide(from, ask, context);
@@ -410,7 +417,7 @@ impl Cluster {
     }
 
     /// Takes in what has become of the shard's partitions that other brokers have, too.
-    pub fn take_news(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+    pub(crate) fn on_news(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         while shard.has_replica_news() {
             for news in shard.take_replica_news() {
                 match news {
@@ -435,7 +442,7 @@ impl Cluster {
     }
 
     /// Deals with all that peers have said, and asks what follows from it.
-    fn go_on(&mut self, shard: &mut Shard, context: &mut PeerContext<'_>) {
+    fn go_on(&mut self, shard: &mut Shard, context: &mut peers::PeerContext<'_>) {
         while let Some(news) = self.peers.next_news(context) {
             match news {
                 News::Connected(peer) => {
@@ -482,7 +489,7 @@ impl Cluster {
         question: Question,
         mut frame: Pieces,
         shard: &mut Shard,
-        context: &mut PeerContext<'_>,
+        context: &mut peers::PeerContext<'_>,
     ) {
         let (peers, followers) = (&mut self.peers, &mut self.followers);
         let taken = match question {
@@ -519,7 +526,7 @@ impl Cluster {
 }
 
 /// Shard 0 has the way to the controller.
-fn ask_controller(shard: &Shard, ask: Ask, context: &mut PeerContext<'_>) {
+fn ask_controller(shard: &Shard, ask: Ask, context: &mut peers::PeerContext<'_>) {
     let from = Desk::Cluster.of(shard.id());
     let mail = Mail::Ask { from, ask };
     context.out.mail.push_back((ShardId(0), mail));

@@ -11,13 +11,14 @@ use self::addresses::Addresses;
 use self::login::Login;
 use super::Question;
 use crate::config::{Address, BrokerConfig, ListenerRole, ListenerSpec};
-use crate::io::{Operation, Outcome, Pieces, Token, literal_address};
+use crate::io::{Outcome, Pieces, Token, literal_address};
+use crate::job::{self, BoxedJob, Job, JobOutput};
 use crate::limits;
+use crate::mail::Outbox;
 use crate::metrics::Requests;
 use crate::net::{Budget, Caller, CallerContext, CallerSettings, Hangup, Heard, Pool, Reservation};
-use crate::shard::Outbox;
 use crate::sorted::SortedMap;
-use crate::store::{Task, TaskOutcome};
+use crate::store::jobs::Resolve;
 use crate::types::Now;
 use crate::wire::{Body, encode_request};
 use bytes::{Buf, Bytes};
@@ -38,15 +39,15 @@ const PAUSE_US_MAX: u64 = 1_000_000;
 pub(super) struct PeerId(u64);
 
 /// What peers work with during one call: lent by their event loop.
-pub struct PeerContext<'a> {
+pub(crate) struct PeerContext<'a> {
     /// The time.
-    pub now: Now,
+    pub(crate) now: Now,
     /// The shard's pieces.
-    pub pool: &'a mut Pool,
+    pub(crate) pool: &'a mut Pool,
     /// Where bytes are counted.
-    pub metrics: &'a mut Requests,
+    pub(crate) metrics: &'a mut Requests,
     /// Operations to be submitted, and mail for shards.
-    pub out: &'a mut Outbox,
+    pub(crate) out: &'a mut Outbox,
 }
 
 /// What has come of a peer.
@@ -381,17 +382,19 @@ impl Peers {
     pub(super) fn handle(
         &mut self,
         token: u64,
-        outcome: Outcome<TaskOutcome>,
+        outcome: Outcome<JobOutput>,
         context: &mut PeerContext<'_>,
     ) {
         match outcome {
-            Outcome::Done(TaskOutcome::Resolved(result)) => {
+            Outcome::Done(output)
+                if output.downcast_ref::<<Resolve as Job>::Output>().is_some() =>
+            {
                 let mut peers = self.peers.iter();
                 let waiting = peers.find(|(_, peer)| peer.stage == Stage::Resolving(token));
                 let Some(id) = waiting.map(|(id, _)| *id) else {
                     return;
                 };
-                match result {
+                match output.of::<Resolve>() {
                     Ok(addresses) => self.connect_to_any(id, addresses, context),
                     Err(error) => self.lost(id, &error.to_string(), context.now),
                 }
@@ -469,7 +472,7 @@ impl Peers {
         match literal_address(host, port) {
             Some(address) => self.connect_to_any(id, vec![address], context),
             None => {
-                let task = Task::Resolve {
+                let task = Resolve {
                     host: host.clone(),
                     port,
                 };
@@ -477,7 +480,7 @@ impl Peers {
                 context
                     .out
                     .operations
-                    .push((Token::Caller(token), Operation::Task(task)));
+                    .push((Token::Caller(token), job::operation(task)));
             }
         }
     }
@@ -524,7 +527,7 @@ impl Peers {
         &mut self,
         token: u64,
         context: &mut PeerContext<'_>,
-        act: impl FnOnce(&mut Caller, &mut CallerContext<'_, Task>),
+        act: impl FnOnce(&mut Caller, &mut CallerContext<'_, BoxedJob>),
     ) {
         let Some((id, caller)) = self.callers.get_mut(&token) else {
             return;

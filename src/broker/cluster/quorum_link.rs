@@ -14,9 +14,10 @@ use super::observer::{Heard, Observer, WAIT_MS};
 use super::peers::{PeerContext, PeerId, Peers};
 use super::{Leader, Question, StoredMetadata};
 use crate::config::{Address, Replication};
-use crate::io::{Operation, Outcome, Pieces, Token};
+use crate::io::{Outcome, Pieces, Token};
+use crate::job::{self, JobOutput};
 use crate::metadata::{self, Identity, Image, LogPosition, State};
-use crate::store::{Task, TaskOutcome};
+use crate::store::MetadataWrite;
 use crate::types::{LeaderEpoch, Now, Offset};
 use crate::wire::{DecodeError, FetchResponse, FetchSnapshotResponse, decode_response};
 
@@ -191,7 +192,7 @@ impl QuorumLink {
             self.read_log(peers, context);
         }
         if let Some(write) = self.copy.poll_write(context.now, &mut self.observer) {
-            let operation = Operation::Task(Task::WriteMetadataCopy(Box::new(write)));
+            let operation = job::operation(write);
             context
                 .out
                 .operations
@@ -200,11 +201,11 @@ impl QuorumLink {
     }
 
     /// Handles the completion under [`COPY_TOKEN`].
-    pub(super) fn copy_written(&mut self, now: Now, outcome: Outcome<TaskOutcome>) {
-        let Outcome::Done(TaskOutcome::Finished(result)) = outcome else {
+    pub(super) fn copy_written(&mut self, now: Now, outcome: Outcome<JobOutput>) {
+        let Outcome::Done(output) = outcome else {
             unreachable!("a write to the copy was submitted")
         };
-        self.copy.handle_written(now, result);
+        self.copy.handle_written(now, output.of::<MetadataWrite>());
     }
 
     fn channels(&mut self) -> impl Iterator<Item = &mut Channel> {

@@ -190,7 +190,10 @@ impl Voters {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        if shard.take_new_voter_peer() {
+        if shard
+            .voter_host_mut()
+            .is_some_and(|host| host.take_new_peer())
+        {
             peers.retry_refused();
             self.due_us = None;
         }

@@ -9,7 +9,8 @@
 //! A broker that was never reached is left to its session: its address may be one that only others reach.
 
 use super::peers::{PeerContext, PeerId, Peers};
-use crate::shard::{Pulse, PulseSource, Shard, address_of};
+use crate::mail::{Pulse, PulseSource};
+use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now};
 
@@ -160,8 +161,10 @@ impl Watch {
         if watched.peer.is_some_and(|peer| peers.is_connected(peer)) {
             evidence.refused_us = None;
         }
-        if std::mem::take(&mut evidence.is_reported) {
-            shard.process_heard(pulse.node);
+        if std::mem::take(&mut evidence.is_reported)
+            && let Some(host) = shard.voter_host_mut()
+        {
+            host.process_heard(pulse.node);
         }
     }
 

@@ -2,9 +2,9 @@
 //! that the group consumes, so lag comes from their leaders.
 
 use crate::metadata::Image;
-use crate::metrics::{Supplement, TransactionReport};
+use crate::metrics::TransactionReport;
 use crate::sorted::SortedMap;
-use crate::types::{Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Offset, PartitionId, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,9 +15,6 @@ pub(crate) trait Cluster: Send + Sync {
 
     /// This broker's transactions. `None` unless every shard responds, so that no counter goes back.
     fn transactions(&self) -> Option<TransactionReport>;
-
-    /// The supplement to the report of one of this broker's shards.
-    fn supplement(&self, shard: ShardId) -> Option<Supplement>;
 
     /// The offsets of partitions from log start to high watermark, according to their leaders.
     fn offsets(

@@ -94,7 +94,7 @@ pub(super) fn gather(
     };
     let mut now = Timestamp::NONE;
     for shard in said.iter().filter(|said| said.answers) {
-        let at = collect(watched, shard.report.shard, &mut lags);
+        let at = collect(watched, shard.report.core.shard, &mut lags);
         now = now.max(at);
     }
     let logs = Logs::of(said, view);
@@ -287,7 +287,7 @@ struct Logs<'a> {
 
 impl<'a> Logs<'a> {
     fn of(said: &'a [Said], view: Option<&'a ClusterView<'a>>) -> Logs<'a> {
-        let reports = said.iter().map(|said| &said.report);
+        let reports = said.iter().map(|said| &said.report.core);
         let logs = reports.flat_map(|report| {
             let logs = report.logs.iter().filter(|log| !log.is_offline);
             logs.map(move |log| ((&*log.topic, log.partition), (report.shard, log)))

@@ -34,8 +34,7 @@ pub use node::{Node, Page, Protection};
 pub use retention::LogDirRoom;
 
 use crate::group::{Bookmark, StandingPage};
-use crate::metrics::{Report, Supplement};
-use crate::sorted::SortedMap;
+use crate::metrics::{Report, ShardReport};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use cluster::ClusterView;
 use std::fmt;
@@ -48,6 +47,9 @@ pub type AskStandings = dyn Fn(ShardId, Option<Bookmark>) -> Option<StandingPage
 /// where there is no record, or it cannot be read.
 pub type AskTimes =
     dyn Fn(ShardId, &[(PartitionId, Offset)]) -> Option<Vec<Option<Timestamp>>> + Send + Sync;
+
+/// Asks every shard for all of its figures.
+pub(crate) type AskReports = dyn Fn() -> Vec<Option<ShardReport>> + Send + Sync;
 
 /// The broker that is watched.
 #[derive(Clone)]
@@ -86,7 +88,7 @@ impl fmt::Debug for Watched {
 /// What a shard has said last.
 #[derive(Clone, Debug)]
 struct Said {
-    report: Report,
+    report: ShardReport,
     /// Whether it was said just now.
     answers: bool,
 }
@@ -96,6 +98,8 @@ struct Console {
     begun_us: u64,
     watched: Watched,
     cluster: Option<Box<dyn Cluster>>,
+    /// Takes the place of [`Watched::ask`] on a real server.
+    reports: Option<Arc<AskReports>>,
     memory: Mutex<Memory>,
     /// Held while groups are gathered, which is done once at a time.
     times: Mutex<groups::Times>,
@@ -104,7 +108,7 @@ struct Console {
 #[derive(Default)]
 struct Memory {
     said: Vec<Option<Said>>,
-    supplements: SortedMap<ShardId, Supplement>,
+
     window: window::Window,
 }
 
@@ -117,7 +121,9 @@ impl Console {
                 let lags = self.lags(&said, view.as_ref());
                 let image = view.as_ref().map(|view| &*view.image);
                 let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
-                body += &prometheus::supplement::text(&self.supplements(&said));
+                if self.reports.is_some() {
+                    body += &prometheus::counters::text(&said);
+                }
                 if said.iter().all(|shard| shard.answers)
                     && let Some(report) = self
                         .cluster
@@ -191,21 +197,16 @@ impl Console {
         groups::gather(&self.watched, said, view, &mut times)
     }
 
-    /// Each shard's latest supplement. A silent shard is not waited for a second time.
-    fn supplements(&self, said: &[Said]) -> SortedMap<ShardId, Supplement> {
-        let responsive = said.iter().filter(|said| said.answers);
-        let fresh: Vec<_> = responsive
-            .map(|said| said.report.shard)
-            .filter_map(|shard| Some((shard, self.cluster.as_ref()?.supplement(shard)?)))
-            .collect();
-        let mut memory = self.memory.lock().expect("nobody panics with it");
-        memory.supplements.extend(fresh);
-        memory.supplements.clone()
-    }
-
     /// Asks the shards, and remembers.
     fn look(&self) -> (Vec<Said>, window::Recent) {
-        let heard = (self.watched.ask)();
+        let heard = match &self.reports {
+            Some(ask) => ask(),
+            None => Vec::from_iter(
+                (self.watched.ask)()
+                    .into_iter()
+                    .map(|report| Some(report?.into())),
+            ),
+        };
         let mut memory = self.memory.lock().expect("nobody panics with it");
         memory.said.resize(heard.len(), None);
         for (said, report) in memory.said.iter_mut().zip(heard) {
@@ -224,7 +225,7 @@ impl Console {
             }
         }
         let said: Vec<Said> = memory.said.iter().flatten().cloned().collect();
-        let recent = memory.window.look(said.iter().map(|it| &it.report));
+        let recent = memory.window.look(said.iter().map(|it| &it.report.core));
         (said, recent)
     }
 }

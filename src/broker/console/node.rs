@@ -1,6 +1,6 @@
 //! A running node as its HTTP listener sees it. The listener itself is `server::http`.
 
-use super::{Cluster, Console, Watched};
+use super::{AskReports, Cluster, Console, Watched};
 use crate::config::{BrokerConfig, ListenerRole, ListenerSpec};
 use crate::metrics::Traffic;
 use crate::types::NodeId;
@@ -64,6 +64,7 @@ impl Node {
                 begun_us: (watched.clock)(),
                 watched,
                 cluster: None,
+                reports: None,
                 memory: Mutex::default(),
                 times: Mutex::default(),
             },
@@ -78,10 +79,12 @@ impl Node {
         mut self,
         config: &BrokerConfig,
         cluster: Box<dyn Cluster>,
+        reports: Arc<AskReports>,
         listeners: Vec<SocketAddr>,
         has_started: Arc<AtomicBool>,
     ) -> Node {
         self.console.cluster = Some(cluster);
+        self.console.reports = Some(reports);
         Node {
             listeners,
             is_broker: config.is_broker(),

@@ -21,7 +21,7 @@
 //! Names in `millstream_` are ours: the stages of each shard as real Prometheus histograms, and what its
 //! connections have moved. `process_` is what Prometheus' client libraries tell of a process.
 
-pub(super) mod supplement;
+pub(super) mod counters;
 pub(super) mod transactions;
 
 use super::groups::{Lags, PartitionLag};
@@ -61,7 +61,7 @@ pub(super) fn text(
     image: Option<&Image>,
 ) -> String {
     let mut text = Text::default();
-    let reports: Vec<&Report> = said.iter().map(|said| &said.report).collect();
+    let reports: Vec<&Report> = said.iter().map(|said| &said.report.core).collect();
     topics(&mut text, &reports);
     requests(&mut text, watched, &reports, recent);
     connections(&mut text, watched, &reports, recent);
@@ -667,7 +667,7 @@ fn coordinators(text: &mut Text, lags: &Lags) {
 
 /// When old segments go, and when disks are full.
 fn retention_outlook(text: &mut Text, watched: &Watched, said: &[Said]) {
-    let reports = || said.iter().map(|said| &said.report);
+    let reports = || said.iter().map(|said| &said.report.core);
     let logs = || reports().flat_map(|report| &report.logs);
     const PERCENT: &str = "kafka_log_log_retentionsizeinpercent";
     let help = "Size in percent of retention.bytes; 0 without that bound.";
@@ -897,7 +897,7 @@ fn shards(text: &mut Text, said: &[Said]) {
     text.sample(INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1);
     let of_each = |text: &mut Text, name: &str, of: &dyn Fn(&Said) -> f64| {
         for said in said {
-            let shard = said.report.shard.to_string();
+            let shard = said.report.core.shard.to_string();
             text.sample(name, &[("shard", &shard)], of(said));
         }
     };
@@ -908,7 +908,7 @@ fn shards(text: &mut Text, said: &[Said]) {
     const BUSY: &str = "millstream_shard_busy_seconds_total";
     text.family(BUSY, "counter", "Time that the shard worked.");
     of_each(text, BUSY, &|said| {
-        said.report.counters.worked_us as f64 / 1e6
+        said.report.core.counters.worked_us as f64 / 1e6
     });
     type Of = fn(&Report) -> u64;
     let counters: [(&str, &str, Of); 7] = [
@@ -949,14 +949,20 @@ fn shards(text: &mut Text, said: &[Said]) {
     for (name, help, of) in counters {
         let name = format!("millstream_{name}_total");
         text.family(&name, "counter", help);
-        of_each(text, &name, &|said| of(&said.report) as f64);
+        of_each(text, &name, &|said| of(&said.report.core) as f64);
     }
     const STAGE: &str = "millstream_stage_seconds";
     let help = "How long the stages of requests take.";
     text.family(STAGE, "histogram", help);
     for said in said {
-        for row in said.report.rows.iter().filter(|row| row.values.count() > 0) {
-            stage(text, STAGE, &said.report.shard.to_string(), row);
+        for row in said
+            .report
+            .core
+            .rows
+            .iter()
+            .filter(|row| row.values.count() > 0)
+        {
+            stage(text, STAGE, &said.report.core.shard.to_string(), row);
         }
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn document(watched: &Watched, said: &[Said]) -> Value {
 }
 
 fn logs(said: &[Said]) -> impl Iterator<Item = &LogReport> {
-    said.iter().flat_map(|said| &said.report.logs)
+    said.iter().flat_map(|said| &said.report.core.logs)
 }
 
 fn per_day(bytes_per_second: f64) -> u64 {

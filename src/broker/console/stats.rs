@@ -115,7 +115,7 @@ pub(super) fn histogram_log(watched: &Watched, said: &[Said], begun_us: u64) -> 
 
 /// Adds the shards up.
 fn gather(watched: &Watched, said: &[Said]) -> Stats {
-    let reports = || said.iter().map(|said| &said.report);
+    let reports = || said.iter().map(|said| &said.report.core);
     let logs = || reports().flat_map(|report| &report.logs);
     let mut stats = Stats {
         version: env!("CARGO_PKG_VERSION").into(),
@@ -127,7 +127,8 @@ fn gather(watched: &Watched, said: &[Said]) -> Stats {
         log_bytes: logs().map(|log| log.bytes).sum(),
         ..Stats::default()
     };
-    for Said { report, answers } in said {
+    for said in said {
+        let (report, answers) = (&said.report.core, &said.answers);
         stats.shards.push(shard(report, *answers));
         for api in &report.apis {
             let name = (watched.api_name)(api.key).to_owned();

@@ -44,7 +44,7 @@ pub(super) fn watched() -> Watched {
 
 pub(super) fn said(report: Report) -> Said {
     Said {
-        report,
+        report: report.into(),
         answers: true,
     }
 }
@@ -144,23 +144,27 @@ pub(super) fn report(shard: u16) -> Report {
 }
 
 fn console(watched: Watched) -> Console {
-    let supplement = Supplement {
-        uncleanable: vec![("orders".into(), 1)],
-        quarantine: Some(Default::default()),
-        controller: Some(crate::metrics::ControllerCounters {
-            unclean_elections: 2,
-            metadata_errors: 3,
-        }),
-        ..Supplement::default()
+    let ask = watched.ask.clone();
+    let complete = |core: Report| match core.shard {
+        ShardId(1) => ShardReport {
+            uncleanable: vec![("orders".into(), 1)],
+            quarantine: Some(Default::default()),
+            controller: Some(crate::metrics::ControllerCounters {
+                unclean_elections: 2,
+                metadata_errors: 3,
+            }),
+            ..core.into()
+        },
+        _ => core.into(),
     };
     Console {
         begun_us: 0,
         watched,
         cluster: None,
-        memory: Mutex::new(Memory {
-            supplements: [(ShardId(1), supplement)].into_iter().collect(),
-            ..Memory::default()
-        }),
+        reports: Some(Arc::new(move || {
+            ask().into_iter().map(|it| it.map(complete)).collect()
+        })),
+        memory: Mutex::default(),
         times: Mutex::default(),
     }
 }

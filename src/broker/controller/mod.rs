@@ -18,16 +18,22 @@
 //!
 //! Records of one decision may be more than a batch takes: [`crate::metadata::put_batches`] cuts them.
 
+pub(crate) mod active;
+pub(crate) mod admin;
 mod assign;
+pub(crate) mod brokers;
 mod capacity;
 mod elect;
 mod heartbeat;
+pub(crate) mod host;
 mod in_sync;
 mod lost_logs;
 mod offsets_topic;
 mod reassign;
 mod register;
 mod sessions;
+pub(crate) mod settings;
+pub(crate) mod shortage;
 #[cfg(test)]
 mod tests;
 
@@ -46,7 +52,7 @@ use crate::wire::{ErrorCode, MetadataRecord};
 pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// A metadata record that borrows nothing.
-type Record = MetadataRecord<'static>;
+pub(crate) type Record = MetadataRecord<'static>;
 
 /// The outcome of a request that can be refused as a whole.
 pub type Answer<T> = Decision<Result<T, Refusal>>;

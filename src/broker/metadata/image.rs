@@ -10,7 +10,7 @@ use super::topic_index::{BrokerLoad, Topics};
 use super::versions::KRAFT_VERSION;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The name of the feature whose level is the version of the metadata records themselves.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -49,7 +49,7 @@ pub struct Image {
     /// one when the transaction ends and is dropped when it is aborted.
     pub(super) pending: Option<Box<Image>>,
     pub(super) lineage: super::lineage::Lineage,
-    pub(super) owners: super::Owners,
+
     /// A voter has read it from its disk and has not caught up since, so rights and users in it may have been revoked.
     pub(crate) is_stale: bool,
 }
@@ -312,6 +312,11 @@ impl Image {
     /// A cluster without anything.
     pub fn new() -> Image {
         Image::default()
+    }
+
+    /// Identifies the topics, which clones share until one of them changes a topic.
+    pub(crate) fn topics_identity(&self) -> Weak<dyn Send + Sync> {
+        Arc::<Topics>::downgrade(&self.topics)
     }
 
     /// The topic of this name.

@@ -27,7 +27,6 @@ mod image;
 mod lifecycle;
 mod lineage;
 mod log;
-mod owners;
 mod partition_change;
 mod placement;
 mod quotas;
@@ -70,7 +69,6 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
-pub(crate) use owners::Owners;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
 pub use quotas::{
@@ -79,6 +77,7 @@ pub use quotas::{
     leftover_quotas,
 };
 pub use replay::{ReplayError, registered_endpoints, registered_features};
+pub(crate) use shared_map::SharedMap;
 pub(crate) use snapshot::register_controller;
 pub use snapshot::{register_broker, snapshot_records};
 pub(crate) use takeover::check_features;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 const CHUNK_ENTRIES_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
-pub(super) struct SharedMap<K, V> {
+pub(crate) struct SharedMap<K, V> {
     /// In key order; none is empty.
     chunks: Vec<Arc<Vec<(K, V)>>>,
     len: usize,
@@ -52,7 +52,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 
     #[inline]
-    pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
     {
@@ -71,7 +71,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
-    pub(super) fn insert(&mut self, key: K, value: V) {
+    pub(crate) fn insert(&mut self, key: K, value: V) {
         let (chunk, found) = self.search(&key);
         if self.chunks.is_empty() {
             self.chunks.push(Arc::default());
@@ -90,7 +90,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         }
     }
 
-    pub(super) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {

@@ -35,7 +35,7 @@ mod oversized;
 mod report;
 mod requests;
 mod slow;
-mod supplement;
+
 mod transactions;
 
 pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
@@ -45,12 +45,15 @@ pub use histogram::{Histogram, Snapshot};
 pub use logs::{Logs, Replicated, Timing, Traffic};
 pub(crate) use oversized::{Excess, OversizedLog};
 pub use report::{
-    ApiReport, ClusterReport, FollowerReport, LogReport, MemberReport, QuarantineReport, Report,
-    Row, Unsynced,
+    ApiReport, ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport,
+    QuarantineReport, Report, Row, Unsynced,
 };
-pub use requests::{Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests};
+pub(crate) use report::{QuorumHealth, ShardReport};
+pub use requests::{
+    Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests, ShardTraffic,
+};
 pub(crate) use slow::{Arrival, Origin, SLOW_PER_MINUTE};
-pub(crate) use supplement::QuorumHealth;
-pub use supplement::{ControllerCounters, ShardTraffic, Supplement};
+
+pub use crate::compat::server::Supplement;
 pub use transactions::TransactionReport;
 pub(crate) use transactions::{OpenTransaction, PartitionTransactions};

@@ -2,11 +2,61 @@
 
 use super::histogram::{Histogram, Snapshot};
 use super::logs::{Replicated, Traffic};
-use super::requests::Counters;
+use super::requests::{Authentications, Counters, ShardTraffic};
 use crate::sorted::SortedMap;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Offset, Outlook, ShardId, TopicId};
 use std::ops::AddAssign;
 use std::sync::Arc;
+
+/// All figures of one shard. New ones are added here.
+#[derive(Clone, Debug)]
+pub(crate) struct ShardReport {
+    pub(crate) core: Report,
+    /// The outcomes of logins.
+    pub(crate) authentications: Authentications,
+    /// Its exchanges with other shards.
+    pub(crate) shard_traffic: ShardTraffic,
+    /// The topic and index of each partition whose compaction has failed or has had to skip a batch.
+    pub(crate) uncleanable: Vec<(Arc<str>, i32)>,
+    /// The broker's quarantine (shard 0).
+    pub(crate) quarantine: Option<QuarantineReport>,
+    /// The counters of the controller, on the shard that runs it.
+    pub(crate) controller: Option<ControllerCounters>,
+    /// The quorum as this node's voter sees it, on the shard that runs it.
+    pub(crate) quorum: Option<QuorumHealth>,
+}
+
+impl From<Report> for ShardReport {
+    fn from(core: Report) -> ShardReport {
+        ShardReport {
+            core,
+            authentications: Authentications::default(),
+            shard_traffic: ShardTraffic::default(),
+            uncleanable: Vec::new(),
+            quarantine: None,
+            controller: None,
+            quorum: None,
+        }
+    }
+}
+
+/// One controller's view of the metadata quorum.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuorumHealth {
+    /// It leads or follows a leader, and can write its log.
+    pub(crate) is_up: bool,
+    pub(crate) voters: usize,
+}
+
+/// What has happened since the controller started.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ControllerCounters {
+    /// Unclean leader elections.
+    pub unclean_elections: u64,
+    /// Failed writes of the metadata log and its snapshots.
+    pub metadata_errors: u64,
+}
 
 /// One shard, at one moment.
 #[derive(Clone, Debug)]

@@ -4,7 +4,6 @@ use super::clients::Rejoin;
 use super::histogram::Histogram;
 use super::report::{ApiReport, Row};
 use super::slow::SlowLog;
-use super::supplement::ShardTraffic;
 use crate::limits::{API_KEYS, API_VERSIONS};
 use crate::sorted::SortedMap;
 use crate::types::{Now, TopicId};
@@ -386,6 +385,18 @@ impl Requests {
         });
         (named, self.bytes_out_gone)
     }
+}
+
+/// What a shard has exchanged with other shards since its start.
+#[derive(Clone, Copy, Default, Debug)]
+#[non_exhaustive]
+pub struct ShardTraffic {
+    /// Messages sent to other shards.
+    pub messages: u64,
+    /// The batches that carried them.
+    pub batches: u64,
+    /// Connections taken over from other shards.
+    pub connections_migrated: u64,
 }
 
 #[cfg(test)]

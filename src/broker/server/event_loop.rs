@@ -4,7 +4,7 @@ use super::notify;
 use super::round::{Batch, Command, Host, Round};
 use super::worker::{Event, Worker};
 use crate::io::{Completion, Operation, Token};
-use crate::store::{Task, TaskOutcome};
+use crate::job::{BoxedJob, JobOutput};
 use crate::sys::{self, Kernel, Waker};
 use crate::types::{Now, ShardId};
 use crossbeam_channel::{Receiver, Sender};
@@ -26,7 +26,7 @@ pub(super) struct Channels {
 /// Runs a shard until it has stopped. Returns the failure that stopped it, if any.
 pub(super) fn run(
     worker: Worker,
-    kernel: Kernel<Task>,
+    kernel: Kernel<BoxedJob>,
     channels: Channels,
     wakers: Arc<Vec<Waker>>,
 ) -> Option<String> {
@@ -61,7 +61,7 @@ pub(super) fn run(
 /// A shard's io_uring and channels, and the system's clock.
 struct Linux {
     shard: ShardId,
-    kernel: Kernel<Task>,
+    kernel: Kernel<BoxedJob>,
     channels: Channels,
     wakers: Arc<Vec<Waker>>,
 }
@@ -75,11 +75,11 @@ impl Host for Linux {
         sys::monotonic_us()
     }
 
-    fn submit(&mut self, token: Token, operation: Operation<Task>) {
+    fn submit(&mut self, token: Token, operation: Operation<BoxedJob>) {
         self.kernel.submit(token, operation);
     }
 
-    fn take_done(&mut self, completions: &mut Vec<Completion<TaskOutcome>>) {
+    fn take_done(&mut self, completions: &mut Vec<Completion<JobOutput>>) {
         self.kernel.take_done(completions);
     }
 

@@ -17,11 +17,14 @@ use crate::cluster::{Joining, StoredMetadata};
 use crate::config::{Address, BrokerConfig};
 use crate::io::{Disk, Socket};
 use crate::metadata::{self, CleanShutdown, Image};
+use crate::quorum::host::VoterHost;
+use crate::random::Random;
 use crate::server::Worker;
 use crate::shard::{
-    CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, Placement,
-    RECOVERY_POINTS, Random, Shard, VoterHost, effective,
+    CLEANED, Checkpoint, Checkpoints, HIGH_WATERMARKS, Known, LOG_STARTS, RECOVERY_POINTS, Shard,
+    effective,
 };
+use crate::shard_env::Placement;
 use crate::sorted::SortedSet;
 use crate::types::{LeaderEpoch, Offset, ShardId, Uuid};
 use std::path::PathBuf;

@@ -6,20 +6,20 @@
 
 use super::boot::{StartError, at, make_directories};
 use super::recent_metadata::recent_batches;
-use crate::batch;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::controller::Rules;
+use crate::controller::host::{Controller, ControllerSeed, Reserve};
 use crate::io::Disk;
-use crate::limits;
 use crate::log::{self, FileKind, LogConfig, Stage};
 use crate::metadata::{
     self, Identity, Image, LogPosition, Quorum, QuorumState, Snapshot, Snapshots, State, VoterNode,
 };
-use crate::shard::{Controller, ControllerSeed, Reserve, log_config};
+use crate::shard_env::log_config;
 use crate::sorted::SortedSet;
 use crate::store::{self, OpenedLog, Store, files, reserve};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{MetadataRecord, UnregisterBrokerRecord};
+use crate::{batch, limits};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

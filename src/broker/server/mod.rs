@@ -35,7 +35,7 @@ mod threads;
 mod utilization;
 mod voter_start;
 mod watch;
-mod worker;
+pub(crate) mod worker;
 
 #[cfg(feature = "mutations")]
 pub use crate::quorum::{VoterProbe, VoterProgress};
@@ -45,4 +45,6 @@ pub use member::{Seat, boot_member};
 pub use progress::Progress;
 pub use serve::chosen_buffer_bytes;
 use serve::serve_with;
-pub use worker::{Event, Worker};
+pub use worker::Worker;
+
+pub use crate::compat::server::Event;

@@ -9,8 +9,8 @@
 //! come through.
 
 use crate::limits;
+use crate::mail::{Ask, Mail, Outbox};
 use crate::metrics::ShardTraffic;
-use crate::shard::{Ask, Mail, Outbox};
 use crate::types::ShardId;
 use std::collections::VecDeque;
 

@@ -3,10 +3,10 @@
 
 use super::worker::{Event, Worker};
 use crate::io::{Completion, Operation, Outcome, Token};
+use crate::job::{BoxedJob, JobOutput};
 use crate::limits;
+use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
-use crate::shard::{Mail, Outbox};
-use crate::store::{Task, TaskOutcome};
 use crate::types::{Now, ShardId};
 
 /// A shard's clock, kernel and inbox. No method blocks.
@@ -16,9 +16,9 @@ pub trait Host {
     /// Reads the monotonic clock alone.
     fn monotonic_us(&self) -> u64;
     /// Starts an operation.
-    fn submit(&mut self, token: Token, operation: Operation<Task>);
+    fn submit(&mut self, token: Token, operation: Operation<BoxedJob>);
     /// Appends the completions of the operations that finished within [`Host::submit`].
-    fn take_done(&mut self, completions: &mut Vec<Completion<TaskOutcome>>);
+    fn take_done(&mut self, completions: &mut Vec<Completion<JobOutput>>);
     /// Puts a batch into another shard's inbox, and queues a wake-up if that shard sleeps.
     fn send(&mut self, to: ShardId, batch: Batch);
     /// Delivers the queued wake-ups without waiting for the end of the round.
@@ -49,18 +49,12 @@ impl Batch {
 
 /// A request from outside the shards: from the console or the signal handler.
 #[derive(Debug)]
-pub struct Command(pub(super) Event);
+pub struct Command(pub(crate) Event);
 
 impl Command {
     /// Stops the broker. It is for shard 0.
     pub fn stop() -> Command {
         Command(Event::Stop)
-    }
-}
-
-impl From<Event> for Command {
-    fn from(event: Event) -> Command {
-        Command(event)
     }
 }
 
@@ -83,7 +77,7 @@ pub struct Round {
     now: Now,
     out: Outbox,
     /// What was done at once, on its way to the worker.
-    done: Vec<Completion<TaskOutcome>>,
+    done: Vec<Completion<JobOutput>>,
     /// Events whose operations have not been submitted.
     taken: usize,
     /// What a receive brings of late, smoothed: an eighth of the newest.
@@ -103,7 +97,7 @@ impl Round {
             taken: 0,
             received_bytes: limits::TOGETHER_BYTES,
         };
-        round.worker.start(began, &mut round.out);
+        round.worker.on_start(began, &mut round.out);
         round.end_round(host);
         round
             .worker
@@ -123,7 +117,7 @@ impl Round {
         &mut self,
         host: &mut impl Host,
         deadline: Option<u64>,
-        completions: &mut Vec<Completion<TaskOutcome>>,
+        completions: &mut Vec<Completion<JobOutput>>,
     ) {
         let began = host.now();
         self.now = began;
@@ -152,7 +146,7 @@ impl Round {
 
     /// Takes an event. With enough of them does all that they lead to and that need not wait.
     fn take(&mut self, host: &mut impl Host, event: Event) {
-        self.worker.handle(self.now, event, &mut self.out);
+        self.worker.on_event(self.now, event, &mut self.out);
         self.count_taken(host, 1);
     }
 
@@ -167,8 +161,7 @@ impl Round {
             if Bug::BatchReversed.is_planted() {
                 batch.reverse();
             }
-            self.worker
-                .handle_batch(self.now, from, batch, &mut self.out);
+            self.worker.on_batch(self.now, from, batch, &mut self.out);
             self.count_taken(host, count);
             received += count;
         }
@@ -177,7 +170,7 @@ impl Round {
     /// Sends each shard its batch, and queues a wake-up for those that sleep. Returns whether there was any batch.
     fn queue_mail(&mut self, host: &mut impl Host) -> bool {
         let mut has_sent = false;
-        self.worker.flush_mail(&mut self.out, |to, batch| {
+        self.worker.take_batches(&mut self.out, |to, batch| {
             host.send(to, Batch(batch));
             has_sent = true;
         });
@@ -211,7 +204,7 @@ impl Round {
 
     /// Begins the appends that have gathered, and does all that they lead to.
     fn drive(&mut self, host: &mut impl Host) {
-        self.worker.drive(self.now, &mut self.out);
+        self.worker.start_appends(self.now, &mut self.out);
         self.perform(host);
     }
 
@@ -220,7 +213,7 @@ impl Round {
             self.send_mail(host);
         }
         self.now = host.now();
-        self.worker.end_round(self.now, &mut self.out);
+        self.worker.finish_round(self.now, &mut self.out);
         self.perform(host);
         while self.worker.wants_drive() {
             self.drive(host);
@@ -245,7 +238,7 @@ impl Round {
                     self.received_bytes = (self.received_bytes * 7 + count) / 8;
                 }
                 let event = Event::Completion(completion);
-                self.worker.handle(self.now, event, &mut self.out);
+                self.worker.on_event(self.now, event, &mut self.out);
             }
         }
         // There is always more: it comes with the next poll, among the others.
@@ -253,7 +246,7 @@ impl Round {
     }
 
     fn submit(&mut self, host: &mut impl Host) {
-        self.worker.send_answers(self.now, &mut self.out);
+        self.worker.flush_answers(self.now, &mut self.out);
         for (token, operation) in self.out.operations.drain(..) {
             host.submit(token, operation);
         }

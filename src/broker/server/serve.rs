@@ -15,7 +15,7 @@ use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig, Listener};
 use crate::console::Node;
 use crate::io::Socket;
-use crate::store::Task;
+use crate::job::BoxedJob;
 use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
 use crate::types::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -59,7 +59,7 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
     // A kernel that cannot be had is said before the data directory is touched: a start that fails
     // later has eaten the marker of the last clean stop.
-    let _: Kernel<Task> = Kernel::new(kernel_config(&config, true), &probe)
+    let _: Kernel<BoxedJob> = Kernel::new(kernel_config(&config, true), &probe)
         .map_err(|error| StartError(error.to_string()))?;
     drop(probe);
     tell_residency();
@@ -149,7 +149,7 @@ fn run(
             });
             let (senders, to_wake) = (senders.clone(), wakers.clone());
             super::security::start_reloading(config, move || {
-                watch::ask_one(&senders, &to_wake, ShardId(0), Event::Image)
+                watch::ask_one(&senders, &to_wake, ShardId(0), Event::image)
             })?;
             Ok(wakers)
         });
@@ -193,7 +193,7 @@ fn collect_wakers(
 
 impl Start {
     /// Runs the shard until it has stopped; says why, if that was by itself.
-    fn run(self, build: WorkerBuilder, tasks: &TaskThreads<Task>) -> Option<String> {
+    fn run(self, build: WorkerBuilder, tasks: &TaskThreads<BoxedJob>) -> Option<String> {
         if let Some(core) = self.core {
             sys::cpu::pin(core);
         }

@@ -3,7 +3,7 @@
 use super::boot::StartError;
 use super::placement::Placement;
 use crate::config::BrokerConfig;
-use crate::store::Task;
+use crate::job::BoxedJob;
 use crate::sys::{Files, PoolSizes, TaskThreads};
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ const DISK_THREADS_MAX: usize = 256;
 pub(super) struct Threads {
     pub(super) placement: Placement,
     /// By NUMA node. Shards that are not pinned have none, and share their pools.
-    pools: Vec<(Option<usize>, TaskThreads<Task>)>,
+    pools: Vec<(Option<usize>, TaskThreads<BoxedJob>)>,
 }
 
 impl Threads {
@@ -51,7 +51,7 @@ impl Threads {
         Ok(Threads { placement, pools })
     }
 
-    pub(super) fn tasks_of_node(&self, node: Option<usize>) -> &TaskThreads<Task> {
+    pub(super) fn tasks_of_node(&self, node: Option<usize>) -> &TaskThreads<BoxedJob> {
         &self
             .pools
             .iter()

@@ -2,7 +2,7 @@
 //!
 //! The figures are hints. Updates may race, and each shard overwrites its figure with the next measurement.
 
-use crate::shard::data_shards;
+use crate::mail::data_shards;
 use crate::types::ShardId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -10,7 +10,7 @@ use crate::config::{BrokerConfig, VoterConfig};
 use crate::io::Disk;
 use crate::metadata::{self, Endpoint, QuorumState, Refused, State};
 use crate::quorum::{Format, FoundLog, JOURNAL_NAME, Journal, Seed};
-use crate::shard::Random;
+use crate::random::Random;
 use crate::store::files;
 use crate::types::{NodeId, Offset, Uuid};
 use std::path::Path;

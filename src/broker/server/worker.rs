@@ -1,6 +1,6 @@
 //! One shard with its connections: the machine that an event loop drives.
 //!
-//! Events come in through [`Worker::handle`]; operations and mail go out through the [`Outbox`].
+//! Events come in through [`Worker::on_event`]; operations and mail go out through the [`Outbox`].
 //! Between the two, everything that can be settled on this shard is settled: frames become requests,
 //! requests ask, local asks are answered, answers become replies. The order is fixed, so a worker is
 //! a function of its events.
@@ -10,23 +10,25 @@ use super::load_estimate::LoadEstimate;
 use super::post::Post;
 use super::shared::{Shared, pool_pieces};
 use super::utilization::Utilization;
-use crate::api::{self, Fetch, Identity, MetadataCache, Pending, Produce, Session, Spares};
+use crate::api::pending::{self, Pending};
+use crate::api::{Fetch, Identity, MetadataCache, Produce, Session, Spares};
 use crate::cluster::{Cluster, Joining, StoredMetadata};
 use crate::config::BrokerConfig;
 use crate::cost::{ClientMemory, ENVELOPE_BYTES_MAX};
-use crate::group::{Bookmark, StandingPage};
 use crate::io::{Completion, Socket};
+use crate::job::JobOutput;
 use crate::limits;
+use crate::mail::Outbox;
 use crate::metadata::Image;
-use crate::metrics::{Arrival, Report, Requests};
+use crate::metrics::{Arrival, Requests};
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool, Reservation, SlotId};
-use crate::shard::{Mail, Outbox, Shard, TimePart};
+use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::TaskOutcome;
 use crate::types::{Now, PartitionId, Places, Prefetch, ShardId, Timestamp};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::Arc;
 
 /// How often a shard checks whether a broker-wide budget has granted its loan.
@@ -38,38 +40,55 @@ const DRAIN_IS_OVER: u64 = u64::MAX;
 /// When records were written, by their place in the question; nothing where that is unknown.
 pub type Times = Vec<(u32, Option<Timestamp>)>;
 
-/// What happens to a worker.
+/// What happens to a worker, besides messages from other shards.
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum Event {
     /// An operation of its shard ended.
-    Completion(Completion<TaskOutcome>),
-    /// A message from another shard.
-    Mail(ShardId, Mail),
+    Completion(Completion<JobOutput>),
     /// The time of [`Worker::poll_timeout`] has come.
     Timeout,
     /// The broker is to stop; sent to shard 0.
     Stop,
-    /// The console wants the shard's figures.
-    Report(Sender<Report>),
-    /// The console wants the current metadata.
-    Image(Sender<Arc<Image>>),
-    /// The console wants the shard's transactions.
-    Transactions(Sender<crate::metrics::TransactionReport>),
-    /// The console wants the figures that supplement the shard's report.
-    Supplement(Sender<crate::metrics::Supplement>),
-    /// The console wants to know how far groups have come, from that place on.
-    Standings(Option<Bookmark>, Sender<StandingPage>),
-    /// The console wants to know when records were written.
-    Times(Vec<TimePart>, Sender<Times>),
+    /// Another thread, such as the console's, wants something of the shard.
+    Call(Call),
+}
+
+/// A function that runs on a shard between two events.
+pub(crate) struct Call(pub(crate) Box<CallFn>);
+
+type CallFn = dyn FnOnce(&mut Worker, Now, &mut Outbox) + Send;
+
+impl fmt::Debug for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Call")
+    }
+}
+
+impl Event {
+    /// Sends the result of `read` to a thread that may have stopped waiting.
+    pub(crate) fn query<T: Send + 'static>(
+        to: Sender<T>,
+        read: impl FnOnce(&mut Worker, Now) -> T + Send + 'static,
+    ) -> Event {
+        Event::Call(Call(Box::new(move |worker, now, _| {
+            let _ = to.send(read(worker, now));
+        })))
+    }
+
+    /// Asks for the current metadata.
+    pub(crate) fn image(to: Sender<Arc<Image>>) -> Event {
+        Event::query(to, |worker, _| worker.shard.image().clone())
+    }
 }
 
 /// What a handler is given: the worker's fields one by one, because the connection is borrowed beside
 /// them.
 macro_rules! context_of {
     ($worker:ident, $now:ident, $live:ident, $asks:ident) => {
-        crate::api::Context {
+        crate::api::request::Context {
             now: $now,
             image: $worker.shard.image_for($live.session.listener),
+            owners: $worker.shard.owners(),
             config: $worker.shard.config(),
             identity: &$worker.identity,
             session: &mut $live.session,
@@ -269,12 +288,16 @@ impl Worker {
         self.shard.owner(partition)
     }
 
+    pub(crate) fn engine(&mut self) -> &mut Shard {
+        &mut self.shard
+    }
+
     /// This worker's shard.
     pub fn shard(&self) -> ShardId {
         self.shard.id()
     }
 
-    /// When it wants [`Event::Timeout`], microseconds on the monotonic clock.
+    /// When it wants [`Event::Timeout`](crate::server::Event::Timeout), microseconds on the monotonic clock.
     pub fn poll_timeout(&self) -> Option<u64> {
         let first = |set: &SortedSet<(u64, u64)>| set.first().map(|(at, _)| *at);
         [
@@ -326,30 +349,14 @@ impl Worker {
     }
 
     /// Takes one event. What earlier events of the same round left in the outbox stays there.
-    pub fn handle(&mut self, now: Now, event: Event, out: &mut Outbox) {
+    pub(crate) fn on_event(&mut self, now: Now, event: Event, out: &mut Outbox) {
         self.keep_routed(out);
         match event {
             Event::Completion(completion) => self.handle_completion(now, completion, out),
-            Event::Mail(from, mail) => self.handle_mail(now, from, mail, out),
+
             Event::Timeout => self.handle_timeout(now, out),
             Event::Stop => self.leave(now, out),
-            Event::Report(to) => {
-                // The console may have stopped waiting.
-                let _ = to.send(self.report(now));
-            }
-            Event::Image(to) => {
-                let _ = to.send(self.shard.image().clone());
-            }
-            Event::Transactions(to) => {
-                let _ = to.send(self.shard.transaction_report(now));
-            }
-            Event::Supplement(to) => {
-                let _ = to.send(self.supplement());
-            }
-            Event::Standings(from, to) => {
-                let _ = to.send(self.shard.group_standings(now, from));
-            }
-            Event::Times(parts, to) => self.ask_times(parts, to, out),
+            Event::Call(Call(call)) => call(self, now, out),
         }
         self.settle(now, out);
     }
@@ -362,11 +369,11 @@ impl Worker {
     }
 
     /// Sends the answers that events have brought, those of one connection together.
-    pub fn send_answers(&mut self, now: Now, out: &mut Outbox) {
+    pub(crate) fn flush_answers(&mut self, now: Now, out: &mut Outbox) {
         while !(self.answered.is_empty() && self.woken.is_empty()) {
             while let Some(ticket) = self.woken.pop_front() {
                 self.keep_routed(out);
-                self.resume(now, ticket, api::Event::Moved, out);
+                self.resume(now, ticket, pending::Event::Moved, out);
                 self.settle(now, out);
             }
             self.keep_routed(out);
@@ -386,9 +393,9 @@ impl Worker {
     }
 
     /// A round of events has been dealt with: to be called before what is in the outbox is submitted.
-    pub fn end_round(&mut self, now: Now, out: &mut Outbox) {
-        self.send_answers(now, out);
-        self.shard.end_round(now, out);
+    pub(crate) fn finish_round(&mut self, now: Now, out: &mut Outbox) {
+        self.flush_answers(now, out);
+        self.shard.finish_round(now, out);
     }
 
     /// Whether [`Worker::drive`] would find something to do.
@@ -402,13 +409,13 @@ impl Worker {
     }
 
     /// Begins the appends that have gathered.
-    pub fn drive(&mut self, now: Now, out: &mut Outbox) {
-        self.shard.drive(now, out);
+    pub(crate) fn start_appends(&mut self, now: Now, out: &mut Outbox) {
+        self.shard.start_appends(now, out);
     }
 
     fn handle_timeout(&mut self, now: Now, out: &mut Outbox) {
         while let Some((_, ticket)) = pop_due(&mut self.deadlines, now) {
-            self.resume(now, ticket, api::Event::Timeout, out);
+            self.resume(now, ticket, pending::Event::Timeout, out);
         }
         while let Some((_, id)) = pop_due(&mut self.timers, now) {
             if let Some(live) = self.connections.get_mut(id) {
@@ -424,7 +431,7 @@ impl Worker {
         let due_us = self.cluster.poll_timeout();
         if due_us.is_some_and(|due_us| due_us <= now.monotonic_us) || self.cluster.awaits_loan() {
             self.with_cluster(now, out, |cluster, shard, context| {
-                cluster.handle_timeout(shard, context);
+                cluster.on_timeout(shard, context);
             });
         }
         if self.leave_until_us.is_some_and(|at| at <= now.monotonic_us) {
@@ -439,7 +446,7 @@ impl Worker {
                 });
             }
         }
-        self.shard.handle_timeout(now, out);
+        self.shard.on_timeout(now, out);
     }
 
     /// Does all that can be done without another event; what is left in the outbox is for others.
@@ -470,7 +477,7 @@ impl Worker {
                 }
             } else if self.shard.has_replica_news() {
                 self.with_cluster(now, out, |cluster, shard, context| {
-                    cluster.take_news(shard, context);
+                    cluster.on_news(shard, context);
                 });
             } else if !self.frames.is_empty() {
                 // What comes meanwhile stands behind them.
@@ -495,7 +502,7 @@ impl Worker {
                 // No connection is left, so unsent asks are obsolete. Other shards may already be closing
                 // their logs.
                 self.post.forget_unpaid();
-                self.shard.drained(out);
+                self.shard.on_drained(out);
             } else {
                 break;
             }

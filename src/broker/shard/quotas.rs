@@ -6,6 +6,7 @@
 //! A shard never waits for the ledger. If another one holds it, the last verdict stands and the usage is reported later.
 
 use crate::config::BrokerConfig;
+use crate::mail::{Debit, Resource, Way};
 use crate::metadata::QuotaOwner;
 use crate::quota::{Least, Ledger, Window};
 use crate::sorted::SortedMap;
@@ -14,42 +15,6 @@ use std::sync::{Arc, Mutex};
 
 /// How long leases last. One lease is at most what its quota allows in this time.
 const LEASE_MS: u64 = 100;
-
-/// What is counted.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Resource {
-    /// Bytes of produce requests.
-    Produced,
-    /// Bytes of fetch responses.
-    Fetched,
-    /// Percent of one thread's time.
-    Time,
-}
-
-/// What a request has used of one resource.
-#[derive(Clone, PartialEq, Debug)]
-pub struct Debit {
-    /// Of what.
-    pub resource: Resource,
-    /// Whose quota it is.
-    pub owner: QuotaOwner,
-    /// How much.
-    pub amount: f64,
-    /// The quota, per second.
-    pub bound: f64,
-    /// Whether it is not used after all if the client has to be held back: a fetch that is, brings
-    /// nothing.
-    pub only_if_free: bool,
-}
-
-/// Which way records of throttled partitions go.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Way {
-    /// To followers.
-    Out,
-    /// From leaders.
-    In,
-}
 
 /// One shard's access to the ledgers. Clones share the ledgers.
 #[derive(Clone)]

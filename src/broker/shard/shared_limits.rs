@@ -1,10 +1,10 @@
 //! The limits that hold for all shards of a broker together.
 
 use super::Shard;
-use super::compaction::{Cleaner, RESOURCE_UNITS};
 use super::quotas::Quotas;
 use crate::config::BrokerConfig;
 use crate::io::Semaphore;
+use crate::shard::upkeep::{Cleaner, RESOURCE_UNITS};
 
 /// The quota ledgers and the cleaner's resources. Clones refer to the same.
 #[derive(Clone)]
@@ -26,6 +26,6 @@ impl Shard {
     /// Replaces the shard's own limits. Call it before the first event.
     pub(crate) fn share_limits(&mut self, limits: SharedLimits) {
         self.quotas = limits.quotas;
-        self.cleaner = Cleaner::new(limits.cleaner);
+        self.upkeep.cleaner = Cleaner::new(limits.cleaner);
     }
 }

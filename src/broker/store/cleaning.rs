@@ -6,8 +6,9 @@
 //! that was answered before keeps the old file open and sends from it.
 
 use super::compaction::{Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped};
-use super::{Background, Event, Store, Submissions, Task, is_of_the_disk};
-use crate::io::{File, Operation};
+use super::{Background, Event, Store, is_of_the_disk, jobs};
+use crate::io::{Disk, File};
+use crate::job::{Job, Operations, Pool};
 use crate::log::{CompactionRules, Replacement, TimeLookup};
 use crate::types::{Now, Offset};
 use bytes::Bytes;
@@ -74,12 +75,12 @@ impl Store {
 
     /// Begins a pass. Each step ends with [`Event::CompactionStepped`], the pass with
     /// [`Event::CompactionEnded`].
-    pub fn begin_compaction(
+    pub(crate) fn start_compaction(
         &mut self,
         rules: &CompactionRules,
         means: &CompactionMeans,
         now: Now,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) {
         let plan = self.log.plan_compaction(rules, now.wall);
         let pass = Compaction::new(self.directory.clone(), plan, means);
@@ -89,7 +90,7 @@ impl Store {
     /// Goes on with a pass that has stepped. `false` if it does not: there is none, or segments are to be
     /// swapped and `may_swap` does not hold or the log rolls. Until the next file is open, the one that is
     /// still held is known by the segment before: that one must not become another.
-    pub fn go_on_compacting(&mut self, may_swap: bool, out: &mut Submissions) -> bool {
+    pub(crate) fn resume_compaction(&mut self, may_swap: bool, out: &mut Operations) -> bool {
         if self.offline {
             return false;
         }
@@ -107,7 +108,7 @@ impl Store {
     }
 
     /// Ends a pass, if one is under way, as soon as may be.
-    pub fn give_compaction_up(&mut self, out: &mut Submissions) {
+    pub(crate) fn abort_compaction(&mut self, out: &mut Operations) {
         match std::mem::replace(&mut self.cleaning, Cleaning::Idle) {
             // Nothing more is done to its files.
             Cleaning::Waiting(_) | Cleaning::Ready(..) if self.offline => {}
@@ -131,10 +132,10 @@ impl Store {
     }
 
     /// A look-up by time, to be run off the shard.
-    pub fn look_up_time(&self, lookup: TimeLookup) -> Task {
+    pub(crate) fn time_lookup(&self, lookup: TimeLookup) -> jobs::LookUpTime {
         let transit = self.transit.as_ref();
         let held = transit.filter(|transit| transit.base == lookup.segment);
-        Task::LookUpTime {
+        jobs::LookUpTime {
             lookup: Box::new(lookup),
             directory: self.directory.clone(),
             held: held.map(|transit| Box::new(transit.held.clone())),
@@ -154,19 +155,19 @@ impl Store {
         !matches!(self.cleaning, Cleaning::Idle | Cleaning::Barred)
     }
 
-    fn step(&mut self, pass: Box<Compaction>, out: &mut Submissions) {
+    fn step(&mut self, pass: Box<Compaction>, out: &mut Operations) {
         self.cleaning = Cleaning::Busy {
             pass: None,
             given_up: false,
         };
-        let task = Task::Compact(pass);
-        self.submit_background(Background::Compacting, Operation::Task(task), out);
+
+        self.submit_background(Background::Compacting, pass, out);
     }
 
     pub(super) fn compacted(
         &mut self,
         compacted: Compacted,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Option<Event> {
         let Compacted {
             pass,
@@ -211,11 +212,7 @@ impl Store {
 
     /// Nothing of the log has changed. A disk that has failed takes the partition with it; one that is
     /// full is tried again; what is damaged is left alone.
-    fn compaction_failed(
-        &mut self,
-        fault: CompactionFault,
-        out: &mut Submissions,
-    ) -> Option<Event> {
+    fn compaction_failed(&mut self, fault: CompactionFault, out: &mut Operations) -> Option<Event> {
         let directory = self.directory.display();
         let bars = match fault {
             CompactionFault::Io(error) if is_of_the_disk(&error) => {
@@ -234,16 +231,16 @@ impl Store {
         None
     }
 
-    fn remove_cleaned(&mut self, bars: bool, out: &mut Submissions) {
+    fn remove_cleaned(&mut self, bars: bool, out: &mut Operations) {
         self.cleaning = Cleaning::Busy {
             pass: None,
             given_up: true,
         };
-        let task = Task::RemoveCleaned {
+        let task = jobs::RemoveCleaned {
             directory: self.directory.clone(),
         };
         let removing = Background::RemovingCleaned { bars };
-        self.submit_background(removing, Operation::Task(task), out);
+        self.submit_background(removing, task, out);
     }
 
     /// What a pass had written is gone. Where it is not, the next one must not come: beside it, a start
@@ -265,7 +262,7 @@ impl Store {
         pass: Box<Compaction>,
         replacement: &Replacement,
         file: File,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) {
         let base = replacement.segment.base;
         self.log.replace(replacement);
@@ -286,11 +283,11 @@ impl Store {
             pass: Some(pass),
             given_up: false,
         };
-        let task = Task::SwapSegments {
+        let task = jobs::SwapSegments {
             directory: self.directory.clone(),
             swap: Box::new(SegmentSwap::of(replacement)),
         };
-        self.submit_background(Background::Swapping, Operation::Task(task), out);
+        self.submit_background(Background::Swapping, task, out);
     }
 
     /// The files have taken their names, or not: then what lies there is for the next start to sort out.
@@ -314,6 +311,23 @@ impl Store {
             }
             // Between two swaps nothing of it lies about.
             _ => Some(Event::CompactionEnded { cleaned: None }),
+        }
+    }
+}
+
+impl Job for Box<Compaction> {
+    type Output = Compacted;
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> Self::Output {
+        let (bytes, result) = self.step(disk);
+        Compacted {
+            pass: self,
+            bytes,
+            result,
         }
     }
 }

@@ -138,7 +138,7 @@ impl Compaction {
     /// Does the next step, and says how many bytes it has read and written.
     ///
     /// # Errors
-    /// The pass is over; what it has left is to be removed with [`remove_cleaned`].
+    /// The pass is over; what it has left is to be removed with `remove_cleaned`.
     pub fn step(&mut self, disk: &dyn Disk) -> (u64, Result<Stepped, CompactionFault>) {
         let mut bytes = 0;
         let stepped = loop {

@@ -1,36 +1,36 @@
 //! Keeps `leader-epoch-checkpoint` as the log has it. One write is under way at a time: tasks run on several threads,
 //! and an older text must not land on a newer one. The file is not synced; opening the log checks it.
 
-use super::{Background, Lane, Store, Submissions, Task, files};
-use crate::io::Operation;
+use super::{Background, Lane, Store, files, jobs};
+use crate::job::Operations;
 use crate::types::LeaderEpoch;
 use std::io;
 
 impl Store {
     /// This broker leads the partition with that epoch from here on.
-    pub fn lead(&mut self, epoch: LeaderEpoch, out: &mut Submissions) {
+    pub(crate) fn begin_epoch(&mut self, epoch: LeaderEpoch, out: &mut Operations) {
         if self.log.lead(epoch) {
             self.write_epochs(out);
         }
     }
 
     /// Writes the file now, or after the write that is under way.
-    pub(super) fn write_epochs(&mut self, out: &mut Submissions) {
+    pub(super) fn write_epochs(&mut self, out: &mut Operations) {
         let mut others = self.background.values();
         self.owes_epochs = others.any(|it| matches!(it, Background::Epochs))
             || matches!(self.lane, Lane::RenamingSpare { .. });
         if self.owes_epochs {
             return;
         }
-        let task = Task::Note {
+        let task = jobs::Note {
             path: self.directory.join(files::LEADER_EPOCHS),
             content: self.log.epochs().text().into_bytes(),
         };
-        self.submit_background(Background::Epochs, Operation::Task(task), out);
+        self.submit_background(Background::Epochs, task, out);
     }
 
     /// A write that has failed is tried again when a segment is sealed.
-    pub(super) fn epochs_written(&mut self, result: io::Result<()>, out: &mut Submissions) {
+    pub(super) fn epochs_written(&mut self, result: io::Result<()>, out: &mut Operations) {
         match result {
             Ok(()) if self.owes_epochs && !self.offline => self.write_epochs(out),
             Ok(()) => {}

@@ -6,6 +6,7 @@ use super::full_disk::written_or_removed;
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use crate::io::{Disk, File, OpenMode};
+use crate::job::{Job, Pool};
 use crate::log::{self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
@@ -460,4 +461,20 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
         disk.sync_directory(directory)?;
     }
     Ok(is_complete)
+}
+
+impl Job for LogToLoad {
+    type Output = Result<OpenedLog, LoadFault>;
+
+    fn pool(&self) -> Pool {
+        if self.is_likely_new() {
+            Pool::Disk
+        } else {
+            Pool::Bulk
+        }
+    }
+
+    fn run(self, disk: &dyn Disk) -> Self::Output {
+        LogToLoad::run(self, disk)
+    }
 }

@@ -5,6 +5,7 @@
 
 use super::{Content, files};
 use crate::io::{Disk, OpenMode};
+use crate::job::{Job, Pool};
 use crate::log::{self, FileKind};
 use crate::types::Offset;
 use bytes::Bytes;
@@ -33,8 +34,14 @@ pub(crate) struct MetadataReset {
     pub(crate) quorum_state: (&'static str, String),
 }
 
-impl MetadataWrite {
-    pub(super) fn run(self, disk: &dyn Disk) -> Result<()> {
+impl Job for MetadataWrite {
+    type Output = Result<()>;
+
+    fn pool(&self) -> Pool {
+        Pool::Control
+    }
+
+    fn run(self, disk: &dyn Disk) -> Result<()> {
         let is_new = self.reset.is_some();
         if let Some(reset) = self.reset {
             reset.run(disk, &self.directory)?;

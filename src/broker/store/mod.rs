@@ -28,9 +28,11 @@ mod append;
 mod cleaning;
 mod compaction;
 mod epochs;
+pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
-mod full_disk;
+pub(crate) mod full_disk;
+pub(crate) mod jobs;
 mod lazy_files;
 mod load;
 mod metadata_copy;
@@ -40,7 +42,7 @@ mod relocation;
 mod replica;
 pub(crate) mod reserve;
 mod spare;
-mod task;
+
 mod topic_id;
 mod trim;
 mod unsynced;
@@ -52,16 +54,19 @@ pub use compaction::{
 };
 pub use fetched::{FetchFault, Fetched};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
+pub use jobs::{Content, Conversion, Seal};
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};
 pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
-pub use task::{Content, Conversion, Seal, Task, TaskOutcome};
 pub use unsynced::Unsynced;
 pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
 
+pub use crate::compat::task::{Submissions, Task, TaskOutcome};
+
 use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};
+use crate::job::{self, BoxedJob, Job, JobOutput, Operations};
 use crate::limits;
 use crate::log::{self, Isolation, Located, Log, Refused, ScanStep};
 use crate::mutation::{Mutation, planted};
@@ -75,9 +80,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use unsynced::Stretches;
-
-/// Where operations are put for the kernel.
-pub type Submissions = Vec<(Token, Operation<Task>)>;
 
 /// Bytes of one append at most: beyond this, a large append would delay the acknowledgement of the
 /// first batch in it without moving more bytes per second.
@@ -482,11 +484,11 @@ impl Store {
     }
 
     /// Takes a completion of this partition. [`Store::drive`] comes next.
-    pub fn handle(
+    pub(crate) fn on_completion(
         &mut self,
         operation: u32,
-        outcome: Outcome<TaskOutcome>,
-        out: &mut Submissions,
+        outcome: Outcome<JobOutput>,
+        out: &mut Operations,
     ) -> Option<Event> {
         if operation == self.lane_operation && !matches!(self.lane, Lane::Idle) {
             if self.offline {
@@ -504,8 +506,8 @@ impl Store {
             .remove(&operation)
             .expect("completions answer operations");
         match (background, outcome) {
-            (Background::Sealing { next, seal }, Outcome::Done(TaskOutcome::Finished(result))) => {
-                match result {
+            (Background::Sealing { next, seal }, Outcome::Done(output)) => {
+                match output.of::<Arc<Seal>>() {
                     // A seal before this one may be the one that failed.
                     _ if self.offline => None,
                     Ok(()) => self.durable_up_to(next),
@@ -519,15 +521,12 @@ impl Store {
                     }
                 }
             }
-            (
-                Background::Opening { base, generation },
-                Outcome::Done(TaskOutcome::Segment(result)),
-            ) => {
+            (Background::Opening { base, generation }, Outcome::Done(output)) => {
                 // A swap has replaced the file: fetches that wait for it look again.
                 if generation != self.generation {
                     return Some(Event::Segment { base, failed: None });
                 }
-                let failed = match result {
+                let failed = match output.of::<jobs::OpenSegment>() {
                     Ok((file, index)) => {
                         self.log
                             .index_loaded(base, index.map(Bytes::from).unwrap_or_default());
@@ -540,7 +539,7 @@ impl Store {
             }
             // Blocks that could not be reserved are allocated when written; if the disk is full, the
             // append says so.
-            (Background::Reserving { then }, Outcome::Done(TaskOutcome::Finished(_))) => {
+            (Background::Reserving { then }, Outcome::Done(_)) => {
                 if let Some((seal, next)) = then {
                     self.submit_seal(seal, next, out);
                 }
@@ -563,16 +562,9 @@ impl Store {
                     .map_err(|error| self.note_read_error(&error));
                 Some(Event::Headers { operation, bytes })
             }
-            (Background::Flushing { .. }, Outcome::Done(TaskOutcome::Finished(_)))
-                if self.offline =>
-            {
-                None
-            }
-            (
-                Background::Flushing { to, names_of },
-                Outcome::Done(TaskOutcome::Finished(result)),
-            ) => {
-                match result {
+            (Background::Flushing { .. }, Outcome::Done(_)) if self.offline => None,
+            (Background::Flushing { to, names_of }, Outcome::Done(output)) => {
+                match output.of::<jobs::Flush>() {
                     Ok(()) => {
                         self.doubted = 0..0;
                         self.named = names_of.or(self.named);
@@ -593,21 +585,20 @@ impl Store {
                     }
                 }
             }
-            (Background::Deleting { count }, Outcome::Done(TaskOutcome::Finished(result))) => {
-                self.deleted(count, result)
+            (Background::Deleting { count }, Outcome::Done(output)) => {
+                self.deleted(count, output.of::<jobs::DeleteSegments>())
             }
-            (Background::Compacting, Outcome::Done(TaskOutcome::Compacted(compacted))) => {
-                self.compacted(*compacted, out)
+            (Background::Compacting, Outcome::Done(output)) => {
+                self.compacted(output.of::<Box<Compaction>>(), out)
             }
-            (Background::Swapping, Outcome::Done(TaskOutcome::Finished(result))) => {
-                self.swapped(result)
+            (Background::Swapping, Outcome::Done(output)) => {
+                self.swapped(output.of::<jobs::SwapSegments>())
             }
-            (
-                Background::RemovingCleaned { bars },
-                Outcome::Done(TaskOutcome::Finished(result)),
-            ) => self.cleaned_removed(bars, result),
-            (Background::Epochs, Outcome::Done(TaskOutcome::Finished(result))) => {
-                self.epochs_written(result, out);
+            (Background::RemovingCleaned { bars }, Outcome::Done(output)) => {
+                self.cleaned_removed(bars, output.of::<jobs::RemoveCleaned>())
+            }
+            (Background::Epochs, Outcome::Done(output)) => {
+                self.epochs_written(output.of::<jobs::Note>(), out);
                 None
             }
             (_, outcome) => unreachable!("no operation of a store ends with {outcome:?}"),
@@ -615,7 +606,7 @@ impl Store {
     }
 
     /// Finds what a fetch may read.
-    pub fn find(&mut self, want: &Want, out: &mut Submissions) -> Found {
+    pub(crate) fn locate(&mut self, want: &Want, out: &mut Operations) -> Found {
         match self.log.locate(want.offset, want.isolation) {
             Located::At {
                 segment,
@@ -636,7 +627,7 @@ impl Store {
                 Some(held) => {
                     let index = held.index.clone();
                     self.log.index_loaded(segment, index);
-                    self.find(want, out)
+                    self.locate(want, out)
                 }
                 None => self.open(segment, out),
             },
@@ -650,11 +641,11 @@ impl Store {
     ///
     /// # Errors
     /// The buffer, where the segment's file has been closed since: find again.
-    pub fn read_headers(
+    pub(crate) fn begin_scan(
         &mut self,
         scan: &Scan,
         buffer: BytesMut,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Result<u32, BytesMut> {
         let Some(file) = self.file_of(scan.segment) else {
             return Err(buffer);
@@ -672,7 +663,7 @@ impl Store {
         file: File,
         range: Range<u64>,
         buffer: BytesMut,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) {
         let position = range.start + buffer.len() as u64;
         let read = Operation::Read {
@@ -688,15 +679,15 @@ impl Store {
     }
 
     /// Goes on with a look-up after its headers were read.
-    pub fn scanned(
+    pub(crate) fn on_scanned(
         &mut self,
         scan: &Scan,
         bytes: &[u8],
         want: &Want,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Found {
         if scan.generation != self.generation {
-            return self.find(want, out);
+            return self.locate(want, out);
         }
         let segment = scan.segment;
         match self
@@ -715,10 +706,10 @@ impl Store {
                 ..*scan
             }),
             ScanStep::End => match self.log.first_of_next(segment) {
-                Some(offset) => self.find(&Want { offset, ..*want }, out),
+                Some(offset) => self.locate(&Want { offset, ..*want }, out),
                 None => Found::End,
             },
-            ScanStep::Corrupt { .. } if self.log.index_lies(segment) => self.find(want, out),
+            ScanStep::Corrupt { .. } if self.log.index_lies(segment) => self.locate(want, out),
             ScanStep::Corrupt { .. } => Found::Corrupt,
         }
     }
@@ -737,7 +728,7 @@ impl Store {
 
     /// Seals the active segment for a clean stop. Nothing may be in flight. `false` if there is
     /// nothing to do: nothing was appended since the start, and all of it is durable, its producer snapshot too.
-    pub fn close(&mut self, out: &mut Submissions) -> bool {
+    pub(crate) fn begin_close(&mut self, out: &mut Operations) -> bool {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();
@@ -777,7 +768,7 @@ impl Store {
 
     /// Begins what the lane can do next, if it is free. Called when a round of events has been dealt
     /// with, so that all batches of the round go into one append.
-    pub fn drive(&mut self, now: Now, out: &mut Submissions) {
+    pub(crate) fn start_appends(&mut self, now: Now, out: &mut Operations) {
         if self.offline || !matches!(self.lane, Lane::Idle) {
             return;
         }
@@ -816,7 +807,7 @@ impl Store {
     }
 
     /// Seals the active segment and begins the next one at the log's end. The lane is free.
-    fn roll(&mut self, base: Offset, now: Now, out: &mut Submissions) {
+    fn roll(&mut self, base: Offset, now: Now, out: &mut Operations) {
         let sealed = self.log.roll(base, now.wall);
         // First the file that appends wait for, then the sync that nothing waits for.
         self.open_next(base, out);
@@ -824,18 +815,18 @@ impl Store {
     }
 
     /// Makes the file of the segment that the log has rolled to.
-    fn open_next(&mut self, base: Offset, out: &mut Submissions) {
+    fn open_next(&mut self, base: Offset, out: &mut Operations) {
         self.unopened = Some(base);
         self.lacks_space = false;
         if let Some(spare) = self.spare.take() {
             return self.rename_spare(spare, base, out);
         }
         self.lane = Lane::Rolling { base };
-        let task = Task::OpenNext {
+        let task = jobs::OpenNext {
             directory: self.directory.clone(),
             base,
         };
-        self.submit_lane(Operation::Task(task), out);
+        self.submit_lane(job::operation(task), out);
     }
 
     /// Writes as many parts as one vectored write takes; a large batch that came in small parts has
@@ -846,7 +837,7 @@ impl Store {
         bytes: u64,
         position: u64,
         mut pieces: Pieces,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) {
         self.lane = Lane::Appending {
             batches,
@@ -865,11 +856,7 @@ impl Store {
         );
     }
 
-    fn handle_lane(
-        &mut self,
-        outcome: Outcome<TaskOutcome>,
-        out: &mut Submissions,
-    ) -> Option<Event> {
+    fn handle_lane(&mut self, outcome: Outcome<JobOutput>, out: &mut Operations) -> Option<Event> {
         let lane = std::mem::replace(&mut self.lane, Lane::Idle);
         match (lane, outcome) {
             (
@@ -881,27 +868,29 @@ impl Store {
                 },
                 Outcome::Appended { pieces, result, .. },
             ) => self.handle_appended(batches, bytes, position, (pieces, rest), result, out),
-            (Lane::Rolling { base }, Outcome::Done(TaskOutcome::Opened(result))) => match result {
-                Ok(file) => {
-                    let closed = std::mem::replace(&mut self.active, file);
-                    self.unopened = None;
-                    if let Some(before) = self.before(base) {
-                        self.keep_open(before, closed);
+            (Lane::Rolling { base }, Outcome::Done(output)) => {
+                match output.of::<jobs::OpenNext>() {
+                    Ok(file) => {
+                        let closed = std::mem::replace(&mut self.active, file);
+                        self.unopened = None;
+                        if let Some(before) = self.before(base) {
+                            self.keep_open(before, closed);
+                        }
+                        self.reserved = 0;
+                        self.appended_since_open = 0;
+                        None
                     }
-                    self.reserved = 0;
-                    self.appended_since_open = 0;
-                    None
+                    Err(error) if is_of_the_disk(&error) => {
+                        Some(self.fail_for_good("opening the next segment", &error, true))
+                    }
+                    Err(error) => {
+                        self.lacks_space = is_disk_full(&error);
+                        Some(self.appends_failed(&error.to_string()))
+                    }
                 }
-                Err(error) if is_of_the_disk(&error) => {
-                    Some(self.fail_for_good("opening the next segment", &error, true))
-                }
-                Err(error) => {
-                    self.lacks_space = is_disk_full(&error);
-                    Some(self.appends_failed(&error.to_string()))
-                }
-            },
-            (Lane::RenamingSpare { base }, Outcome::Done(TaskOutcome::Finished(result))) => {
-                match result {
+            }
+            (Lane::RenamingSpare { base }, Outcome::Done(output)) => {
+                match output.of::<jobs::SetAside>() {
                     Err(error) if is_of_the_disk(&error) => {
                         Some(self.fail_for_good("opening the next segment", &error, true))
                     }
@@ -911,10 +900,10 @@ impl Store {
                     }
                 }
             }
-            (Lane::SyncingTopicId, Outcome::Done(TaskOutcome::Finished(result))) => {
-                self.topic_id_synced(result)
+            (Lane::SyncingTopicId, Outcome::Done(output)) => {
+                self.topic_id_synced(output.of::<jobs::SyncTopicId>())
             }
-            (Lane::Cutting, Outcome::Done(TaskOutcome::Finished(result))) => match result {
+            (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
                 Ok(()) => None,
                 Err(error) => {
                     let disk = is_of_the_disk(&error);
@@ -932,7 +921,7 @@ impl Store {
         position: u64,
         (mut pieces, rest): (Pieces, Pieces),
         result: io::Result<usize>,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Option<Event> {
         match result {
             Ok(count) if count > 0 => {
@@ -973,16 +962,16 @@ impl Store {
     }
 
     /// Forgets what is queued and cuts the file to what is complete.
-    fn cut_back(&mut self, why: &str, out: &mut Submissions) -> Event {
+    fn cut_back(&mut self, why: &str, out: &mut Operations) -> Event {
         let event = self.appends_failed(why);
         // The blocks reserved behind the end go with the cut.
         self.reserved = 0;
         self.lane = Lane::Cutting;
-        let task = Task::Truncate {
+        let task = jobs::Truncate {
             file: self.active.clone(),
             length: self.log.active_segment().size,
         };
-        self.submit_lane(Operation::Task(task), out);
+        self.submit_lane(job::operation(task), out);
         event
     }
 
@@ -1005,9 +994,9 @@ impl Store {
 
     /// Flushes what is complete, unless the replica's end waits for nothing, or for the flush that is
     /// under way.
-    fn flush_if_awaited(&mut self, out: &mut Submissions) {
+    fn flush_if_awaited(&mut self, out: &mut Operations) {
         if self.log.wants_flush().is_some() {
-            self.flush(out);
+            self.begin_flush(out);
         }
     }
 
@@ -1017,7 +1006,7 @@ impl Store {
     }
 
     /// Makes durable what is complete and not durable, unless that is being done.
-    pub fn flush(&mut self, out: &mut Submissions) {
+    pub(crate) fn begin_flush(&mut self, out: &mut Operations) {
         self.seal_again(out);
         self.unflushed = false;
         let to = self.log.log_end();
@@ -1030,14 +1019,14 @@ impl Store {
         }
         let segment = self.log.active_segment().base;
         let names_of = (self.named != Some(segment)).then_some(segment);
-        let task = Task::Flush {
+        let task = jobs::Flush {
             file: self.active.clone(),
             doubted: self.doubted.clone(),
             names: names_of.map(|_| self.directory.clone()),
         };
         self.unsynced.sync_begins(to);
         let flushing = Background::Flushing { to, names_of };
-        self.submit_background(flushing, Operation::Task(task), out);
+        self.submit_background(flushing, task, out);
     }
 
     /// The end of the first segment whose seal has yet to write its indexes. A flush may have reached that end.
@@ -1090,7 +1079,7 @@ impl Store {
         self.is_shut = true;
     }
 
-    fn seal(&mut self, sealed: log::Sealed, next: Offset, out: &mut Submissions) {
+    fn seal(&mut self, sealed: log::Sealed, next: Offset, out: &mut Operations) {
         if self.owes_epochs {
             self.write_epochs(out);
         }
@@ -1114,23 +1103,19 @@ impl Store {
         }
     }
 
-    fn submit_seal(&mut self, seal: Arc<Seal>, next: Offset, out: &mut Submissions) {
-        let task = Task::Seal(seal.clone());
-        self.submit_background(
-            Background::Sealing { next, seal },
-            Operation::Task(task),
-            out,
-        );
+    fn submit_seal(&mut self, seal: Arc<Seal>, next: Offset, out: &mut Operations) {
+        let task = seal.clone();
+        self.submit_background(Background::Sealing { next, seal }, task, out);
     }
 
-    fn seal_again(&mut self, out: &mut Submissions) {
+    fn seal_again(&mut self, out: &mut Operations) {
         for (seal, next) in std::mem::take(&mut self.unsealed) {
             self.submit_seal(seal, next, out);
         }
     }
 
     /// Reserves blocks in steps that grow with what the partition writes: an idle one costs no disk.
-    fn reserve_ahead(&mut self, bytes: u64, out: &mut Submissions) {
+    fn reserve_ahead(&mut self, bytes: u64, out: &mut Operations) {
         self.appended_since_open += bytes;
         let size = self.log.active_segment().size;
         let near = self.reserved < size + self.reserve_step / 2;
@@ -1147,15 +1132,11 @@ impl Store {
         }
         self.reserved = length;
         self.reserve_step = (self.reserve_step * 2).min(ALLOCATE_BYTES_MAX);
-        let task = Task::Allocate {
+        let task = jobs::Allocate {
             file: self.active.clone(),
             length,
         };
-        self.submit_background(
-            Background::Reserving { then: None },
-            Operation::Task(task),
-            out,
-        );
+        self.submit_background(Background::Reserving { then: None }, task, out);
     }
 
     // -- reading
@@ -1166,7 +1147,7 @@ impl Store {
         position: u64,
         batch_size: u32,
         want: &Want,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Found {
         let slice = self.log.slice(
             segment,
@@ -1224,19 +1205,19 @@ impl Store {
             .find(|before| *before < base)
     }
 
-    fn open(&mut self, base: Offset, out: &mut Submissions) -> Found {
+    fn open(&mut self, base: Offset, out: &mut Operations) -> Found {
         let under_way = self
             .background
             .values()
             .any(|it| matches!(it, Background::Opening { base: at, .. } if *at == base));
         if !under_way {
-            let task = Task::OpenSegment {
+            let task = jobs::OpenSegment {
                 directory: self.directory.clone(),
                 base,
             };
             let generation = self.generation;
             let opening = Background::Opening { base, generation };
-            self.submit_background(opening, Operation::Task(task), out);
+            self.submit_background(opening, task, out);
         }
         Found::Opening(base)
     }
@@ -1250,20 +1231,15 @@ impl Store {
 
     // -- operations
 
-    fn submit_lane(&mut self, operation: Operation<Task>, out: &mut Submissions) {
+    fn submit_lane(&mut self, operation: Operation<BoxedJob>, out: &mut Operations) {
         self.lane_operation = self.next_operation();
         out.push((self.token(self.lane_operation), operation));
     }
 
-    fn submit_background(
-        &mut self,
-        what: Background,
-        operation: Operation<Task>,
-        out: &mut Submissions,
-    ) {
+    fn submit_background(&mut self, what: Background, job: impl Job, out: &mut Operations) {
         let number = self.next_operation();
         self.background.insert(number, what);
-        out.push((self.token(number), operation));
+        out.push((self.token(number), job::operation(job)));
     }
 
     fn next_operation(&mut self) -> u32 {

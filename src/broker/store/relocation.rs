@@ -10,6 +10,7 @@ use super::Store;
 use super::files::{self, FileSource};
 use super::load::{LoadFault, LogToLoad, OpenedLog};
 use crate::io::{Disk, OpenMode};
+use crate::job::{Job, Pool};
 use crate::log::{self, FileKind, Stage};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Offset;
@@ -327,15 +328,27 @@ const DERIVED: [FileKind; 4] = [
     FileKind::Snapshot,
 ];
 
-impl CopyStep {
-    pub(super) fn run(mut self, disk: &dyn Disk) -> (Relocation, Result<u64>) {
+impl Job for CopyStep {
+    type Output = (Relocation, Result<u64>);
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> (Relocation, Result<u64>) {
         let result = self.relocation.step(disk, &self.parts, self.bytes_max);
         (self.relocation, result)
     }
 }
 
-impl TakePlace {
-    pub(super) fn run(mut self, disk: &dyn Disk) -> Placed {
+impl Job for TakePlace {
+    type Output = Placed;
+
+    fn pool(&self) -> Pool {
+        Pool::Disk
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> Placed {
         let mut moved = self
             .relocation
             .finish(disk, &self.parts, &self.directory, &self.aside);

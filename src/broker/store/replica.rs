@@ -2,9 +2,10 @@
 //! log, and tombstones that reach every replica.
 
 use super::load::UNKNOWN_HIGH_WATERMARK;
-use super::{Lane, Remembered, Store, Submissions};
+use super::{Lane, Remembered, Store};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
+use crate::job::Operations;
 use crate::types::{LeaderEpoch, Now, Offset};
 
 /// State that is carried over when a log is closed and opened again by the same process.
@@ -70,7 +71,7 @@ impl Store {
 
     /// Takes over from the store that had the log before it was reopened. A log that a truncation has emptied notes the
     /// epoch of the leader that it matches, so that a later leader can detect a divergence.
-    pub(crate) fn inherit(&mut self, before: &Store, out: &mut Submissions) {
+    pub(crate) fn inherit(&mut self, before: &Store, out: &mut Operations) {
         self.succeed(before);
         self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();
@@ -79,7 +80,7 @@ impl Store {
             && start > Offset(0)
             && start == self.log.log_end()
         {
-            self.lead(epoch, out);
+            self.begin_epoch(epoch, out);
         }
     }
 

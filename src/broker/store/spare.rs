@@ -1,7 +1,7 @@
 //! Starts a segment on a full disk, which may refuse a new file. An existing file is renamed to the segment's name.
 
-use super::{Background, Lane, Store, Submissions, Task, files, reserve};
-use crate::io::Operation;
+use super::{Background, Lane, Store, files, jobs, reserve};
+use crate::job::{self, Operations};
 use crate::log::{self, FileKind};
 use crate::types::Offset;
 
@@ -29,7 +29,7 @@ impl Store {
 
     /// Retries the segment that follows a log whose records are all deleted: until it has a file, the space of the
     /// last segment cannot be freed. The lane is free.
-    pub(super) fn retry_next_segment(&mut self, base: Offset, out: &mut Submissions) {
+    pub(super) fn retry_next_segment(&mut self, base: Offset, out: &mut Operations) {
         let mut others = self.background.values();
         if !others.any(|it| matches!(it, Background::Epochs)) {
             self.spare = self.lacks_space.then_some(Spare::Epochs);
@@ -38,17 +38,17 @@ impl Store {
     }
 
     /// Opening the segment follows, and reports a rename that has failed.
-    pub(super) fn rename_spare(&mut self, spare: Spare, base: Offset, out: &mut Submissions) {
+    pub(super) fn rename_spare(&mut self, spare: Spare, base: Offset, out: &mut Operations) {
         let name = match spare {
             Spare::Reserve => reserve::NAME,
             Spare::Epochs => files::LEADER_EPOCHS,
         };
         self.owes_epochs |= spare == Spare::Epochs;
         self.lane = Lane::RenamingSpare { base };
-        let task = Task::SetAside {
+        let task = jobs::SetAside {
             directory: self.directory.join(name),
             renamed: self.directory.join(log::file_name(base, FileKind::Log)),
         };
-        self.submit_lane(Operation::Task(task), out);
+        self.submit_lane(job::operation(task), out);
     }
 }

@@ -4,19 +4,20 @@
 //! log waits for `partition.metadata`, as in Kafka. Records in a directory without an id are therefore not from a
 //! power failure under this release, and may belong to an earlier topic of the same name.
 
-use super::files::{self, PARTITION_METADATA};
-use super::{Event, Lane, Store, Submissions, Task, is_of_the_disk};
-use crate::io::{Disk, OpenMode, Operation};
+use super::files::PARTITION_METADATA;
+use super::{Event, Lane, Store, files, is_of_the_disk, jobs};
+use crate::io::{Disk, OpenMode};
+use crate::job::{self, Operations};
 use std::io::{ErrorKind, Result};
 use std::path::Path;
 
 impl Store {
     /// Occupies the lane until the topic id is durable.
     #[cold]
-    pub(super) fn sync_topic_id(&mut self, out: &mut Submissions) {
+    pub(super) fn sync_topic_id(&mut self, out: &mut Operations) {
         self.lane = Lane::SyncingTopicId;
         let directory = self.directory.clone();
-        self.submit_lane(Operation::Task(Task::SyncTopicId { directory }), out);
+        self.submit_lane(job::operation(jobs::SyncTopicId { directory }), out);
     }
 
     #[cold]

@@ -1,7 +1,7 @@
 //! The front of a log: what is deleted there, and which files go with it.
 
-use super::{Background, Event, Lane, Store, Submissions, Task, is_of_the_disk};
-use crate::io::Operation;
+use super::{Background, Event, Lane, Store, is_of_the_disk, jobs};
+use crate::job::Operations;
 use crate::log::RetentionRules;
 use crate::types::{Now, Offset};
 use std::io;
@@ -12,12 +12,12 @@ impl Store {
     ///
     /// The active segment rolls when all of its records are deleted, so that its space comes back, and when a
     /// log that has had no record for `idle_ms` has passed `segment.ms`.
-    pub fn trim(
+    pub(crate) fn apply_retention(
         &mut self,
         rules: Option<&RetentionRules>,
         idle_ms: i64,
         now: Now,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> bool {
         if self.offline {
             return false;
@@ -26,7 +26,7 @@ impl Store {
         let from = rules.map_or(start, |rules| self.log.retained_from(rules, now.wall));
         let moved = from > start;
         if moved {
-            let deleted = self.delete_records(from, out);
+            let deleted = self.advance_log_start(from, out);
             deleted.expect("retention ends at the high watermark");
         }
         let is_all_deleted = self.log.log_start() == self.log.next_offset();
@@ -40,7 +40,7 @@ impl Store {
         {
             self.retry_next_segment(base, out);
         }
-        self.remove_before_start(out);
+        self.delete_old_segments(out);
         moved
     }
 
@@ -68,10 +68,10 @@ impl Store {
     ///
     /// # Errors
     /// Above the high watermark, which is returned: OFFSET_OUT_OF_RANGE.
-    pub fn delete_records(
+    pub(crate) fn advance_log_start(
         &mut self,
         offset: Offset,
-        out: &mut Submissions,
+        out: &mut Operations,
     ) -> Result<bool, Offset> {
         let before = self.log.epochs().entries().to_vec();
         let moved = self.log.advance_log_start(offset)?;
@@ -87,7 +87,7 @@ impl Store {
     /// A segment of which something is in flight stays until the next call: its indexes are being
     /// written, or its file is being opened; and so do all while the log is compacted. The renaming is an
     /// operation of the store, so that the partition's directory is not given to another topic meanwhile.
-    pub fn remove_before_start(&mut self, out: &mut Submissions) {
+    pub(crate) fn delete_old_segments(&mut self, out: &mut Operations) {
         if self.offline {
             return;
         }
@@ -108,12 +108,12 @@ impl Store {
         let mut others = self.background.values();
         let under_way = others.any(|it| matches!(it, Background::Deleting { .. }));
         if !self.removed.is_empty() && !under_way {
-            let task = Task::DeleteSegments {
+            let task = jobs::DeleteSegments {
                 directory: self.directory.clone(),
                 segments: self.removed.clone(),
             };
             let count = self.removed.len();
-            self.submit_background(Background::Deleting { count }, Operation::Task(task), out);
+            self.submit_background(Background::Deleting { count }, task, out);
         }
     }
 

@@ -8,6 +8,7 @@
 
 use super::{Content, files, reserve};
 use crate::io::{Disk, File, OpenMode};
+use crate::job::{Job, Pool};
 use bytes::Bytes;
 use std::fmt;
 use std::io::{Error, Result};
@@ -18,7 +19,7 @@ const SEGMENT_AHEAD_BYTES: u64 = 1 << 20;
 
 /// One write, in the order of the fields. Files are named within the directory.
 #[derive(Debug, Default)]
-pub struct VoterWrite {
+pub(crate) struct VoterWrite {
     pub(crate) directory: PathBuf,
     pub(crate) snapshot: Option<(String, Box<dyn Content>)>,
     /// Whether `quorum_state` comes here instead of last.
@@ -86,8 +87,14 @@ impl WriteStage {
     }
 }
 
-impl VoterWrite {
-    pub(super) fn run(mut self, disk: &dyn Disk) -> Result<()> {
+impl Job for VoterWrite {
+    type Output = Result<()>;
+
+    fn pool(&self) -> Pool {
+        Pool::Control
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> Result<()> {
         if self.checks_room {
             return reserve::check_room(disk, &self.directory, self.reserve_bytes);
         }
@@ -109,7 +116,9 @@ impl VoterWrite {
         self.export(disk)
             .map_err(|error| WriteStage::Export.failed(error))
     }
+}
 
+impl VoterWrite {
     /// Writes the next journal under a temporary name, and all that has to be durable before it gets its own.
     fn write_checkpoint(
         &mut self,

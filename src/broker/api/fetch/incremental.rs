@@ -3,8 +3,9 @@
 
 use super::session::{FetchSession, Undo};
 use super::{Fetch, FetchPart, target};
-use crate::api::{Context, by_owner};
-use crate::shard::{Ask, FetchParams, PartitionChange, ReadResult, ReplicaPart, SessionRead};
+use crate::api::affinity::by_owner;
+use crate::api::request::Context;
+use crate::mail::{Ask, FetchParams, PartitionChange, ReadResult, ReplicaPart, SessionRead};
 use crate::types::{LeaderEpoch, Offset};
 use crate::wire::ErrorCode;
 

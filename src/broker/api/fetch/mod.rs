@@ -19,23 +19,20 @@ pub(super) mod single_partition;
 
 pub use session::FetchSession;
 
+use super::affinity::by_owner;
 use super::leaders::Leaders;
-use super::{
-    Context, Event, Head, Pending, Progress, WatchAsk, by_owner, isolation, partition_of, repeats,
-    throttle,
-};
+use super::pending::{Event, Pending};
+use super::request::{Context, Head, Progress, WatchAsk, isolation, partition_of};
+use super::{repeats, throttle};
 use crate::cost;
 use crate::io::{AppendedBytes, FileRange, Pieces};
 use crate::limits;
 use crate::log::Isolation;
+use crate::mail::{Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, Seen};
 use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX};
 use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
-use crate::shard::{
-    Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, in_epoch,
-    replication_progress,
-};
 use crate::sorted::SortedSet;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
 use crate::wire::{
@@ -501,7 +498,7 @@ fn error_of_unknown_id(image: &Image, key: &Key) -> ErrorCode {
 
 impl Fetch {
     /// When it has to be answered.
-    pub(super) fn deadline_us(&self) -> Option<u64> {
+    pub(crate) fn deadline_us(&self) -> Option<u64> {
         (!self.is_late && self.charging.is_none()).then_some(self.deadline_us)
     }
 
@@ -692,11 +689,13 @@ impl Fetch {
                 partition, epoch, ..
             } = *part.target.as_ref().ok()?;
             let result = part.result.as_ref()?;
-            let mut seen = result.readable_to;
-            if follows_commits {
-                seen = replication_progress(seen, result.high_watermark);
-            }
-            Some((partition, (partition, in_epoch(seen, epoch))))
+            let seen = Seen {
+                partition,
+                readable_to: result.readable_to,
+                high_watermark: follows_commits.then_some(result.high_watermark),
+                epoch,
+            };
+            Some((partition, seen))
         });
         let owners = by_owner(context, seen);
         let share = bytes.div_ceil(owners.len().max(1) as u64);

@@ -5,7 +5,7 @@
 //! publishes its changes to the session's feed. No step of an incremental request visits the other partitions.
 
 use crate::limits::FETCH_SESSION_PARTITIONS_MAX;
-use crate::shard::{FetchParams, SessionFeed};
+use crate::mail::{FetchParams, SessionFeed};
 use crate::sorted::SortedMap;
 use crate::types::{Now, Offset, Uuid};
 use crate::wire::ErrorCode;

@@ -3,13 +3,13 @@
 
 use super::session::Key;
 use super::{Access, Fetch, FetchPart, SessionPart, Terms, replicas};
-use crate::api::{Context, Head, Progress, isolation, partition_of};
+use crate::api::request::{Context, Head, Progress, isolation, partition_of};
 use crate::io::Pieces;
 use crate::limits;
 use crate::log::Isolation;
+use crate::mail::ReadPart;
 use crate::net::{Part, Parts, Reply};
 use crate::security::Operation;
-use crate::shard::ReadPart;
 use crate::types::{Few, LeaderEpoch, Offset, Uuid};
 use crate::wire::{self, ApiKey, ErrorCode, SingleFetched, SingleTopic};
 use std::sync::Arc;

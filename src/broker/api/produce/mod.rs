@@ -1,16 +1,19 @@
 //! Produce: record sets go to the shards that own their partitions; the answer leaves when all of
 //! them are done. Internal topics are the broker's to write to.
 
-pub(super) mod single_partition;
+pub(crate) mod single_partition;
 
+use super::affinity::by_owner;
 use super::leaders::Leaders;
-use super::{Context, Head, Pending, Progress, by_owner, internal_topics, partition_of, throttle};
+use super::pending::Pending;
+use super::request::{Context, Head, Progress, partition_of};
+use super::{internal_topics, throttle};
 use crate::batch;
 use crate::io::Pieces;
+use crate::mail::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::metadata::Topic;
 use crate::net::Pool;
 use crate::security::Operation;
-use crate::shard::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::sorted::SortedMap;
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{

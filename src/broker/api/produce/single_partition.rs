@@ -5,12 +5,13 @@
 
 use super::{endpoints, hint, is_closed, may_be_transactional, response, unanswered};
 use crate::api::leaders::Leaders;
-use crate::api::{Context, Head, Pending, Progress, partition_of};
+use crate::api::pending::Pending;
+use crate::api::request::{Context, Head, Progress, partition_of};
 use crate::io::Pieces;
 use crate::limits;
+use crate::mail::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::net::Reply;
 use crate::security::Operation;
-use crate::shard::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::types::{Few, PartitionId, Uuid};
 use crate::wire::{
     self, ApiKey, ErrorCode, ProduceResponse, ProduceTopicResponse, SingleAnswer, SingleTopic,

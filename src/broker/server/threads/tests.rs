@@ -1,8 +1,9 @@
 //! The broker's tasks on real pools, with a name server or a disk that does not respond.
 
 use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Operation, Space, Token};
+use crate::job::BoxedJob;
 use crate::log::{Cut, LogConfig, Sealed};
-use crate::store::{LogToLoad, Remembered, Seal, Task};
+use crate::store::{LogToLoad, Remembered, Seal, jobs};
 use crate::sys::{Kernel, KernelConfig, TaskThreads, monotonic_us};
 use crate::types::{Offset, Timestamp, Uuid};
 use bytes::Bytes;
@@ -113,15 +114,15 @@ impl Closer for NoDescriptor {
     fn close(&self, _: i32) {}
 }
 
-fn lookups() -> Vec<Task> {
-    vec![Task::Resolve {
+fn lookups() -> Vec<BoxedJob> {
+    vec![BoxedJob::new(jobs::Resolve {
         host: "broker.invalid".into(),
         port: 9092,
-    }]
+    })]
 }
 
 /// A seal, a truncation, both kinds of checkpoint, and the syncs that produces and metadata changes wait for.
-fn disk_tasks() -> Vec<Task> {
+fn disk_tasks() -> Vec<BoxedJob> {
     let file = File::new(-1, Arc::new(NoDescriptor));
     let seal = Seal {
         directory: "t-0".into(),
@@ -159,33 +160,33 @@ fn disk_tasks() -> Vec<Task> {
         now: Timestamp(0),
     };
     vec![
-        Task::Seal(Arc::new(seal)),
-        Task::Load(Box::new(truncation)),
-        Task::Replace {
+        BoxedJob::new(Arc::new(seal)),
+        BoxedJob::new(truncation),
+        BoxedJob::new(jobs::Replace {
             files: vec![("checkpoint".into(), Vec::new())],
             unlink: Vec::new(),
-        },
-        Task::LowerCheckpoint {
+        }),
+        BoxedJob::new(jobs::LowerCheckpoint {
             path: "checkpoint".into(),
             content: Vec::new(),
-        },
-        Task::Flush {
+        }),
+        BoxedJob::new(jobs::Flush {
             file: file.clone(),
             doubted: 0..0,
             names: None,
-        },
-        Task::Sync { file },
+        }),
+        BoxedJob::new(jobs::Sync { file }),
     ]
 }
 
 /// Submits `blocked`, then `others`, and expects all of those to complete. Each pool has one thread and takes its tasks
 /// in order, so a task that shares a pool with a blocked one never completes.
-fn assert_overtaken(stalled: Service, blocked: Vec<Task>, others: Vec<Task>) {
+fn assert_overtaken(stalled: Service, blocked: Vec<BoxedJob>, others: Vec<BoxedJob>) {
     const BLOCKED: Token = Token::Ticket(1);
     const OTHER: Token = Token::Ticket(2);
     let (release, released) = unbounded();
     let disk = Arc::new(StalledDisk { stalled, released });
-    let pools = TaskThreads::<Task>::start(1, disk).unwrap();
+    let pools = TaskThreads::<BoxedJob>::start(1, disk).unwrap();
     let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
     let expected = vec![OTHER; others.len()];
     for (token, tasks) in [(BLOCKED, blocked), (OTHER, others)] {

@@ -7,12 +7,12 @@ use crate::config::{Address, ListenerSpec};
 use crate::console::Cluster;
 use crate::log::{Source, time_at};
 use crate::metadata::Image;
-use crate::metrics::{Supplement, TransactionReport};
+use crate::metrics::TransactionReport;
 use crate::server::outbound::{Outbound, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
-use crate::types::{Few, NodeId, Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
+use crate::types::{Few, NodeId, Offset, PartitionId, PartitionIndex, Timestamp};
 use crate::wire::{
     Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records, decode_response,
@@ -41,17 +41,12 @@ pub(super) struct Leaders {
     /// The inter-broker listener, which a node that is only a controller lacks.
     pub(super) listener: Option<Arc<ListenerSpec>>,
     pub(super) image: Box<dyn Fn() -> Option<Arc<Image>> + Send + Sync>,
-    pub(super) supplement: Box<dyn Fn(ShardId) -> Option<Supplement> + Send + Sync>,
     pub(super) transactions: Box<dyn Fn() -> Option<TransactionReport> + Send + Sync>,
 }
 
 impl Cluster for Leaders {
     fn image(&self) -> Option<Arc<Image>> {
         (self.image)()
-    }
-
-    fn supplement(&self, shard: ShardId) -> Option<Supplement> {
-        (self.supplement)(shard)
     }
 
     fn transactions(&self) -> Option<TransactionReport> {

@@ -2,13 +2,13 @@
 
 mod leaders;
 
-use super::worker::{Event, Times};
+use super::worker::{Call, Event, Times, Worker};
 use crate::config::{BrokerConfig, ListenerRole};
-use crate::console::{LogDirRoom, Node, Watched};
-use crate::group::{Bookmark, StandingPage};
+use crate::console::{AskReports, LogDirRoom, Node, Watched};
+use crate::group::Bookmark;
 use crate::io::Disk;
-use crate::metrics::{FETCH_OF_FOLLOWER, Report, TransactionReport};
-use crate::shard::TimePart;
+use crate::mail::TimePart;
+use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
 use crate::sys::{Files, Waker, clock, monotonic_us};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use crate::wire::{ApiKey, ErrorCode};
@@ -32,41 +32,50 @@ pub(super) fn node(
     listeners: Vec<SocketAddr>,
     has_started: Arc<AtomicBool>,
 ) -> Node {
-    let watched = watched(config, cluster_id, senders.clone(), wakers.clone());
+    let reports: Arc<AskReports> = {
+        let (senders, wakers) = (senders.clone(), wakers.clone());
+        Arc::new(move || ask(&senders, |shard| wakers[shard].wake()))
+    };
+    let watched = watched(
+        config,
+        cluster_id,
+        reports.clone(),
+        senders.clone(),
+        wakers.clone(),
+    );
     let leaders = Leaders {
         listener: config
             .listener_with_role(ListenerRole::InterBroker)
             .cloned(),
-        supplement: {
-            let (senders, wakers) = (senders.clone(), wakers.clone());
-            Box::new(move |shard| ask_one(&senders, &wakers, shard, Event::Supplement))
-        },
         transactions: {
             let (senders, wakers, shards) = (senders.clone(), wakers.clone(), config.shards);
             Box::new(move || {
                 let mut report = TransactionReport::default();
                 for shard in (0..shards).map(ShardId) {
-                    report.merge(ask_one(&senders, &wakers, shard, Event::Transactions)?);
+                    report.merge(ask_one(&senders, &wakers, shard, |to| {
+                        Event::query(to, |worker, now| worker.engine().transaction_report(now))
+                    })?);
                 }
                 Some(report)
             })
         },
-        image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::Image)),
+        image: Box::new(move || ask_one(&senders, &wakers, ShardId(0), Event::image)),
     };
-    Node::new(watched).serving(config, Box::new(leaders), listeners, has_started)
+    Node::new(watched).serving(config, Box::new(leaders), reports, listeners, has_started)
 }
 
 /// What the console has to know of this broker.
 fn watched(
     config: &BrokerConfig,
     cluster_id: Arc<str>,
+    reports: Arc<AskReports>,
     senders: Vec<Sender<(ShardId, Event)>>,
     wakers: Arc<Vec<Waker>>,
 ) -> Watched {
     let senders = Arc::new(senders);
-    let (standings, times) = (senders.clone(), senders.clone());
+    let (standings, times) = (senders.clone(), senders);
     let log_dirs = config.log_dirs.clone();
-    let (standings_wakers, times_wakers) = (wakers.clone(), wakers.clone());
+    let (standings_wakers, times_wakers) = (wakers.clone(), wakers);
     Watched {
         node: config.node_id.0,
         cluster_id,
@@ -79,14 +88,24 @@ fn watched(
             key => ApiKey(key).name(),
         },
         error_name: |code| ErrorCode(code).name(),
-        ask: Arc::new(move || ask(&senders, |shard| wakers[shard].wake())),
+        ask: Arc::new(move || {
+            reports()
+                .into_iter()
+                .map(|report| Some(report?.core))
+                .collect()
+        }),
         standings: Arc::new(move |shard, from: Option<Bookmark>| {
-            let event = |to: Sender<StandingPage>| Event::Standings(from, to);
+            let event =
+                |to| Event::query(to, |worker, now| worker.engine().group_standings(now, from));
             ask_one(&standings, &standings_wakers, shard, event)
         }),
         times: Arc::new(move |shard, places: &[(PartitionId, Offset)]| {
             let parts = parts(places);
-            let event = |to: Sender<Times>| Event::Times(parts, to);
+            let event = |to| {
+                Event::Call(Call(Box::new(|worker, _, out| {
+                    worker.ask_times(parts, to, out)
+                })))
+            };
             let told = ask_one(&times, &times_wakers, shard, event)?;
             Some(in_order(places.len(), &told))
         }),
@@ -101,11 +120,14 @@ fn room(path: &Path) -> LogDirRoom {
     }
 }
 
-fn ask(senders: &[Sender<(ShardId, Event)>], wake: impl Fn(usize)) -> Vec<Option<Report>> {
+fn ask(senders: &[Sender<(ShardId, Event)>], wake: impl Fn(usize)) -> Vec<Option<ShardReport>> {
     let (answer, answers) = bounded(senders.len());
     for (shard, sender) in senders.iter().enumerate() {
         // A shard that has ended takes nothing and says nothing.
-        let _ = sender.send((ShardId(0), Event::Report(answer.clone())));
+        let _ = sender.send((
+            ShardId(0),
+            Event::query(answer.clone(), Worker::shard_report),
+        ));
         wake(shard);
     }
     drop(answer);
@@ -115,7 +137,7 @@ fn ask(senders: &[Sender<(ShardId, Event)>], wake: impl Fn(usize)) -> Vec<Option
         crossbeam_channel::select! {
             recv(answers) -> report => match report {
                 Ok(report) => {
-                    let shard = usize::from(report.shard.0);
+                    let shard = usize::from(report.core.shard.0);
                     reports[shard] = Some(report);
                 }
                 // Nobody is left who could answer.

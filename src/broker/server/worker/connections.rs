@@ -1,11 +1,12 @@
 //! Opens, drives and closes the client connections of a shard.
 
 use super::{Live, Worker};
-use crate::api::{Asks, Session};
+use crate::api::Session;
+use crate::api::request::Asks;
 use crate::config::FetchColdMode;
 use crate::io::Socket;
+use crate::mail::{Ask, Mail, Outbox, QuorumAsk};
 use crate::net::{ColdMode, Connection, ConnectionContext, ConnectionSettings, Disconnect};
-use crate::shard::{Ask, Mail, Outbox, QuorumAsk};
 use crate::types::{Desk, Now, ShardId};
 use smallvec::SmallVec;
 use std::net::SocketAddr;
@@ -66,7 +67,7 @@ impl Worker {
         now: Now,
         id: u64,
         out: &mut Outbox,
-        act: impl FnOnce(&mut Connection, &mut ConnectionContext<'_, crate::store::Task>),
+        act: impl FnOnce(&mut Connection, &mut ConnectionContext<'_, crate::job::BoxedJob>),
     ) {
         let Some(live) = self.connections.get_mut(id) else {
             return;

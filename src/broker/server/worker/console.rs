@@ -1,20 +1,21 @@
 //! Answers the console: metrics, metadata and record timestamps.
 
 use super::{Times, Worker};
-use crate::api::Pending;
-use crate::metrics::{LogReport, Replicated, Report, Supplement, Traffic};
-use crate::shard::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, ReturnTo, TimePart};
+use crate::api::pending::Pending;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, TimePart};
+use crate::metrics::{LogReport, Replicated, Report, ShardReport, Traffic};
 use crate::sorted::SortedMap;
-use crate::types::{Desk, InSyncChanges, Now};
+use crate::types::{Desk, InSyncChanges, Now, ReturnTo};
 use crossbeam_channel::Sender;
 
 impl Worker {
-    /// The shard's figures that [`Worker::report`] lacks.
-    pub(crate) fn supplement(&self) -> Supplement {
-        Supplement {
+    /// All figures of the shard.
+    pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
+        let core = self.report(now);
+        ShardReport {
             authentications: self.metrics.authentications,
             shard_traffic: self.metrics.shard_traffic,
-            ..self.shard.supplement()
+            ..self.shard.complete_report(core)
         }
     }
 
@@ -70,7 +71,7 @@ impl Worker {
     }
 
     /// Has the shard look up times; the answer goes to `to`.
-    pub(super) fn ask_times(&mut self, parts: Vec<TimePart>, to: Sender<Times>, out: &mut Outbox) {
+    pub(crate) fn ask_times(&mut self, parts: Vec<TimePart>, to: Sender<Times>, out: &mut Outbox) {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.times_asked.insert(ticket, to);

@@ -1,7 +1,7 @@
 //! Attributes slow requests and page cache misses to clients, and gathers a shard's diagnostics.
 
 use super::{Live, Worker};
-use crate::api::Pending;
+use crate::api::pending::Pending;
 use crate::metrics::{
     Arrival, ClientKey, ClientTable, Excess, FETCH_OF_FOLLOWER, Origin, OversizedLog, Requests,
     ShardDiagnostics, Snapshot,

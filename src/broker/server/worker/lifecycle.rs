@@ -1,12 +1,14 @@
 //! Start-up, cluster membership and controlled shutdown.
 
 use super::{Worker, numbers};
-use crate::api;
-use crate::cluster::{Cluster, PeerContext, Phase};
+use crate::api::pending;
+use crate::cluster::peers::PeerContext;
+use crate::cluster::{Cluster, Phase};
+use crate::mail::{Mail, Outbox, StopStep};
 use crate::net::Disconnect;
 use crate::server::Progress;
-use crate::shard::{Mail, Outbox, Shard, StopStep};
-use crate::types::{Now, ShardId};
+use crate::shard::Shard;
+use crate::types::Now;
 
 /// How long a clean stop waits for clients to take what they are owed.
 const DRAIN_US_MAX: u64 = 10_000_000;
@@ -21,11 +23,11 @@ impl Worker {
     }
 
     /// Joins the cluster; connections are accepted once the node is ready.
-    pub fn start(&mut self, now: Now, out: &mut Outbox) {
-        self.shard.take_roles(now, out);
+    pub(crate) fn on_start(&mut self, now: Now, out: &mut Outbox) {
+        self.shard.assume_roles(now, out);
         let (joining, config) = (self.joining.take(), self.config.clone());
-        let is_controller = self.shard.has_controller() || self.shard.has_voter();
-        if self.shard.has_voter() {
+        let is_controller = self.shard.has_controller() || self.shard.voter_host().is_some();
+        if self.shard.voter_host().is_some() {
             // The quorum has to work before any broker can register.
             self.shard
                 .acceptor_mut()
@@ -39,7 +41,7 @@ impl Worker {
                 None if is_controller => cluster.observe(shard),
                 None => {}
             }
-            cluster.take_news(shard, context);
+            cluster.on_news(shard, context);
         });
         self.settle(now, out);
     }
@@ -52,7 +54,10 @@ impl Worker {
     /// The node's metadata voter, if it has one. Known to shard 0.
     #[cfg(feature = "mutations")]
     pub fn voter_probe(&self) -> Option<crate::quorum::VoterProbe<'_>> {
-        self.shard.voter().map(crate::quorum::VoterProbe::new)
+        self.shard
+            .voter_host()
+            .map(|host| host.voter())
+            .map(crate::quorum::VoterProbe::new)
     }
 
     /// The image that this shard has applied, which lags behind [`Worker::image`] on a controller's node.
@@ -90,8 +95,19 @@ impl Worker {
         act(&mut self.cluster, &mut self.shard, &mut context);
         match self.cluster.phase() {
             _ if self.stop_asked => {}
-            _ if self.shard.is_voter_resigning() => self.stop(out),
-            Some(Phase::Leaving) if self.shard.lacks_quorum() => {
+            _ if self
+                .shard
+                .voter_host()
+                .is_some_and(|host| host.is_resigning()) =>
+            {
+                self.stop(out)
+            }
+            Some(Phase::Leaving)
+                if self
+                    .shard
+                    .voter_host()
+                    .is_some_and(|host| host.voter().lacks_majority()) =>
+            {
                 tracing::info!(
                     "stopping without a controlled shutdown: the metadata quorum has no majority"
                 );
@@ -116,24 +132,26 @@ impl Worker {
         }
         self.leave_until_us = Some(now.monotonic_us + LEAVE_US_MAX);
         self.with_cluster(now, out, |cluster, shard, context| {
-            cluster.leave(shard, context);
+            cluster.begin_leaving(shard, context);
         });
     }
 
     /// Has all shards begin the clean stop, once this node no longer leads the metadata quorum.
     pub(super) fn stop(&mut self, out: &mut Outbox) {
         self.leave_until_us = None;
-        if self.failure().is_none() && !self.shard.resign_voter() {
+        if self.failure().is_none()
+            && !self
+                .shard
+                .voter_host_mut()
+                .is_none_or(|host| host.begin_resigning())
+        {
             return;
         }
         self.stop_asked = true;
         if let Some(epoch) = self.cluster.shutdown_epoch() {
             self.shard.set_broker_epoch(epoch);
         }
-        for shard in 0..self.shards {
-            let drain = Mail::Stop(StopStep::Drain);
-            out.mail.push_back((ShardId(shard), drain));
-        }
+        out.broadcast(self.shards, || Mail::Stop(StopStep::Drain));
     }
 
     pub(super) fn drain(&mut self, now: Now, out: &mut Outbox) {
@@ -146,7 +164,7 @@ impl Worker {
         self.cluster.begin_drain(now);
         // Long polls are answered with what there is.
         for ticket in numbers(&self.pending) {
-            self.resume(now, ticket, api::Event::Timeout, out);
+            self.resume(now, ticket, pending::Event::Timeout, out);
         }
         for id in numbers(&self.connections) {
             self.with_connection(now, id, out, |connection, context| {

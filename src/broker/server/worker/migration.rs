@@ -4,8 +4,8 @@
 //! its socket is outstanding. The order of its requests is therefore kept, and the client notices nothing.
 
 use super::{Live, Worker};
+use crate::mail::{Mail, Outbox};
 use crate::net::Disconnect;
-use crate::shard::{Mail, Outbox};
 use crate::types::{Now, Offset, ShardId};
 use std::any::Any;
 

@@ -2,12 +2,14 @@
 
 use super::large_requests::LargeRequests;
 use super::{Lent, Request, Worker};
-use crate::api::{self, Asks, Pending, Progress, WatchAsk};
+use crate::api::pending::Pending;
+use crate::api::request::{Asks, Progress, WatchAsk};
+use crate::api::{pending, request};
 use crate::cost::{self, UnreadResponse};
+use crate::mail::{Answer, Mail, Outbox, Produced};
 use crate::metrics::{Arrival, Meter};
 use crate::net::{Disconnect, Frame, Part, Reply, SlotId};
-use crate::shard::{Answer, Mail, Outbox, Produced, ReturnTo};
-use crate::types::{Desk, Few, Now, ShardId};
+use crate::types::{Desk, Few, Now, ReturnTo, ShardId};
 use crate::wire::ApiKey;
 
 impl Worker {
@@ -39,7 +41,7 @@ impl Worker {
         let ticket = self.pending.open();
         live.session.request = ReturnTo::request(self.shard.id(), ticket);
         let mut context = context_of!(self, now, live, asks);
-        let (api, progress) = api::begin(&mut context, pieces);
+        let (api, progress) = request::begin(&mut context, pieces);
         let meter = match api {
             Some((key, version)) => {
                 live.session.activity.requested(key.0);
@@ -88,7 +90,7 @@ impl Worker {
         match self.answered_at_once(ticket, out) {
             // Most fetches are answered at once, and need not be kept.
             Some(answer) => {
-                let event = api::Event::Answer(answer);
+                let event = pending::Event::Answer(answer);
                 self.tell(now, (ticket, id, slot, arrival), pending, lent, event, out);
             }
             None => self.wait((ticket, id, slot, arrival), pending, lent),
@@ -114,12 +116,23 @@ impl Worker {
             lent.answers -= 1;
             return produce.record(parts);
         }
-        self.resume(now, ticket, api::Event::Answer(Answer::Produce(parts)), out);
+        self.resume(
+            now,
+            ticket,
+            pending::Event::Answer(Answer::Produce(parts)),
+            out,
+        );
     }
 
     /// Resumes a waiting request. If its connection has ended, only the memory of its frame is accounted
     /// for.
-    pub(super) fn resume(&mut self, now: Now, ticket: u64, event: api::Event, out: &mut Outbox) {
+    pub(super) fn resume(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        event: pending::Event,
+        out: &mut Outbox,
+    ) {
         let Some(request) = self.pending.take(ticket) else {
             return self.answered_orphan(ticket, &event);
         };
@@ -145,10 +158,10 @@ impl Worker {
         (ticket, id, slot, arrival): (u64, u64, SlotId, Arrival),
         pending: Pending,
         mut lent: Option<Lent>,
-        event: api::Event,
+        event: pending::Event,
         out: &mut Outbox,
     ) {
-        if let (Some(lent), api::Event::Answer(_)) = (&mut lent, &event) {
+        if let (Some(lent), pending::Event::Answer(_)) = (&mut lent, &event) {
             lent.answers -= 1;
         }
         if self.metrics.slow.may_be_slow(arrival, now) {
@@ -197,10 +210,10 @@ impl Worker {
         }
     }
 
-    fn answered_orphan(&mut self, ticket: u64, event: &api::Event) {
+    fn answered_orphan(&mut self, ticket: u64, event: &pending::Event) {
         self.large_requests.end(ticket, &mut self.frames);
         if let Some(lent) = self.orphans.get_mut(&ticket)
-            && matches!(event, api::Event::Answer(_))
+            && matches!(event, pending::Event::Answer(_))
         {
             lent.answers -= 1;
             if lent.answers == 0 {
@@ -332,7 +345,7 @@ impl Worker {
         }
     }
 
-    /// The answer leaves with others of its connection: [`Worker::send_answers`].
+    /// The answer leaves with others of its connection: [`Worker::flush_answers`].
     fn answer(&mut self, now: Now, id: u64, slot: SlotId, reply: Reply) {
         let Some(live) = self.connections.get_mut(id) else {
             return;

@@ -1,14 +1,13 @@
 //! Delivers each completion and message to the part of the shard that handles it.
 
 use super::Worker;
-use crate::api;
+use crate::api::pending;
 use crate::cluster::Proposal;
+use crate::controller::admin::AdminAsk;
 use crate::io::{Completion, Outcome, Token};
-use crate::shard::{
-    AdminAsk, Answer, Ask, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, ReturnTo, StopStep,
-};
-use crate::store::TaskOutcome;
-use crate::types::{Desk, Now, ShardId};
+use crate::job::JobOutput;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, QuorumAsk, StopStep};
+use crate::types::{Desk, Now, ReturnTo, ShardId};
 
 impl Worker {
     /// Keeps messages for other shards out of the outbox, until [`Worker::flush_mail`] takes them.
@@ -16,15 +15,28 @@ impl Worker {
         self.post.is_batching = true;
     }
 
+    /// Takes the messages out of the outbox, if they are to leave in batches.
+    pub(crate) fn keep_batched(&mut self, out: &mut Outbox) {
+        if self.post.is_batching {
+            self.keep_routed(out);
+        }
+    }
+
     /// Passes the messages that have gathered to `send`, one batch per target.
     #[inline]
-    pub fn flush_mail(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
+    pub(crate) fn take_batches(&mut self, out: &mut Outbox, send: impl FnMut(ShardId, Vec<Mail>)) {
         self.keep_routed(out);
         self.post.flush(&mut self.metrics.shard_traffic, send);
     }
 
+    /// Counts traffic that left without [`Worker::take_batches`].
+    pub(crate) fn count_traffic(&mut self, messages: usize, batches: u64) {
+        self.metrics.shard_traffic.messages += messages as u64;
+        self.metrics.shard_traffic.batches += batches;
+    }
+
     /// Handles a batch that another shard has flushed.
-    pub fn handle_batch(
+    pub(crate) fn on_batch(
         &mut self,
         now: Now,
         from: ShardId,
@@ -32,17 +44,23 @@ impl Worker {
         out: &mut Outbox,
     ) {
         for mail in batch.drain(..) {
-            self.keep_routed(out);
-            self.handle_mail(now, from, mail, out);
-            self.settle(now, out);
+            self.on_mail(now, from, mail, out);
         }
         self.post.recycle(batch);
+    }
+
+    /// Handles one message.
+    #[inline(always)]
+    pub(crate) fn on_mail(&mut self, now: Now, from: ShardId, mail: Mail, out: &mut Outbox) {
+        self.keep_routed(out);
+        self.handle_mail(now, from, mail, out);
+        self.settle(now, out);
     }
 
     pub(super) fn handle_completion(
         &mut self,
         now: Now,
-        completion: Completion<TaskOutcome>,
+        completion: Completion<JobOutput>,
         out: &mut Outbox,
     ) {
         match completion.token {
@@ -68,11 +86,11 @@ impl Worker {
             }
             Token::Caller(token) => {
                 self.with_cluster(now, out, |cluster, shard, context| {
-                    cluster.handle(token, completion.outcome, shard, context);
+                    cluster.on_completion(token, completion.outcome, shard, context);
                 });
             }
             Token::Partition { .. } | Token::Ticket(_) => {
-                self.shard.handle_completion(now, completion, out);
+                self.shard.on_completion(now, completion, out);
             }
         }
     }
@@ -95,12 +113,12 @@ impl Worker {
                 self.welcome(now, socket, peer, listener, out);
             }
             Mail::Migrate(connection) => self.immigrate(now, from, connection, out),
-            Mail::Left { address } => self.shard.acceptor_mut().left(from, 0, address),
+
             Mail::LeftListener { listener, address } => {
                 self.shard.acceptor_mut().left(from, listener, address)
             }
             Mail::Stop(StopStep::Drain) => {
-                self.shard.begin_leaving(out);
+                self.shard.begin_shutdown(out);
                 self.drain(now, out);
             }
             Mail::Answer {
@@ -112,7 +130,7 @@ impl Worker {
                 desk: Desk::Requests,
                 ticket,
                 answer,
-            } => self.resume(now, ticket, api::Event::Answer(answer), out),
+            } => self.resume(now, ticket, pending::Event::Answer(answer), out),
             Mail::Answer {
                 desk: Desk::Console,
                 ticket,
@@ -123,7 +141,7 @@ impl Worker {
                 answer,
                 ..
             } => self.with_cluster(now, out, |cluster, shard, context| {
-                cluster.answered(answer, shard, context);
+                cluster.on_answer(answer, shard, context);
             }),
             Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
             Mail::Missing {
@@ -133,7 +151,7 @@ impl Worker {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
             Mail::Moved { ticket } => self.woken.push_back(ticket),
-            mail => self.shard.handle_mail(now, mail, out),
+            mail => self.shard.on_mail(now, mail, out),
         }
     }
 
@@ -141,11 +159,10 @@ impl Worker {
     #[inline(always)]
     pub(super) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
         let is_for_cluster = match &ask {
-            Ask::Forward { .. }
-            | Ask::ChangeInSyncSet { .. }
+            Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
-            | Ask::Admin(AdminAsk::ProducerId) => true,
+            | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
             Ask::Admin(_) => !self.shard.has_controller(),
             _ => false,
@@ -167,15 +184,15 @@ impl Worker {
         }
         self.with_cluster(now, out, |cluster, shard, context| match ask {
             Ask::ChangeInSyncSet { id, change } => {
-                cluster.propose(Proposal { from, id, change }, shard, context)
+                cluster.on_proposal(Proposal { from, id, change }, shard, context)
             }
             Ask::NoteDirectory { id, directory } => {
-                cluster.note_directory(id, directory, shard, context)
+                cluster.on_directory(id, directory, shard, context)
             }
             Ask::Quorum(ask) if let QuorumAsk::Pulse(pulse) = *ask => {
                 cluster.on_pulse(context.now, pulse, shard)
             }
-            ask => cluster.decide(from, ask, shard, context),
+            ask => cluster.on_ask(from, ask, shard, context),
         });
     }
 }

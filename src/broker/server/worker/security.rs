@@ -2,10 +2,10 @@
 
 use super::{Live, Worker};
 use crate::config::BrokerConfig;
-use crate::io::Outcome;
+use crate::io::{HandshakeStep, Outcome};
+use crate::job::JobOutput;
+use crate::mail::Outbox;
 use crate::security::Principal;
-use crate::shard::Outbox;
-use crate::store::TaskOutcome;
 use crate::types::Now;
 use millstream_auth::SecurityProtocol;
 use millstream_auth::tls::ReloadableTls;
@@ -48,11 +48,11 @@ impl Worker {
         &mut self,
         now: Now,
         id: u64,
-        outcome: Outcome<TaskOutcome>,
+        outcome: Outcome<JobOutput>,
         out: &mut Outbox,
     ) {
-        if let (Some(live), Outcome::Done(TaskOutcome::TlsHandshake(step))) =
-            (self.connections.get_mut(id), &outcome)
+        if let (Some(live), Outcome::Done(output)) = (self.connections.get_mut(id), &outcome)
+            && let Some(step) = output.downcast_ref::<HandshakeStep>()
         {
             let counters = &mut self.metrics.authentications;
             let is_login = !self

@@ -2,6 +2,7 @@
 
 use super::{Reason, name, warn};
 use crate::io::{Disk, File, OpenMode};
+use crate::job::{Job, Pool};
 use crate::log::Log;
 use crate::store::files::sync_parent;
 use crate::store::full_disk::is_disk_full;
@@ -163,11 +164,14 @@ pub struct SwapAndLoad {
     pub(crate) load: LogToLoad,
 }
 
-impl SwapAndLoad {
-    pub(in crate::store) fn run(
-        self,
-        disk: &dyn Disk,
-    ) -> std::result::Result<OpenedLog, LoadFault> {
+impl Job for SwapAndLoad {
+    type Output = std::result::Result<OpenedLog, LoadFault>;
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(self, disk: &dyn Disk) -> std::result::Result<OpenedLog, LoadFault> {
         let SwapAndLoad { swap, mut load } = self;
         let directory = &load.directory;
         let lowered = load

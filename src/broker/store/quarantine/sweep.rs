@@ -2,6 +2,7 @@
 
 use super::{EntryName, prepare_deletion, reserve, segment_bytes};
 use crate::io::{Disk, OpenMode};
+use crate::job::{Job, Pool};
 use crate::limits;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::files;
@@ -189,4 +190,17 @@ fn probe(disk: &dyn Disk, log_dir: &Path) -> Result<()> {
     let file = disk.open(&path, OpenMode::Create)?;
     let zeros = vec![0; limits::QUARANTINE_PROBE_BYTES as usize];
     files::write_all_at(disk, &file, 0, &zeros).and(disk.unlink(&path))
+}
+
+impl Job for Sweep {
+    type Output = Sweep;
+
+    fn pool(&self) -> Pool {
+        Pool::Bulk
+    }
+
+    fn run(mut self, disk: &dyn Disk) -> Self::Output {
+        Sweep::run(&mut self, disk);
+        self
+    }
 }

@@ -1,0 +1,157 @@
+//! Counters at `/metrics`: logins, traffic between shards, compaction, quarantine and the controller.
+
+use super::Text;
+use crate::console::Said;
+use crate::metrics::{ControllerCounters, QuarantineReport, ShardReport};
+
+/// The distinctive part of a counter's name, its help text, and its value on one shard.
+type Counter = (&'static str, &'static str, fn(&ShardReport) -> u64);
+
+const LOGINS: [Counter; 4] = [
+    ("successful_authentication", "Successful logins.", |shard| {
+        shard.authentications.successful
+    }),
+    ("failed_authentication", "Failed logins.", |shard| {
+        shard.authentications.failed
+    }),
+    (
+        "successful_reauthentication",
+        "Renewed SASL sessions.",
+        |shard| shard.authentications.successful_reauthentications,
+    ),
+    (
+        "failed_reauthentication",
+        "Failed renewals of SASL sessions.",
+        |shard| shard.authentications.failed_reauthentications,
+    ),
+];
+
+const SHARD_TRAFFIC: [Counter; 3] = [
+    (
+        "shard_messages",
+        "Messages sent to other shards.",
+        |shard| shard.shard_traffic.messages,
+    ),
+    (
+        "shard_batches",
+        "Batches of messages sent to other shards.",
+        |shard| shard.shard_traffic.batches,
+    ),
+    (
+        "connections_migrated",
+        "Connections taken over from other shards.",
+        |shard| shard.shard_traffic.connections_migrated,
+    ),
+];
+
+pub(in crate::console) fn text(said: &[Said]) -> String {
+    let shards: &[&ShardReport] = &said.iter().map(|said| &said.report).collect::<Vec<_>>();
+    let mut text = Text::default();
+    if shards.is_empty() {
+        return text.text;
+    }
+    let mut per_shard = |prefix: &str, label: &str, counters: &[Counter]| {
+        for (name, help, value) in counters {
+            let name = format!("{prefix}_{name}_total");
+            text.family(&name, "counter", help);
+            for shard in shards {
+                text.sample(
+                    &name,
+                    &[(label, &shard.core.shard.to_string())],
+                    value(shard),
+                );
+            }
+        }
+    };
+    per_shard(
+        "kafka_server_socket_server_metrics",
+        "networkProcessor",
+        &LOGINS,
+    );
+    per_shard("millstream", "shard", &SHARD_TRAFFIC);
+    let expired = shards.iter().map(|shard| shard.authentications.expired);
+    text.gauge(
+        "kafka_network_socketserver_expiredconnectionskilledcount",
+        "Connections closed because their SASL session had expired.",
+        expired.sum::<u64>(),
+    );
+    uncleanable(&mut text, shards);
+    if let Some(report) = shards.iter().find_map(|shard| shard.quarantine) {
+        quarantine(&mut text, &report);
+    }
+    if let Some(counters) = shards.iter().find_map(|shard| shard.controller) {
+        controller(&mut text, counters);
+    }
+    if let Some(quorum) = shards.iter().find_map(|shard| shard.quorum) {
+        text.gauge(
+            "millstream_quorum_up",
+            "1 while this controller leads or follows a leader, and can write its log.",
+            u8::from(quorum.is_up),
+        );
+        text.gauge(
+            "kafka_server_raft_metrics_number_of_voters",
+            "Voters of the metadata quorum.",
+            quorum.voters,
+        );
+    }
+    text.text
+}
+
+fn uncleanable(text: &mut Text, shards: &[&ShardReport]) {
+    let partitions = || shards.iter().flat_map(|shard| &shard.uncleanable);
+    text.gauge(
+        "millstream_uncleanable_partitions",
+        "Partitions whose compaction has failed or has had to skip a batch.",
+        partitions().count(),
+    );
+    const UNCLEANABLE: &str = "millstream_partition_uncleanable";
+    text.family(UNCLEANABLE, "gauge", "1 for each uncleanable partition.");
+    for (topic, index) in partitions() {
+        let index = index.to_string();
+        text.sample(UNCLEANABLE, &[("topic", topic), ("partition", &index)], 1);
+    }
+}
+
+fn quarantine(text: &mut Text, report: &QuarantineReport) {
+    text.gauge(
+        "millstream_quarantine_entries",
+        "Logs and truncated parts of logs in quarantine.",
+        report.entries,
+    );
+    text.gauge(
+        "millstream_quarantine_bytes",
+        "Bytes of records in quarantine.",
+        report.bytes,
+    );
+    text.gauge(
+        "millstream_quarantine_permanent_bytes",
+        "Bytes of records in -stray directories that never expire.",
+        report.permanent_bytes,
+    );
+    const EVICTIONS: &str = "millstream_quarantine_evictions_total";
+    text.family(
+        EVICTIONS,
+        "counter",
+        "Quarantine entries that a limit deleted.",
+    );
+    for (limit, count) in [
+        ("age", report.evicted_by_age),
+        ("size", report.evicted_by_size),
+        ("disk", report.evicted_by_disk),
+    ] {
+        text.sample(EVICTIONS, &[("limit", limit)], count);
+    }
+}
+
+fn controller(text: &mut Text, counters: ControllerCounters) {
+    text.gauge(
+        "kafka_controller_kafkacontroller_metadataerrorcount",
+        "Failed writes of the metadata log and its snapshots.",
+        counters.metadata_errors,
+    );
+    text.counter(
+        "kafka_controller_controllerstats_uncleanleaderelections_total",
+        "Leaders elected that were not in sync.",
+        counters.unclean_elections,
+    );
+}

@@ -1,0 +1,190 @@
+//! Work that blocks or computes for long, and so runs on a thread pool instead of a shard.
+//!
+//! A job is a value that names its pool and its result. A shard's services submit it with a continuation
+//! (`ShardEnv::submit`); state machines that track their own operations, such as the store, take the result from a
+//! [`JobOutput`].
+
+use crate::io::{self, Disk, HandshakeStep, Operation, Token};
+use std::any::{Any, type_name};
+use std::fmt::Debug;
+
+/// Where operations are put for the kernel.
+pub(crate) type Operations = Vec<(Token, Operation<BoxedJob>)>;
+
+/// The threads that run a job. A job never queues behind those of another pool.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Pool {
+    /// Compression and validation.
+    Cpu,
+    /// Disk work that appends or responses wait for.
+    Disk,
+    /// Disk work in the background.
+    Bulk,
+    /// The metadata log.
+    Control,
+    /// Host name lookups.
+    Lookup,
+    /// TLS handshakes, which anyone can cause.
+    Handshake,
+}
+
+pub(crate) trait Job: Debug + Send + 'static {
+    type Output: Debug + Send + 'static;
+
+    fn pool(&self) -> Pool;
+
+    /// May block as long as it needs.
+    fn run(self, disk: &dyn Disk) -> Self::Output;
+}
+
+/// Declares jobs like functions. Each becomes a struct whose fields are the arguments after the disk.
+macro_rules! jobs {
+    ($(
+        $(#[$doc:meta])*
+        $name:ident($disk:ident $(, $field:ident: $type:ty)*) in $pool:ident -> $output:ty $body:block
+    )*) => {$(
+        $(#[$doc])*
+        #[derive(Debug)]
+        pub(crate) struct $name {
+            $(pub(crate) $field: $type,)*
+        }
+
+        impl $crate::job::Job for $name {
+            type Output = $output;
+
+            fn pool(&self) -> $crate::job::Pool {
+                $crate::job::Pool::$pool
+            }
+
+            fn run(self, $disk: &dyn $crate::io::Disk) -> $output {
+                let $name { $($field),* } = self;
+                $body
+            }
+        }
+    )*};
+}
+pub(crate) use jobs;
+
+/// Any job, as the kernel runs it.
+#[derive(Debug)]
+pub struct BoxedJob(Box<dyn AnyJob>);
+
+/// The result of a [`BoxedJob`].
+#[derive(Debug)]
+pub struct JobOutput(Box<dyn AnyOutput>);
+
+trait AnyJob: Any + Debug + Send {
+    fn any_pool(&self) -> Pool;
+    fn run_any(self: Box<Self>, disk: &dyn Disk) -> JobOutput;
+}
+
+impl<J: Job> AnyJob for J {
+    fn any_pool(&self) -> Pool {
+        self.pool()
+    }
+
+    fn run_any(self: Box<Self>, disk: &dyn Disk) -> JobOutput {
+        JobOutput::new((*self).run(disk))
+    }
+}
+
+trait AnyOutput: Any + Debug + Send {}
+
+impl<T: Any + Debug + Send> AnyOutput for T {}
+
+/// The operation that runs a job.
+pub(crate) fn operation(job: impl Job) -> Operation<BoxedJob> {
+    Operation::Task(BoxedJob::new(job))
+}
+
+impl BoxedJob {
+    pub(crate) fn new(job: impl Job) -> BoxedJob {
+        BoxedJob(Box::new(job))
+    }
+
+    pub(crate) fn pool(&self) -> Pool {
+        self.0.any_pool()
+    }
+
+    pub(crate) fn downcast<J: Job>(self) -> Result<Box<J>, BoxedJob> {
+        if !(&*self.0 as &dyn Any).is::<J>() {
+            return Err(self);
+        }
+        Ok((self.0 as Box<dyn Any>).downcast().expect("just checked"))
+    }
+}
+
+impl JobOutput {
+    pub(crate) fn new(output: impl Any + Debug + Send) -> JobOutput {
+        JobOutput(Box::new(output))
+    }
+
+    pub(crate) fn downcast_ref<T: Any>(&self) -> Option<&T> {
+        (&*self.0 as &dyn Any).downcast_ref()
+    }
+
+    pub(crate) fn downcast<T: Any>(self) -> Result<Box<T>, JobOutput> {
+        if self.downcast_ref::<T>().is_none() {
+            return Err(self);
+        }
+        Ok((self.0 as Box<dyn Any>).downcast().expect("just checked"))
+    }
+
+    /// The result of a job that was submitted as a `J`.
+    pub(crate) fn of<J: Job>(self) -> J::Output {
+        *self
+            .downcast()
+            .unwrap_or_else(|output| panic!("{output:?} is no result of {}", type_name::<J>()))
+    }
+}
+
+impl io::Task for BoxedJob {
+    type Outcome = JobOutput;
+
+    fn is_awaited(&self) -> bool {
+        matches!(self.pool(), Pool::Disk | Pool::Cpu | Pool::Control)
+    }
+
+    fn is_name_lookup(&self) -> bool {
+        self.pool() == Pool::Lookup
+    }
+
+    fn is_handshake(&self) -> bool {
+        self.pool() == Pool::Handshake
+    }
+
+    fn is_cpu_bound(&self) -> bool {
+        self.pool() == Pool::Cpu
+    }
+
+    fn is_control(&self) -> bool {
+        self.pool() == Pool::Control
+    }
+
+    fn tls_handshake(step: Box<HandshakeStep>) -> Option<BoxedJob> {
+        Some(BoxedJob(step))
+    }
+
+    fn completed_tls_handshake(output: JobOutput) -> Option<Box<HandshakeStep>> {
+        output.downcast().ok()
+    }
+
+    fn run(self, disk: &dyn Disk) -> JobOutput {
+        self.0.run_any(disk)
+    }
+}
+
+impl Job for HandshakeStep {
+    type Output = HandshakeStep;
+
+    fn pool(&self) -> Pool {
+        Pool::Handshake
+    }
+
+    fn run(self, _: &dyn Disk) -> HandshakeStep {
+        *HandshakeStep::run(Box::new(self))
+    }
+}
+
+const _: () = assert!(size_of::<Operation<BoxedJob>>() <= 104);
+const _: () = assert!(size_of::<io::Completion<JobOutput>>() <= 96);

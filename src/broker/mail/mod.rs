@@ -1,0 +1,256 @@
+//! What shards say to each other.
+//!
+//! A connection lives on one shard, a partition on another. The connection's shard *asks* the
+//! owner; each [`Ask`] gets exactly one [`Answer`], under the ticket that it named. Produces need credit
+//! from their target (`server::post`); no other mail ever waits, so two shards cannot block each other.
+
+mod control;
+mod feed;
+mod inspect;
+mod metadata_log;
+mod news;
+mod owners;
+mod parts;
+mod quotas;
+
+pub use control::*;
+pub(crate) use feed::{FetchParams, LogOffsets, PartitionChange, SessionFeed};
+pub use inspect::*;
+pub use metadata_log::*;
+pub use news::*;
+pub use owners::*;
+pub use parts::*;
+pub use quotas::*;
+
+use crate::controller::admin::{AdminAnswer, AdminAsk};
+use crate::group::{Call, Reply};
+use crate::io::{File, Socket};
+use crate::job::Operations;
+use crate::log::Isolation;
+use crate::metadata::{Image, LogPosition};
+use crate::replica::{ChangeAnswer, IsrChange};
+use crate::txn;
+use crate::types::{Desk, Few, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId, Uuid};
+use crate::wire::ErrorCode;
+use bytes::Bytes;
+use std::any::Any;
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+/// One message between two shards.
+#[derive(Debug)]
+pub(crate) enum Mail {
+    /// A question; the answer goes to `from`.
+    Ask { from: ReturnTo, ask: Ask },
+    /// The answer to an ask.
+    Answer {
+        desk: Desk,
+        ticket: u64,
+        answer: Answer,
+    },
+    /// Tell `from` once when these partitions have `bytes` more to read than it has seen.
+    Watch {
+        from: ReturnTo,
+        isolation: Isolation,
+        seen: Few<Seen>,
+        bytes: u64,
+    },
+    /// Cancels a [`Mail::Watch`].
+    Unwatch { from: ReturnTo },
+    /// There is more to read.
+    Moved { ticket: u64 },
+    /// A new connection, dealt by shard 0.
+    Connection {
+        socket: Socket,
+        peer: SocketAddr,
+        listener: usize,
+    },
+    /// A connection with its session, from one worker to another. Its type is private to them.
+    Migrate(Box<dyn Any + Send + Sync>),
+    /// A connection has ended, sent to shard 0.
+    LeftListener { listener: usize, address: IpAddr },
+    /// The checkpoints know it, or cannot be written.
+    PlaceNoted {
+        partition: PartitionId,
+        is_written: bool,
+    },
+    /// No checkpoint says anything of what lies behind the cut.
+    CutNoted { partition: PartitionId },
+    /// A request or response about a checkpoint that must be on disk.
+    Checkpoint(Box<CheckpointMail>),
+    /// The disk has failed a read of a segment (to all shards).
+    Unreadable { file: File, why: Arc<str> },
+    /// The disk under a log directory has failed: nothing in it is served any more.
+    LogDirFailed { log_dir: usize, why: Arc<str> },
+    /// A partition of the sender is not there, or is there again (to shard 0).
+    Missing {
+        partition: PartitionId,
+        is_missing: bool,
+    },
+    /// The stop of the broker goes on to its next step.
+    Stop(StopStep),
+    /// For the state that exists once per broker.
+    Control(ControlMessage),
+}
+
+// Every event moves mail: a larger one costs each request a tenth more instructions.
+const _: () = assert!(size_of::<Mail>() <= 128);
+
+/// What one shard wants of another.
+#[derive(Debug)]
+pub(crate) enum Ask {
+    /// Append record sets.
+    Produce(ProduceAsk),
+    /// Append the record sets of the producer with this transactional id. The answer is [`Answer::Produce`].
+    TransactionalProduce(Arc<str>, Box<ProduceAsk>),
+    /// Append transaction markers.
+    WriteMarkers(Vec<MarkerPart>),
+    /// Find what a fetch may read.
+    Read {
+        parts: Few<ReadPart>,
+        isolation: Isolation,
+        replicas: Replicas,
+    },
+    /// The same for a follower, whose position is noted.
+    Replicate {
+        follower: (NodeId, i64),
+        parts: Few<ReplicaPart>,
+    },
+    /// The same for a fetch session, which stays subscribed to the partitions. Answered by [`Answer::Read`].
+    ReadSession(SessionRead),
+    /// Find offsets by time or by name.
+    Offsets {
+        parts: Few<OffsetPart>,
+        isolation: Isolation,
+    },
+    /// Delete what lies before an offset, one part per partition, and wait for followers for so many ms at most.
+    DeleteRecords(Vec<DeletePart>, i32),
+    /// Have replicas lie in other log directories.
+    MoveReplicas(Vec<MovePart>),
+    /// Remember where absent replicas are to be created (every shard). Answered by an empty [`Answer::ReplicasMove`].
+    PreferDirs(Arc<[PreferredDir]>),
+    /// Ask the coordinator of a group.
+    Group {
+        partition: PartitionId,
+        call: Box<Call>,
+    },
+    /// Ask the coordinator of a transactional id.
+    Transaction {
+        partition: PartitionId,
+        call: Box<txn::Call>,
+    },
+    /// List the shard's transactional ids. Answered by [`Answer::Transaction`].
+    ListTransactions(Arc<txn::ListFilter>),
+    /// Count what a request has used of its client's quotas (any shard).
+    Charge(Vec<Debit>),
+    /// Count bytes of throttled partitions that went to followers, or came from leaders (any shard).
+    ChargeReplicas { way: Way, bytes: u64, bound: u64 },
+    /// Ask what changes nothing.
+    Inspect(InspectAsk),
+    /// Change or ask the cluster's metadata (shard 0).
+    Admin(AdminAsk),
+    /// Read what follows in the metadata log (shard 0).
+    MetadataLog(LogAsk),
+    /// The same for a broker that names itself.
+    ObserveMetadataLog(LogAsk, Box<LogReader>),
+    /// Read a snapshot of it from that byte on (shard 0).
+    MetadataSnapshot(LogPosition, usize),
+    /// Ask the controller for another in-sync set (shard 0).
+    ChangeInSyncSet { id: PartitionId, change: IsrChange },
+    /// Let the controller know in which directory a replica lies (shard 0). It is not answered.
+    NoteDirectory { id: PartitionId, directory: Uuid },
+    /// Drop from the checkpoints what the first image of a member does not give it (shard 0).
+    ForgetStrays(Arc<Change>),
+    /// Take over a new image (from shard 0).
+    Install(Arc<Change>),
+    /// For the metadata voter on shard 0.
+    Quorum(Box<QuorumAsk>),
+}
+
+/// The answer to the [`Ask`] of the same name.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    /// By the parts' index.
+    Produce(Few<(u32, Produced)>),
+    /// By the parts' index: `NONE` once the marker is committed.
+    MarkersWritten(Vec<(u32, ErrorCode)>),
+    /// By the parts' index.
+    Read(Few<(u32, ReadResult)>),
+    /// By the parts' index.
+    Offsets(Few<(u32, OffsetResult)>),
+    /// By the parts' index: the log's start afterwards.
+    RecordsDeleted(Vec<(u32, Result<Offset, ErrorCode>)>),
+    /// By the parts' index: whether they move, or lie there.
+    ReplicasMove(Vec<(u32, ErrorCode)>),
+    /// The coordinator's reply.
+    Group(Box<Reply>),
+    /// The transaction coordinator's reply.
+    Transaction(Box<txn::Reply>),
+    /// It is counted.
+    Charged { held_ms: i32 },
+    /// What was asked.
+    Inspected(Inspected),
+    /// What became of it.
+    Admin(AdminAnswer),
+    /// What follows.
+    MetadataLog(LogAnswer),
+    /// A part of the snapshot, if there is that one.
+    MetadataSnapshot(Option<SnapshotPart>),
+    /// The controller's response with its header; nothing if none answers.
+    Forwarded(Option<Bytes>),
+    /// What the controller says of a change.
+    InSyncSet {
+        id: PartitionId,
+        partition_epoch: i32,
+        answer: ChangeAnswer,
+    },
+    /// The checkpoints are without them.
+    StraysForgotten,
+    /// The image is in force on that shard.
+    Installed,
+    /// The metadata voter's response, where no other variant fits.
+    Quorum(Box<QuorumAnswer>),
+}
+
+/// A new image on its way to the shards.
+#[derive(Debug)]
+pub(crate) struct Change {
+    /// The cluster as it is now.
+    pub(crate) image: Arc<Image>,
+    /// The shards of its replicas.
+    pub(crate) owners: Owners,
+    /// The offset of the last metadata record in it.
+    pub(crate) offset: Offset,
+    /// The topics that differ from before.
+    pub(crate) touched: Vec<TopicId>,
+}
+
+/// What a shard puts out: operations for the kernel, mail for shards (its own too).
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// For the kernel.
+    pub(crate) operations: Operations,
+    /// For shards, in order.
+    pub(crate) mail: VecDeque<(ShardId, Mail)>,
+}
+
+impl Outbox {
+    /// Sends an answer to the shard that asked.
+    pub(crate) fn answer(&mut self, to: ReturnTo, answer: Answer) {
+        self.mail.push_back((
+            to.shard,
+            Mail::Answer {
+                desk: to.desk,
+                ticket: to.ticket,
+                answer,
+            },
+        ));
+    }
+
+    /// Sends a message to each of that many shards.
+    pub(crate) fn broadcast(&mut self, shards: u16, mail: impl Fn() -> Mail) {
+        self.mail
+            .extend((0..shards).map(|shard| (ShardId(shard), mail())));
+    }
+}

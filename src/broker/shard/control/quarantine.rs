@@ -1,0 +1,108 @@
+//! When the quarantine ([`crate::store::quarantine`]) is swept.
+//!
+//! Any shard adds entries and tells shard 0, which runs one sweep at a time for the whole broker. An empty quarantine
+//! has no timer.
+
+use crate::limits::{QUARANTINE_IDLE_SWEEP_US, QUARANTINE_SWEEP_PAUSE_US, QUARANTINE_SWEEP_US};
+use crate::mail::{Outbox, QuarantineEvent};
+use crate::metrics::QuarantineReport;
+use crate::shard_env::ShardEnv;
+use crate::store::quarantine::Sweep;
+use crate::types::{Now, Timestamp};
+
+/// The schedule and the findings of sweeps (shard 0).
+#[derive(Default)]
+pub(crate) struct Sweeper {
+    due_us: Option<u64>,
+    /// No sweep begins earlier, however many events arrive.
+    earliest_us: u64,
+    first_sweep_us: Option<u64>,
+    is_running: bool,
+    has_admitted: bool,
+    has_failed_write: bool,
+    previous: Sweep,
+    report: QuarantineReport,
+}
+
+impl Sweeper {
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    pub(crate) fn report(&self) -> QuarantineReport {
+        self.report
+    }
+
+    pub(crate) fn handle_event(&mut self, event: QuarantineEvent) {
+        match event {
+            QuarantineEvent::Admitted => self.has_admitted = true,
+            QuarantineEvent::WriteFailed if self.is_running || self.due_us.is_some() => {
+                self.has_failed_write = true;
+            }
+            QuarantineEvent::WriteFailed => return,
+        }
+        if !self.is_running {
+            self.due_us = Some(self.earliest_us);
+        }
+    }
+
+    fn begin(&mut self) -> Sweep {
+        self.is_running = true;
+        let mut sweep = std::mem::take(&mut self.previous);
+        sweep.probes = std::mem::take(&mut self.has_failed_write);
+        if std::mem::take(&mut self.has_admitted) {
+            // An entry may have been measured while it was being filled.
+            sweep.entries.clear();
+        }
+        sweep
+    }
+
+    fn handle_swept(&mut self, now: Now, sweep: Sweep) {
+        self.is_running = false;
+        self.earliest_us = now.monotonic_us + QUARANTINE_SWEEP_PAUSE_US;
+        self.due_us = if self.has_admitted || self.has_failed_write {
+            Some(self.earliest_us)
+        } else if !sweep.entries.is_empty() || !sweep.failed.is_empty() {
+            Some(now.monotonic_us + QUARANTINE_SWEEP_US)
+        } else {
+            (!sweep.permanent.is_empty()).then_some(now.monotonic_us + QUARANTINE_IDLE_SWEEP_US)
+        };
+        self.report = QuarantineReport {
+            entries: sweep.entries.len(),
+            bytes: sweep.entries.values().sum(),
+            permanent_bytes: sweep.permanent.values().sum(),
+            evicted_by_age: sweep.evictions.age,
+            evicted_by_size: sweep.evictions.size,
+            evicted_by_disk: sweep.evictions.disk,
+        };
+        self.previous = sweep;
+    }
+
+    pub(crate) fn sweep_if_due(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        let due = self.due_us.take_if(|due_us| now.monotonic_us >= *due_us);
+        if due.is_none() || env.is_stopping() {
+            return;
+        }
+        // As with retention, a clock that is corrected soon after the machine's start deletes nothing.
+        let delay_ms = env
+            .config
+            .initial_task_delay_ms
+            .min(env.config.retention_check_ms);
+        let first_us = *self.first_sweep_us.get_or_insert(now.monotonic_us);
+        let trusts_clock = (now.monotonic_us - first_us) / 1000 >= delay_ms;
+        let limits = env.config.quarantine;
+        let retention_ms = limits.retention_ms.filter(|_| trusts_clock);
+        let mut sweep = self.begin();
+        sweep.expired_before =
+            retention_ms.map(|ms| Timestamp(now.wall.0.saturating_sub_unsigned(ms)));
+        sweep.bytes_max = limits.retention_bytes;
+        let log_dirs = env.placement.log_dirs.iter().enumerate();
+        sweep.log_dirs = log_dirs
+            .filter(|(index, _)| !env.failed_dirs.contains(index))
+            .map(|(_, (path, _))| path.clone())
+            .collect();
+        env.submit(sweep, out, |sweeper: &mut Sweeper, _, now, sweep, _| {
+            sweeper.handle_swept(now, sweep)
+        });
+    }
+}

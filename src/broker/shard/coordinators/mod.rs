@@ -1,0 +1,10 @@
+//! The group and transaction coordinators of the partitions that this shard leads.
+
+mod groups;
+mod runtime;
+mod transactions;
+mod txn_offsets;
+
+pub(crate) use groups::{group_coordinator, list_groups};
+pub(crate) use runtime::{Coordinators, configure_coordinator};
+pub(crate) use transactions::{list_transactions, transaction_coordinator};

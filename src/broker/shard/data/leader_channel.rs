@@ -1,0 +1,463 @@
+//! Requests from this shard to the current leader of a partition: transaction markers, and verifications for the
+//! leader of a partition of `__transaction_state`.
+//!
+//! A leader on this broker gets a message. Requests for other brokers wait here until `cluster::leader_requests` has
+//! an idle connection. Every attempt looks the leader up again. Markers are retried until they are written, fenced or
+//! cancelled; verifications only briefly, because a client waits for them and retries by itself.
+
+use crate::config::BrokerConfig;
+use crate::log::TxnMarker;
+use crate::mail::{Answer, Ask, Mail, MarkerPart, Outbox, ReplicaNews};
+use crate::metadata::{Image, NO_LEADER};
+use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
+use crate::txn;
+use crate::types::{
+    Desk, NodeId, Now, PartitionId, PartitionIndex, Places, ProducerEpoch, ProducerId, ReturnTo,
+    ShardId,
+};
+use crate::wire::ErrorCode;
+use std::sync::Arc;
+
+/// The backoff after a marker's first failure, which doubles up to the maximum.
+const MARKER_BACKOFF_US_MIN: u64 = 5_000;
+const MARKER_BACKOFF_US_MAX: u64 = 250_000;
+/// A marker that keeps failing is logged at every so many attempts: about every 30 seconds.
+const ATTEMPTS_PER_WARNING: u32 = 120;
+/// How often requests that wait for a busy connection check whether their leader has changed.
+const REROUTE_US: u64 = 100_000;
+
+/// A request about one partition of a transaction.
+#[derive(Debug)]
+pub(crate) struct LeaderRequest {
+    pub(crate) topic: Arc<str>,
+    pub(crate) index: PartitionIndex,
+    pub(crate) payload: Payload,
+    ticket: u64,
+    attempts: u32,
+}
+
+#[derive(Debug)]
+pub(crate) enum Payload {
+    Marker(TxnMarker),
+    Verification {
+        verification: Verification,
+        requester: Requester,
+        partition: PartitionId,
+        retry_until_us: u64,
+    },
+}
+
+/// Asks a coordinator whether a partition is in a producer's transaction, or to add it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Verification {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer_id: ProducerId,
+    pub(crate) producer_epoch: ProducerEpoch,
+    pub(crate) adds_partition: bool,
+}
+
+/// The API that waits for a verification.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Requester {
+    Produce,
+    TxnOffsetCommit,
+}
+
+/// A verification that has its result.
+pub(crate) struct Verified {
+    pub(crate) ticket: u64,
+    pub(crate) requester: Requester,
+    pub(crate) key: (PartitionId, ProducerId),
+}
+
+/// Each kind has its own connection to a broker: a verification may wait for the previous transaction's markers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum RequestKind {
+    Marker,
+    Verification,
+}
+
+/// Requests that wait for a connection to another broker.
+pub(crate) type RemoteQueues = SortedMap<(NodeId, RequestKind), Vec<LeaderRequest>>;
+
+#[derive(Default)]
+pub(crate) struct LeaderChannel {
+    /// Requests to route, by the time of their next attempt.
+    scheduled: SortedMap<u64, Vec<LeaderRequest>>,
+    remote: RemoteQueues,
+    reroute_us: Option<u64>,
+    /// The earlier of the two deadlines, cached because it is read before every poll.
+    due_us: Option<u64>,
+    /// Requests in flight to shards of this broker.
+    local: Places<Vec<LeaderRequest>>,
+    transactions: SortedMap<u64, PendingMarkers>,
+    /// Transactions whose coordinator has yet to learn that no marker is missing, or that it is fenced.
+    finished: Vec<u64>,
+}
+
+struct PendingMarkers {
+    missing: usize,
+    result: Result<(), ErrorCode>,
+}
+
+impl LeaderChannel {
+    #[inline]
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    /// The number of markers that are not acknowledged yet.
+    pub(crate) fn pending_markers(&self) -> u64 {
+        self.transactions
+            .values()
+            .map(|pending| pending.missing as u64)
+            .sum()
+    }
+
+    fn send_to_leader(&mut self, at_us: u64, request: LeaderRequest) {
+        self.scheduled.entry(at_us).or_default().push(request);
+        self.wake_at(at_us);
+    }
+
+    fn wake_at(&mut self, at_us: u64) {
+        self.due_us = Some(self.due_us.map_or(at_us, |due_us| due_us.min(at_us)));
+    }
+
+    fn take_due(&mut self, now: Now) -> Vec<LeaderRequest> {
+        let mut due = Vec::new();
+        if self
+            .reroute_us
+            .take_if(|at_us| *at_us <= now.monotonic_us)
+            .is_some()
+        {
+            due.extend(std::mem::take(&mut self.remote).into_values().flatten());
+        }
+        while let Some(first) = self.scheduled.first_entry()
+            && *first.key() <= now.monotonic_us
+        {
+            due.extend(first.remove());
+        }
+        let next_us = self.scheduled.keys().next().copied();
+        self.due_us = next_us.into_iter().chain(self.reroute_us).min();
+        due.retain(|request| {
+            request.kind() != RequestKind::Marker || self.transactions.contains_key(&request.ticket)
+        });
+        due
+    }
+
+    fn send_local(
+        &mut self,
+        shard: ShardId,
+        to: ShardId,
+        ask: Ask,
+        requests: Vec<LeaderRequest>,
+        out: &mut Outbox,
+    ) {
+        let from = ReturnTo {
+            shard,
+            desk: Desk::Leaders,
+            ticket: self.local.insert(requests),
+        };
+        out.mail.push_back((to, Mail::Ask { from, ask }));
+    }
+
+    fn send_remote(&mut self, now: Now, leader: NodeId, request: LeaderRequest) {
+        self.remote
+            .entry((leader, request.kind()))
+            .or_default()
+            .push(request);
+        let reroute_us = *self.reroute_us.get_or_insert(now.monotonic_us + REROUTE_US);
+        self.wake_at(reroute_us);
+    }
+
+    fn on_marker_result(
+        &mut self,
+        now: Now,
+        mut request: LeaderRequest,
+        producer: ProducerId,
+        error: ErrorCode,
+    ) {
+        let Some(pending) = self.transactions.get_mut(&request.ticket) else {
+            return;
+        };
+        match error {
+            ErrorCode::NONE => {}
+            ErrorCode::INVALID_PRODUCER_EPOCH => pending.result = pending.result.and(Err(error)),
+            // The newer coordinator writes the missing markers.
+            ErrorCode::TRANSACTION_COORDINATOR_FENCED => {
+                pending.result = Err(error);
+                return self.finished.push(request.ticket);
+            }
+            // Giving up after an unexpected error would leave the transaction hanging.
+            _ => {
+                let backoff_us =
+                    (MARKER_BACKOFF_US_MIN << request.attempts.min(16)).min(MARKER_BACKOFF_US_MAX);
+                request.attempts = request.attempts.wrapping_add(1);
+                if request.attempts.is_multiple_of(ATTEMPTS_PER_WARNING) {
+                    tracing::warn!(
+                        "failed to write the transaction marker of producer {producer} to {}-{}, retrying: {}",
+                        request.topic,
+                        request.index,
+                        error.name()
+                    );
+                }
+                return self.send_to_leader(now.monotonic_us + backoff_us, request);
+            }
+        }
+        pending.missing -= 1;
+        if pending.missing == 0 {
+            self.finished.push(request.ticket);
+        }
+    }
+
+    /// Writes a marker to each of the partitions that still exists. The coordinator gets one result for the ticket.
+    pub(crate) fn send_markers(
+        &mut self,
+        ticket: u64,
+        marker: TxnMarker,
+        partitions: Vec<(Arc<str>, PartitionIndex)>,
+    ) {
+        let pending = PendingMarkers {
+            missing: partitions.len(),
+            result: Ok(()),
+        };
+        self.transactions.insert(ticket, pending);
+        if partitions.is_empty() {
+            self.finished.push(ticket);
+            self.wake_at(0);
+        }
+        for (topic, index) in partitions {
+            let payload = Payload::Marker(marker);
+            self.send_to_leader(
+                0,
+                LeaderRequest {
+                    topic,
+                    index,
+                    payload,
+                    ticket,
+                    attempts: 0,
+                },
+            );
+        }
+    }
+
+    /// Drops the ticket's markers, except for those in flight. The coordinator gets no result.
+    pub(crate) fn cancel_markers(&mut self, ticket: u64) {
+        self.transactions.remove(&ticket);
+        for queue in self.remote.values_mut() {
+            queue.retain(|request| {
+                request.kind() != RequestKind::Marker || request.ticket != ticket
+            });
+        }
+    }
+
+    /// Asks a transaction coordinator about a partition that this shard leads. The requester gets one result for the ticket.
+    pub(super) fn verify(
+        &mut self,
+        retry_until_us: u64,
+        ticket: u64,
+        requester: Requester,
+        verification: Verification,
+        (topic, partition): (Arc<str>, PartitionId),
+    ) {
+        let payload = Payload::Verification {
+            verification,
+            requester,
+            partition,
+            retry_until_us,
+        };
+        self.send_to_leader(
+            0,
+            LeaderRequest {
+                topic,
+                index: partition.index,
+                payload,
+                ticket,
+                attempts: 0,
+            },
+        );
+    }
+
+    /// Sends the requests that are due: one message per shard for markers, and one per transaction for verifications.
+    /// Returns those that have no destination.
+    pub(crate) fn route(
+        &mut self,
+        env: &mut ShardEnv,
+        now: Now,
+        out: &mut Outbox,
+    ) -> Vec<(LeaderRequest, ErrorCode)> {
+        let mut markers = SortedMap::<ShardId, (Vec<_>, Vec<_>)>::new();
+        let mut verifications = SortedMap::<_, Vec<LeaderRequest>>::new();
+        let mut results = Vec::new();
+        for request in self.take_due(now) {
+            match (request.destination(&env.newest_image), &request.payload) {
+                // The topic was deleted.
+                (None, Payload::Marker(_)) => results.push((request, ErrorCode::NONE)),
+                (Some((_, NO_LEADER)), Payload::Marker(_)) => {
+                    results.push((request, ErrorCode::LEADER_NOT_AVAILABLE))
+                }
+                (None | Some((_, NO_LEADER)), _) => {
+                    results.push((request, ErrorCode::COORDINATOR_NOT_AVAILABLE))
+                }
+                (Some((_, leader)), _) if leader != env.config.node_id => {
+                    self.send_remote(now, leader, request);
+                }
+                (Some((partition, _)), &Payload::Marker(marker)) => {
+                    let (parts, requests) = markers.entry(env.owner(partition)).or_default();
+                    parts.push(MarkerPart {
+                        index: requests.len() as u32,
+                        partition,
+                        marker,
+                    });
+                    requests.push(request);
+                }
+                (Some((partition, _)), Payload::Verification { verification, .. }) => {
+                    let key = (partition, verification.clone());
+                    verifications.entry(key).or_default().push(request);
+                }
+            }
+        }
+        for (owner, (parts, requests)) in markers {
+            let ask = Ask::WriteMarkers(parts);
+            self.send_local(env.id, owner, ask, requests, out);
+        }
+        for ((partition, verification), requests) in verifications {
+            let call = Box::new(add_partitions(&verification, &requests));
+            let (owner, ask) = (env.owner(partition), Ask::Transaction { partition, call });
+            self.send_local(env.id, owner, ask, requests, out);
+        }
+        if !self.remote.is_empty() {
+            env.replica_news.push(ReplicaNews::LeaderRequests);
+        }
+        results
+    }
+
+    /// Takes the response of a leader on this broker.
+    pub(crate) fn local_results(
+        &mut self,
+        ticket: u64,
+        answer: Answer,
+    ) -> Vec<(LeaderRequest, ErrorCode)> {
+        let requests = self.local.remove(ticket);
+        let requests = requests.expect("each message is answered once");
+        let errors = match answer {
+            Answer::MarkersWritten(mut results) => {
+                results.sort_unstable_by_key(|(index, _)| *index);
+                results.into_iter().map(|(_, error)| error).collect()
+            }
+            Answer::Transaction(reply) => match *reply {
+                txn::Reply::Partitions(_, errors) => errors,
+                reply => unreachable!("{reply:?} in response to a verification"),
+            },
+            answer => unreachable!("{answer:?} in response to a leader request"),
+        };
+        assert_eq!(requests.len(), errors.len(), "one result per partition");
+        requests.into_iter().zip(errors).collect()
+    }
+
+    pub(crate) fn remote_mut(&mut self) -> &mut RemoteQueues {
+        &mut self.remote
+    }
+
+    /// Retries a request, or counts it. Returns the result of a verification once it is final.
+    pub(crate) fn on_result(
+        &mut self,
+        now: Now,
+        config: &BrokerConfig,
+        request: LeaderRequest,
+        error: ErrorCode,
+    ) -> Option<Verified> {
+        match request.payload {
+            Payload::Marker(marker) => {
+                self.on_marker_result(now, request, marker.producer_id, error)
+            }
+            Payload::Verification {
+                ref verification,
+                retry_until_us,
+                ..
+            } if is_retriable(error, verification) && now.monotonic_us < retry_until_us => {
+                let backoff_us = config.verification_backoff_ms() * 1000;
+                self.send_to_leader(now.monotonic_us + backoff_us, request);
+            }
+            Payload::Verification {
+                verification,
+                requester,
+                partition,
+                ..
+            } => {
+                return Some(Verified {
+                    ticket: request.ticket,
+                    requester,
+                    key: (partition, verification.producer_id),
+                });
+            }
+        }
+        None
+    }
+
+    /// The ticket and the result of a transaction that waits for no further marker.
+    pub(crate) fn pop_finished(&mut self) -> Option<(u64, Result<(), ErrorCode>)> {
+        loop {
+            let ticket = self.finished.pop()?;
+            if let Some(pending) = self.transactions.remove(&ticket) {
+                return Some((ticket, pending.result));
+            }
+        }
+    }
+}
+
+impl LeaderRequest {
+    fn kind(&self) -> RequestKind {
+        match self.payload {
+            Payload::Marker(_) => RequestKind::Marker,
+            Payload::Verification { .. } => RequestKind::Verification,
+        }
+    }
+
+    /// The partition whose leader gets the request, and that leader. `None` if the partition does not exist.
+    fn destination(&self, image: &Image) -> Option<(PartitionId, NodeId)> {
+        let id = match &self.payload {
+            Payload::Marker(_) => PartitionId {
+                topic: image.topic(&self.topic)?.id,
+                index: self.index,
+            },
+            Payload::Verification { verification, .. } => {
+                txn::coordinator_partition(image, &verification.transactional_id)?
+            }
+        };
+        let (_, partition) = image.partition(id.topic, id.index)?;
+        Some((id, partition.leader))
+    }
+}
+
+fn add_partitions(verification: &Verification, requests: &[LeaderRequest]) -> txn::Call {
+    txn::Call::AddPartitions(txn::AddPartitions {
+        transactional_id: verification.transactional_id.clone(),
+        producer: txn::Producer {
+            id: verification.producer_id,
+            epoch: verification.producer_epoch,
+        },
+        partitions: requests
+            .iter()
+            .map(|request| (request.topic.clone(), request.index))
+            .collect(),
+        mode: if verification.adds_partition {
+            txn::AddMode::AddImplicitly
+        } else {
+            txn::AddMode::Verify
+        },
+    })
+}
+
+fn is_retriable(error: ErrorCode, verification: &Verification) -> bool {
+    match error {
+        ErrorCode::NETWORK_EXCEPTION
+        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::NOT_COORDINATOR => true,
+        // Without an epoch per transaction, a retry could be confirmed by the producer's next transaction.
+        ErrorCode::CONCURRENT_TRANSACTIONS => verification.adds_partition,
+        _ => false,
+    }
+}

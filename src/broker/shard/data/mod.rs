@@ -1,0 +1,21 @@
+//! The data path: a shard's partitions, appends and commits ([`Partitions`]), and reads ([`Readers`]). It calls no other
+//! part of the shard.
+
+mod gathers;
+mod leader_channel;
+mod leadership;
+mod partition;
+mod partitions;
+mod readers;
+mod replica_timers;
+mod responses;
+mod slot_set;
+mod waiters;
+
+pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verification, Verified};
+pub(crate) use leader_channel::{LeaderRequest, Payload, RequestKind};
+pub(crate) use leadership::Leadership;
+pub(crate) use partition::{AttachedCoordinator, CutStep, Life, MoveStep, Partition, Turn};
+pub(crate) use partitions::Partitions;
+
+pub(crate) use readers::{LookUp, Readers, To};

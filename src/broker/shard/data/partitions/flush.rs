@@ -1,0 +1,61 @@
+//! `flush.ms`: what was appended is durable that much later at the latest. Nothing waits for it.
+//!
+//! Kafka looks for such logs each `log.flush.scheduler.interval.ms`, by default never, so that there
+//! the setting of a topic alone does nothing. Here it does what it says.
+//!
+//! (`flush.messages` is the log's and the store's: there acknowledgements wait.)
+//!
+//! What a store could not sync for want of room is tried again here, too.
+
+use super::Partitions;
+use crate::mail::Outbox;
+use crate::types::Now;
+
+/// After so long a sync that found no room is tried again, milliseconds.
+const SYNC_AGAIN_MS: i64 = 1_000;
+
+impl Partitions {
+    /// Sees to it that a partition is flushed in time, if it has something to flush.
+    pub(super) fn mind_flush(&mut self, slot: u32, now: Now) {
+        let partition = self.slot(slot);
+        let owes_sync = partition.store.owes_sync();
+        let flush_ms = match owes_sync {
+            true => partition.config.flush_ms.min(SYNC_AGAIN_MS),
+            false => partition.config.flush_ms,
+        };
+        let log = partition.store.log();
+        if flush_ms == i64::MAX
+            || partition.flush_due_us.is_some()
+            || log.flushed() >= log.log_end() && !owes_sync
+            || partition.store.is_offline()
+        {
+            return;
+        }
+        let due_us = now
+            .monotonic_us
+            .saturating_add(flush_ms.unsigned_abs().saturating_mul(1000));
+        partition.flush_due_us = Some(due_us);
+        self.flushes.insert((due_us, slot));
+    }
+
+    pub(crate) fn flush_what_is_due(&mut self, now: Now, out: &mut Outbox) {
+        while let Some((due_us, slot)) = self.flushes.first().copied()
+            && due_us <= now.monotonic_us
+        {
+            self.flushes.pop_first();
+            // The partition may be gone, and another one in its slot; after a stop all are.
+            if let Some(Some(partition)) = self.slots.get_mut(slot as usize)
+                && partition.flush_due_us == Some(due_us)
+            {
+                partition.flush_due_us = None;
+                if !partition.is_being_opened {
+                    partition.store.begin_flush(&mut out.operations);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn flush_due_us(&self) -> Option<u64> {
+        self.flushes.first().map(|(due_us, _)| *due_us)
+    }
+}

@@ -1,0 +1,373 @@
+//! A shard's partitions by slot, and the path of a batch from its request to its acknowledgement.
+
+mod commit;
+mod flush;
+mod markers;
+mod produce;
+mod rejections;
+mod roster;
+mod verification;
+mod wake;
+
+pub(super) use produce::Converting;
+
+use super::leader_channel::LeaderChannel;
+use super::partition::Partition;
+use super::readers::{Subscriptions, Watches};
+use super::replica_timers::ReplicaTimers;
+use super::responses::Responses;
+use crate::io::{File, Outcome};
+use crate::job::JobOutput;
+use crate::mail::Outbox;
+use crate::metrics::Logs;
+use crate::shard_env::ShardEnv;
+use crate::sorted::SortedSet;
+use crate::store::{Event, is_of_the_disk};
+use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, TopicId};
+use crate::wire::ErrorCode;
+use roster::Roster;
+use std::io;
+use verification::Verifications;
+
+pub(crate) struct Partitions {
+    env: ShardEnv,
+    roster: Roster,
+    slots: Vec<Option<Partition>>,
+    free_slots: Vec<u32>,
+    /// Partitions whose store has something to begin at the end of the round.
+    to_drive: Vec<u32>,
+    /// Bytes that were given to stores since that was last begun.
+    gathered_bytes: u64,
+    /// Partitions by when `flush.ms` has them flushed.
+    flushes: SortedSet<(u64, u32)>,
+    /// Partitions by when a produce has waited for followers too long.
+    late_acks: SortedSet<(u64, u32)>,
+    /// When producers that have not been heard of are forgotten next.
+    expire_us: u64,
+    responses: Responses,
+    verifications: Verifications,
+    leader_channel: LeaderChannel,
+    watches: Watches,
+    subscriptions: Subscriptions,
+    replica_timers: ReplicaTimers,
+    metrics: Logs,
+    prefetch: Prefetch,
+}
+
+impl Partitions {
+    pub(crate) fn new(env: ShardEnv) -> Partitions {
+        Partitions {
+            roster: Roster::new(env.shards),
+            env,
+            slots: Vec::new(),
+            free_slots: Vec::new(),
+            to_drive: Vec::new(),
+            gathered_bytes: 0,
+            flushes: SortedSet::new(),
+            late_acks: SortedSet::new(),
+            expire_us: 0,
+            responses: Responses::default(),
+            verifications: Verifications::default(),
+            leader_channel: LeaderChannel::default(),
+            watches: Watches::default(),
+            subscriptions: Subscriptions::default(),
+            replica_timers: ReplicaTimers::default(),
+            metrics: Logs::default(),
+            prefetch: |_, _| {},
+        }
+    }
+
+    pub(crate) fn prefetch_with(&mut self, prefetch: Prefetch) {
+        self.prefetch = prefetch;
+    }
+
+    pub(crate) fn env(&self) -> &ShardEnv {
+        &self.env
+    }
+
+    pub(crate) fn env_mut(&mut self) -> &mut ShardEnv {
+        &mut self.env
+    }
+
+    pub(crate) fn metrics(&self) -> &Logs {
+        &self.metrics
+    }
+
+    pub(crate) fn metrics_mut(&mut self) -> &mut Logs {
+        &mut self.metrics
+    }
+
+    pub(crate) fn replica_timers(&self) -> &ReplicaTimers {
+        &self.replica_timers
+    }
+
+    pub(crate) fn replica_timers_mut(&mut self) -> &mut ReplicaTimers {
+        &mut self.replica_timers
+    }
+
+    pub(crate) fn leader_channel(&self) -> &LeaderChannel {
+        &self.leader_channel
+    }
+
+    pub(crate) fn leader_channel_with_env(&mut self) -> (&mut LeaderChannel, &mut ShardEnv) {
+        (&mut self.leader_channel, &mut self.env)
+    }
+
+    pub(crate) fn leader_channel_mut(&mut self) -> &mut LeaderChannel {
+        &mut self.leader_channel
+    }
+
+    /// Puts a partition into a free slot, which `build` is told.
+    pub(crate) fn insert(&mut self, build: impl FnOnce(u32) -> Partition) -> u32 {
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() as u32 - 1
+        });
+        let partition = build(slot);
+        self.roster.insert(partition.id, slot);
+        self.slots[slot as usize] = Some(partition);
+        slot
+    }
+
+    /// No request finds the partition any more. It keeps its slot.
+    pub(crate) fn unlist(&mut self, id: PartitionId) {
+        self.roster.remove_one(id);
+    }
+
+    /// The same for all partitions of a topic. Returns their slots.
+    pub(crate) fn unlist_topic(&mut self, topic: TopicId) -> Vec<u32> {
+        self.roster.remove(topic)
+    }
+
+    pub(crate) fn remove(&mut self, slot: u32) -> Partition {
+        let partition = self.slots[slot as usize].take().expect("a slot in use");
+        self.metrics.forget(partition.traffic);
+        self.free_slots.push(slot);
+        partition
+    }
+
+    /// Takes all partitions out, at the end of a shutdown.
+    pub(crate) fn drain(&mut self) -> impl Iterator<Item = Partition> + use<> {
+        self.roster.clear();
+        std::mem::take(&mut self.slots).into_iter().flatten()
+    }
+
+    /// The number of slots in use.
+    pub(crate) fn count(&self) -> usize {
+        self.slots.len() - self.free_slots.len()
+    }
+
+    /// The number of slots, vacant ones included.
+    pub(crate) fn slot_count(&self) -> u32 {
+        self.slots.len() as u32
+    }
+
+    pub(crate) fn get(&self, slot: u32) -> Option<&Partition> {
+        self.slots.get(slot as usize)?.as_ref()
+    }
+
+    pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut Partition> {
+        self.slots.get_mut(slot as usize)?.as_mut()
+    }
+
+    pub(crate) fn slot_of(&self, id: PartitionId) -> Option<u32> {
+        self.roster.get(id)
+    }
+
+    pub(crate) fn by_id(&self, id: PartitionId) -> Option<&Partition> {
+        self.get(self.roster.get(id)?)
+    }
+
+    /// Every partition that has a slot, in the order of the slots.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &Partition)> {
+        (0..)
+            .zip(&self.slots)
+            .filter_map(|(slot, partition)| Some((slot, partition.as_ref()?)))
+    }
+
+    /// The partitions that requests find, in the order of their ids.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (u32, &Partition)> {
+        self.roster
+            .slots()
+            .filter_map(|slot| Some((slot, self.get(slot)?)))
+    }
+
+    /// A topic's partitions from this one on, with their slots.
+    pub(crate) fn of_topic(
+        &self,
+        topic: TopicId,
+        first: PartitionIndex,
+    ) -> impl Iterator<Item = (PartitionIndex, u32)> {
+        self.roster.of_topic(topic, first)
+    }
+
+    /// Begins the appends that have gathered.
+    pub(crate) fn drive(&mut self, now: Now, out: &mut Outbox) {
+        self.gathered_bytes = 0;
+        for slot in self.to_drive.drain(..) {
+            // It may have been closed meanwhile.
+            if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
+                partition.is_to_drive = false;
+                partition.store.start_appends(now, &mut out.operations);
+            }
+        }
+    }
+
+    pub(crate) fn note_drive(&mut self, slot: u32) {
+        let partition = self.slot(slot);
+        if !partition.is_to_drive && partition.store.wants_drive() {
+            partition.is_to_drive = true;
+            self.to_drive.push(slot);
+        }
+    }
+
+    /// Forgets producers that have been silent for too long.
+    pub(crate) fn expire_producers(&mut self, now: Now) {
+        self.expire_us = now.monotonic_us + self.env.config.producer_id_expiration_check_ms * 1000;
+        self.verifications.expire(
+            now,
+            self.env.config.producer_id_expiration_ms.unsigned_abs(),
+        );
+        for partition in self.slots.iter_mut().flatten() {
+            partition.store.expire_producers(now);
+        }
+    }
+
+    pub(crate) fn find(&mut self, id: PartitionId) -> Option<(u32, &mut Partition)> {
+        let slot = self.roster.get(id)?;
+        let prefetch = self.prefetch;
+        let partition = self.slot(slot);
+        // Of thousands of partitions few are in the cache: all cache lines of this one are fetched at once.
+        prefetch((&raw const *partition).cast(), size_of::<Partition>());
+        Some((slot, partition))
+    }
+
+    /// The partition, if this shard has it and its log is there: its storage may have failed, or it may be cut.
+    pub(crate) fn serving(&mut self, id: PartitionId) -> Result<(u32, &mut Partition), ErrorCode> {
+        let (slot, partition) = self.find(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        match partition.store.is_shut() {
+            true if partition.store.is_offline() => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            false => Ok((slot, partition)),
+        }
+    }
+
+    /// The partition, if this broker leads it.
+    pub(crate) fn leading(&mut self, id: PartitionId) -> Result<(u32, &mut Partition), ErrorCode> {
+        let (slot, partition) = self.serving(id)?;
+        match partition.leadership.leads() {
+            true => Ok((slot, partition)),
+            false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        }
+    }
+
+    pub(crate) fn slot(&mut self, slot: u32) -> &mut Partition {
+        self.slots[slot as usize]
+            .as_mut()
+            .expect("slots in use are filled")
+    }
+
+    /// The partition's slot, if the client's leader epoch is ours (KIP-320).
+    pub(crate) fn check_leader(
+        &mut self,
+        id: PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Result<u32, ErrorCode> {
+        // As in Kafka the epoch comes first: a follower with outdated metadata may be the leader already.
+        let (slot, partition) = self.serving(id)?;
+        partition.check_epoch(epoch)?;
+        match partition.leadership.leads() {
+            true => Ok(slot),
+            false => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        }
+    }
+
+    /// The same where a follower may answer, too.
+    pub(crate) fn check_replica(
+        &mut self,
+        id: PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Result<u32, ErrorCode> {
+        let (slot, partition) = self.serving(id)?;
+        partition.check_epoch(epoch)?;
+        Ok(slot)
+    }
+
+    pub(crate) fn slot_with_env(&mut self, slot: u32) -> (&mut Partition, &mut ShardEnv) {
+        (
+            self.slots[slot as usize].as_mut().expect("a slot in use"),
+            &mut self.env,
+        )
+    }
+
+    pub(crate) fn producer_expiry_due_us(&self) -> Option<u64> {
+        Some(self.expire_us)
+    }
+
+    pub(crate) fn wants_drive(&self) -> bool {
+        !self.to_drive.is_empty()
+    }
+
+    pub(crate) fn gathered_bytes(&self) -> u64 {
+        self.gathered_bytes
+    }
+
+    /// A store has taken that many bytes.
+    pub(crate) fn note_staged(&mut self, slot: u32, bytes: u64) {
+        self.note_drive(slot);
+        self.gathered_bytes += bytes;
+    }
+
+    /// Passes the end of an operation to the partition's store.
+    #[inline]
+    pub(crate) fn on_completion(
+        &mut self,
+        now: Now,
+        slot: u32,
+        operation: u32,
+        outcome: Outcome<JobOutput>,
+        out: &mut Outbox,
+    ) -> Option<Event> {
+        let partition = self.slots[slot as usize]
+            .as_mut()
+            .expect("slots outlive operations");
+        if let Outcome::Appended {
+            pieces,
+            result,
+            took_ns,
+        } = &outcome
+        {
+            self.metrics.appended(*took_ns);
+            if self.subscriptions.has_any(slot)
+                && let Ok(written) = result
+            {
+                self.subscriptions
+                    .share_append(slot, partition, pieces, *written);
+            }
+        }
+        let event = partition
+            .store
+            .on_completion(operation, outcome, &mut out.operations);
+        self.note_drive(slot);
+        self.mind_flush(slot, now);
+        event
+    }
+
+    /// A task could not read a partition's log.
+    pub(crate) fn read_failed(&mut self, id: PartitionId, error: &io::Error, out: &mut Outbox) {
+        if is_of_the_disk(error)
+            && let Some((_, partition)) = self.find(id)
+        {
+            let log_dir = partition.log_dir;
+            self.env
+                .tell_of_log_dir(log_dir, &format!("a read: {error}"), out);
+        }
+    }
+
+    pub(crate) fn segment_unreadable(&self, file: &File, why: &str, out: &mut Outbox) {
+        let mut partitions = self.slots.iter().flatten();
+        if let Some(partition) = partitions.find(|partition| partition.store.has_open(file)) {
+            self.env.tell_of_log_dir(partition.log_dir, why, out);
+        }
+    }
+}

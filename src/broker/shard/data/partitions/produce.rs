@@ -1,0 +1,332 @@
+//! Produce, on the shard that owns the partitions: check, append, answer when committed.
+
+use super::Partitions;
+use super::rejections::refuse;
+use super::verification::error_after;
+use crate::batch::{self, Checked, Codec, Fault, Look, Rules, Target, TimestampType};
+use crate::config::{self, Compression, TopicConfig};
+use crate::io::Pieces;
+use crate::limits::INFLATED_BYTES_MAX;
+use crate::log::{Refused, TxnMarker};
+use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
+use crate::mutation::{Mutation, planted};
+use crate::shard::data::waiters::{Acks, PendingAck, Place};
+use crate::store::{Admitted, Conversion, Rejected};
+use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp};
+use crate::wire::ErrorCode;
+
+/// A batch on its way to the store. A partition's batches get there in the order in which they came,
+/// so those behind one that is being converted wait for it.
+pub(crate) struct Converting {
+    number: u64,
+    place: Place,
+    acks: Acks,
+    /// `None` while it is being converted.
+    ready: Option<Result<(Checked, Pieces), Fault>>,
+    /// The producer of a transactional batch.
+    transaction: Option<(ProducerId, ProducerEpoch)>,
+    /// The error that it gets because its transaction has ended meanwhile.
+    overtaken: Option<ErrorCode>,
+}
+
+impl Converting {
+    fn new(number: u64, (place, acks): (Place, Acks), checked: &Checked) -> Converting {
+        let header = &checked.header;
+        Converting {
+            number,
+            place,
+            acks,
+            ready: None,
+            transaction: header
+                .is_transactional()
+                .then_some((header.producer_id, header.producer_epoch)),
+            overtaken: None,
+        }
+    }
+
+    /// Whether it is a transactional batch of this producer.
+    pub(super) fn is_of(&self, producer: ProducerId) -> bool {
+        self.transaction.is_some_and(|(id, _)| id == producer)
+    }
+
+    /// Markers do not wait for conversions, so one may end the transaction before the batch is appended.
+    pub(crate) fn on_marker(&mut self, marker: &TxnMarker) {
+        if let Some((id, epoch)) = self.transaction
+            && id == marker.producer_id
+            && marker.may_end(epoch)
+        {
+            self.overtaken = Some(error_after(marker, epoch));
+        }
+    }
+}
+
+impl Partitions {
+    pub(crate) fn produce(&mut self, now: Now, from: ReturnTo, ask: ProduceAsk, out: &mut Outbox) {
+        let gather = match ask.parts.len() {
+            1 => None,
+            count => Some(self.responses.open_produce(from, count)),
+        };
+        let acks = Acks::new(ask.acks, ask.timeout_ms, now);
+        for part in ask.parts {
+            let index = part.index;
+            let place = match gather {
+                None => Place::Alone { to: from, index },
+                Some(gather) => Place::Gathered { gather, index },
+            };
+            if let Err(refused) = self.take(now, (place, acks), part, ask.version, out) {
+                self.responses.add(place, refused, out);
+            }
+        }
+    }
+
+    /// Appends one record set of a transactional request. It is verified, or needs no verification.
+    #[inline(never)]
+    pub(super) fn produce_part(
+        &mut self,
+        now: Now,
+        (place, acks): (Place, Acks),
+        part: ProducePart,
+        version: i16,
+        out: &mut Outbox,
+    ) {
+        if let Err(refused) = self.take(now, (place, acks), part, version, out) {
+            self.responses.add(place, refused, out);
+        }
+    }
+
+    /// Checks a record set and sends it on its way into the log.
+    #[inline(always)]
+    fn take(
+        &mut self,
+        now: Now,
+        (place, acks): (Place, Acks),
+        part: ProducePart,
+        version: i16,
+        out: &mut Outbox,
+    ) -> Result<(), Produced> {
+        let validate_all = self.env.config.validate_records;
+        let timing = self.metrics.check_begins();
+        let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
+        if partition.turn.is_some() {
+            // Its next epoch begins when the log is at rest. Under steady load it never would be.
+            return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        partition
+            .leadership
+            .accepts(acks)
+            .map_err(Produced::refused)?;
+        let config = &partition.config;
+        let target = target(config);
+        // Larger ones are not inflated anyway.
+        let is_bounded = (config.record_bytes_max as usize) < INFLATED_BYTES_MAX;
+        let inside = validate_all || config.cleanup_policy.compact || is_bounded;
+        let rules = Rules {
+            max_message_bytes: config.max_message_bytes as usize,
+            record_bytes_max: config.record_bytes_max as usize,
+            compacted: config.cleanup_policy.compact,
+            timestamp_type: match config.timestamp_type {
+                config::TimestampType::CreateTime => TimestampType::CreateTime,
+                config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
+            },
+            timestamp_before_max_ms: config.timestamp_before_max_ms,
+            timestamp_after_max_ms: config.timestamp_after_max_ms,
+            now: now.wall,
+            produce_version: version,
+            compressed: match inside || target.is_some() {
+                true => Look::Later,
+                false => Look::Header,
+            },
+        };
+        let mut records = part.records;
+        let length = records.len();
+        partition.traffic.produces += 1;
+        let checked = batch::check(records.chunks(), length, &rules)
+            .map_err(|fault| self.reject_batch(now, slot, &fault, length))?;
+        self.metrics.checked(timing);
+        if length > checked.size {
+            records = records.split_to(checked.size);
+        }
+        let codec = checked.header.codec().expect("a checked batch has one");
+        // As Kafka, which looks at every batch of a topic with a codec of its own.
+        let looks = (inside || target.is_some()) && codec != Codec::None;
+        let converts = looks || target.is_some_and(|target| target.codec != codec);
+        let has_claim = codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
+        let samples = has_claim && !converts && self.slot(slot).times.wants();
+        if converts || samples || checked.has_doubtful_times {
+            let conversion = Conversion {
+                pieces: records,
+                checked,
+                rules,
+                target,
+                only_time: samples && !checked.has_doubtful_times,
+            };
+            self.convert(slot, (place, acks), conversion, out);
+        } else if self.slot(slot).converting.is_empty() {
+            self.append(now, slot, (place, acks), checked, records, out);
+        } else {
+            self.slot(slot).converting.push_back(Converting {
+                ready: Some(Ok((checked, records))),
+                ..Converting::new(0, (place, acks), &checked)
+            });
+        }
+        Ok(())
+    }
+
+    fn convert(
+        &mut self,
+        slot: u32,
+        (place, acks): (Place, Acks),
+        conversion: Conversion,
+        out: &mut Outbox,
+    ) {
+        let number = self.env.next_ticket();
+        let converting = Converting::new(number, (place, acks), &conversion.checked);
+        self.slot(slot).converting.push_back(converting);
+        self.env.submit(
+            conversion,
+            out,
+            move |partitions: &mut Partitions, settled, now, result, out| {
+                partitions.converted(now, slot, number, result, out);
+                settled.push(slot);
+            },
+        );
+    }
+
+    /// A conversion has ended: it and what waited behind it go on.
+    fn converted(
+        &mut self,
+        now: Now,
+        slot: u32,
+        number: u64,
+        result: Result<(Checked, Pieces), Fault>,
+        out: &mut Outbox,
+    ) {
+        let partition = self.slot(slot);
+        if let Ok((checked, _)) = &result
+            && checked.timestamp_type == TimestampType::CreateTime
+        {
+            partition.times.saw(&checked.header, checked.max_timestamp);
+        }
+        let mut converting = partition.converting.iter_mut();
+        let ended = converting.find(|it| it.number == number && it.ready.is_none());
+        ended.expect("it waits for its end").ready = Some(result);
+        loop {
+            let converting = &mut self.slot(slot).converting;
+            if converting.front().is_none_or(|first| first.ready.is_none()) {
+                return;
+            }
+            let first = converting.pop_front().expect("just seen");
+            if let Some(error) = first.overtaken {
+                self.responses
+                    .add(first.place, Produced::refused(error), out);
+                continue;
+            }
+            match first.ready.expect("just seen") {
+                Ok((checked, pieces)) => {
+                    let client = (first.place, first.acks);
+                    self.append(now, slot, client, checked, pieces, out);
+                }
+                Err(fault) => {
+                    let refused = self.reject_batch(now, slot, &fault, 0);
+                    self.responses.add(first.place, refused, out);
+                }
+            }
+        }
+    }
+
+    /// Hands a batch to the store; answered when what its producer waits for has come.
+    fn append(
+        &mut self,
+        now: Now,
+        slot: u32,
+        (place, acks): (Place, Acks),
+        checked: Checked,
+        pieces: Pieces,
+        out: &mut Outbox,
+    ) {
+        let partition = self.slot(slot);
+        if !partition.leadership.leads() {
+            // It stepped down while the batch was being converted.
+            let moved = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            return self.responses.add(place, moved, out);
+        }
+        let bytes = pieces.len() as u64;
+        let appended = partition
+            .store
+            .append(&checked, pieces, partition.epoch, now);
+        self.note_staged(slot, if appended.is_ok() { bytes } else { 0 });
+        let partition = self.slot(slot);
+        let admitted = match appended {
+            Ok(admitted) => {
+                let records = admitted.last.0 - admitted.base.0 + 1;
+                partition.traffic.messages_in += records as u64;
+                partition.traffic.bytes_in += bytes;
+                admitted
+            }
+            Err(Rejected::Refused(Refused::Duplicate {
+                base_offset,
+                last_offset,
+                append_time,
+                ..
+            })) => Admitted {
+                base: base_offset,
+                last: last_offset,
+                append_time: match checked.timestamp_type {
+                    TimestampType::CreateTime => Timestamp::NONE,
+                    TimestampType::LogAppendTime => append_time,
+                },
+            },
+            Err(Rejected::Offline) => {
+                let failed = Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+                return self.responses.add(place, failed, out);
+            }
+            Err(Rejected::Closing) => {
+                let elsewhere = Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                return self.responses.add(place, elsewhere, out);
+            }
+            Err(Rejected::Refused(refused)) => {
+                partition.traffic.produces_failed += 1;
+                let mut produced = refuse(&refused);
+                produced.log_start = partition.store.log().log_start();
+                self.record_rejected_append(now, slot, &refused, bytes);
+                return self.responses.add(place, produced, out);
+            }
+        };
+        let log = partition.store.log();
+        let produced = Produced {
+            error: ErrorCode::NONE,
+            base: admitted.base,
+            append_time: admitted.append_time,
+            log_start: log.log_start(),
+            why: None,
+        };
+        let reached = match acks {
+            Acks::All { .. } => log.high_watermark(),
+            Acks::Leader => log.replica_end(),
+        };
+        if admitted.last < reached || planted(Mutation::AcknowledgedBeforeWritten) {
+            return self.responses.add(place, produced, out);
+        }
+        let ack = PendingAck {
+            last: admitted.last,
+            since_us: now.monotonic_us,
+            place,
+            acks,
+            produced,
+        };
+        self.await_commit(slot, ack, out);
+    }
+}
+
+/// The codec that a topic wants for its batches, if it wants one.
+fn target(config: &TopicConfig) -> Option<Target> {
+    let target = |codec, level| Some(Target { codec, level });
+    match config.compression {
+        Compression::Producer => None,
+        Compression::Uncompressed => Some(Target::new(Codec::None)),
+        Compression::Gzip => target(Codec::Gzip, config.gzip_level),
+        Compression::Snappy => Some(Target::new(Codec::Snappy)),
+        Compression::Lz4 => target(Codec::Lz4, config.lz4_level),
+        Compression::Zstd => target(Codec::Zstd, config.zstd_level),
+    }
+}

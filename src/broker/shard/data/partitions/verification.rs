@@ -1,0 +1,354 @@
+//! Transactional produce (KIP-890). A batch that opens a transaction in a partition is held until the coordinator
+//! confirms that it will write a marker there. Without that check a delayed batch would open a transaction that never
+//! ends, and block all read_committed consumers.
+//!
+//! - A producer's later batches wait behind the held one. Other producers do not wait.
+//! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
+
+use super::Partitions;
+use crate::batch::Header;
+use crate::log::TxnMarker;
+use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
+use crate::shard::data::leader_channel::{Requester, Verification};
+use crate::shard::data::waiters::{Acks, Place};
+use crate::sorted::SortedMap;
+use crate::types::{LeaderEpoch, Now, PartitionId, ProducerEpoch, ProducerId, ReturnTo};
+use crate::wire::ErrorCode;
+use std::sync::Arc;
+
+/// The first version of Produce whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 11;
+/// The first version of Produce that adds partitions to the transaction implicitly.
+const IMPLICIT_ADD_FROM: i16 = 12;
+
+type Key = (PartitionId, ProducerId);
+
+/// A shard's batches that wait for a transaction coordinator.
+#[derive(Default)]
+pub(super) struct Verifications {
+    held: SortedMap<Key, Held>,
+    /// A producer without state in the log may start at any sequence. If its first batch fails with a retriable
+    /// error, the next one must not take its place.
+    first_sequences: SortedMap<Key, FirstSequence>,
+    /// Batches that were rejected after a request to their coordinator.
+    failures: u64,
+}
+
+struct Held {
+    ticket: u64,
+    leader_epoch: LeaderEpoch,
+    /// The batch that is being verified.
+    first: Batch,
+    later: Vec<Batch>,
+}
+
+struct FirstSequence {
+    epoch: ProducerEpoch,
+    sequence: i32,
+    seen_us: u64,
+}
+
+struct Batch {
+    transactional_id: Arc<str>,
+    /// Not validated yet: as in Kafka, verification comes first.
+    header: Header,
+    part: ProducePart,
+    version: i16,
+    place: Place,
+    acks: Acks,
+}
+
+impl Batch {
+    fn key(&self) -> Key {
+        (self.part.partition, self.header.producer_id)
+    }
+
+    fn adds_partition(&self) -> bool {
+        self.version >= IMPLICIT_ADD_FROM
+    }
+}
+
+impl Verifications {
+    /// Forgets the producers that never retried their first batch.
+    pub(crate) fn expire(&mut self, now: Now, expiration_ms: u64) {
+        self.first_sequences.retain(|_, first| {
+            now.monotonic_us.saturating_sub(first.seen_us) / 1000 < expiration_ms
+        });
+    }
+
+    /// Records the batch of a producer without state, and returns the sequence that the producer has to start at.
+    fn first_sequence(&mut self, now: Now, batch: &Batch) -> i32 {
+        if batch.adds_partition() {
+            // Each transaction has its own epoch.
+            return 0;
+        }
+        let seen = || FirstSequence {
+            epoch: batch.header.producer_epoch,
+            sequence: batch.header.base_sequence,
+            seen_us: now.monotonic_us,
+        };
+        let first = self.first_sequences.entry(batch.key()).or_insert_with(seen);
+        let seen = seen();
+        if seen.epoch > first.epoch || seen.epoch == first.epoch && seen.sequence < first.sequence {
+            *first = seen;
+        }
+        first.sequence
+    }
+}
+
+impl Partitions {
+    pub(crate) fn produce_transactional(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        transactional_id: &Arc<str>,
+        ask: ProduceAsk,
+        out: &mut Outbox,
+    ) {
+        let gather = self.responses.open_produce(from, ask.parts.len());
+        let acks = Acks::new(ask.acks, ask.timeout_ms, now);
+        for part in ask.parts {
+            let place = Place::Gathered {
+                gather,
+                index: part.index,
+            };
+            match transactional_header(&part.records, 0, part.records.len()) {
+                Some(header) => {
+                    let batch = Batch {
+                        transactional_id: transactional_id.clone(),
+                        header,
+                        part,
+                        version: ask.version,
+                        place,
+                        acks,
+                    };
+                    self.append_or_hold(now, batch, out);
+                }
+                None => self.produce_part(now, (place, acks), part, ask.version, out),
+            }
+        }
+    }
+
+    fn append_or_hold(&mut self, now: Now, batch: Batch, out: &mut Outbox) {
+        let key @ (id, producer_id) = batch.key();
+        if let Some(held) = self.verifications.held.get_mut(&key) {
+            return held.later.push(batch);
+        }
+        let partition = match self.leading(id) {
+            Ok((_, partition)) => partition,
+            Err(error) => return self.reject(&batch, error, out),
+        };
+        let (log, epoch) = (partition.store.log(), batch.header.producer_epoch);
+        let (known_epoch, leader_epoch) = (log.producer_epoch(producer_id), partition.epoch);
+        let is_changing_role = partition.turn.is_some();
+        if log.has_open_transaction(producer_id, epoch)
+            || !batch.adds_partition() && !self.env.config.verifies_transactions()
+        {
+            return self.produce_part(
+                now,
+                (batch.place, batch.acks),
+                batch.part,
+                batch.version,
+                out,
+            );
+        }
+        if is_changing_role || self.env.is_leaving {
+            return self.reject(&batch, ErrorCode::NOT_LEADER_OR_FOLLOWER, out);
+        }
+        if known_epoch > Some(epoch) {
+            return self.reject(&batch, ErrorCode::INVALID_PRODUCER_EPOCH, out);
+        }
+        if known_epoch.is_none() && batch.header.base_sequence >= 0 {
+            self.verifications.first_sequence(now, &batch);
+        }
+        let ticket = self.env.next_ticket();
+        let verification = Verification {
+            transactional_id: batch.transactional_id.clone(),
+            producer_id,
+            producer_epoch: epoch,
+            adds_partition: batch.adds_partition(),
+        };
+        self.send_verification(now, ticket, Requester::Produce, verification, id);
+        let held = Held {
+            ticket,
+            leader_epoch,
+            first: batch,
+            later: Vec::new(),
+        };
+        self.verifications.held.insert(key, held);
+    }
+
+    /// Takes the coordinator's response for a held batch.
+    pub(crate) fn on_batch_verified(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        key: Key,
+        error: ErrorCode,
+        out: &mut Outbox,
+    ) {
+        let Some(held) = self.take_held(key, |held| held.ticket == ticket) else {
+            return;
+        };
+        let batch = held.first;
+        if error != ErrorCode::NONE {
+            self.verifications.failures += 1;
+            self.responses
+                .add(batch.place, verification_failure(error, &batch), out);
+        } else if let Err(error) = self.check_verified(now, held.leader_epoch, &batch) {
+            self.reject(&batch, error, out);
+        } else {
+            self.produce_part(
+                now,
+                (batch.place, batch.acks),
+                batch.part,
+                batch.version,
+                out,
+            );
+        }
+        for batch in held.later {
+            self.append_or_hold(now, batch, out);
+        }
+    }
+
+    fn check_verified(
+        &mut self,
+        now: Now,
+        leader_epoch: LeaderEpoch,
+        batch: &Batch,
+    ) -> Result<(), ErrorCode> {
+        let (id, producer_id) = batch.key();
+        let (_, partition) = self.leading(id)?;
+        if partition.epoch != leader_epoch {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let is_known = partition.store.log().producer_epoch(producer_id).is_some()
+            || partition
+                .converting
+                .iter()
+                .any(|batch| batch.is_of(producer_id));
+        let sequence = batch.header.base_sequence;
+        if !is_known && sequence > 0 && sequence > self.verifications.first_sequence(now, batch) {
+            return Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+        }
+        Ok(())
+    }
+
+    /// A marker is staged: no batch of its transaction may follow it.
+    pub(super) fn invalidate_verification(
+        &mut self,
+        now: Now,
+        slot: u32,
+        marker: &TxnMarker,
+        out: &mut Outbox,
+    ) {
+        let partition = self.slot(slot);
+        for batch in &mut partition.converting {
+            batch.on_marker(marker);
+        }
+        let key = (partition.id, marker.producer_id);
+        self.verifications.first_sequences.remove(&key);
+        let is_ended = |batch: &Batch| marker.may_end(batch.header.producer_epoch);
+        let Some(held) = self.take_held(key, |held| is_ended(&held.first)) else {
+            return;
+        };
+        for batch in std::iter::once(held.first).chain(held.later) {
+            // WriteTxnMarkers v1 does not say whether the epoch was bumped. For a producer that bumps it, the marker
+            // may belong to the previous transaction, so the coordinator is asked again.
+            if is_ended(&batch) && !batch.adds_partition() {
+                self.reject(
+                    &batch,
+                    error_after(marker, batch.header.producer_epoch),
+                    out,
+                );
+            } else {
+                self.append_or_hold(now, batch, out);
+            }
+        }
+    }
+
+    /// The broker stops: producers retry at the next leader.
+    pub(crate) fn reject_held_batches(&mut self, out: &mut Outbox) {
+        for held in std::mem::take(&mut self.verifications.held).into_values() {
+            for batch in std::iter::once(held.first).chain(held.later) {
+                self.reject(&batch, ErrorCode::NOT_LEADER_OR_FOLLOWER, out);
+            }
+        }
+    }
+
+    fn take_held(&mut self, key: Key, condition: impl FnOnce(&Held) -> bool) -> Option<Held> {
+        let held = &mut self.verifications.held;
+        condition(held.get(&key)?).then(|| held.remove(&key))?
+    }
+
+    fn reject(&mut self, batch: &Batch, error: ErrorCode, out: &mut Outbox) {
+        self.responses
+            .add(batch.place, Produced::refused(error), out);
+    }
+
+    /// The number of batches that were rejected after a request to their coordinator.
+    pub(crate) fn verification_failures(&self) -> u64 {
+        self.verifications.failures
+    }
+
+    pub(crate) fn send_verification(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        requester: Requester,
+        verification: Verification,
+        partition: PartitionId,
+    ) {
+        let retry_until_us = now.monotonic_us + self.env.config.verification_retry_ms_max() * 1000;
+        let (_, led) = self
+            .find(partition)
+            .expect("only a partition's leader verifies it");
+        let led = (led.topic.clone(), partition);
+        self.leader_channel
+            .verify(retry_until_us, ticket, requester, verification, led);
+    }
+}
+
+/// The error for a batch that its transaction's marker has overtaken.
+pub(super) fn error_after(marker: &TxnMarker, epoch: ProducerEpoch) -> ErrorCode {
+    if epoch < marker.producer_epoch {
+        ErrorCode::INVALID_PRODUCER_EPOCH
+    } else {
+        ErrorCode::INVALID_TXN_STATE
+    }
+}
+
+/// Translates a coordinator's error into one that producers handle in a produce response.
+fn verification_failure(cause: ErrorCode, batch: &Batch) -> Produced {
+    let error = match cause {
+        ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
+        ErrorCode::TRANSACTION_ABORTABLE if batch.version < ABORTABLE_FROM => {
+            ErrorCode::INVALID_TXN_STATE
+        }
+        ErrorCode::CONCURRENT_TRANSACTIONS if batch.adds_partition() => cause,
+        // Every client retries this one, and without a metadata refresh.
+        ErrorCode::CONCURRENT_TRANSACTIONS
+        | ErrorCode::NETWORK_EXCEPTION
+        | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        | ErrorCode::COORDINATOR_NOT_AVAILABLE
+        | ErrorCode::NOT_COORDINATOR => ErrorCode::NOT_ENOUGH_REPLICAS,
+        _ => cause,
+    };
+    let message = match error {
+        ErrorCode::INVALID_TXN_STATE => {
+            "the partition is not part of an ongoing transaction".to_owned()
+        }
+        ErrorCode::NOT_ENOUGH_REPLICAS => format!(
+            "failed to verify the transaction with its coordinator: {}",
+            cause.name()
+        ),
+        _ => return Produced::refused(error),
+    };
+    Produced {
+        why: Some(Box::new(WhyRefused {
+            records: Vec::new(),
+            message,
+        })),
+        ..Produced::refused(error)
+    }
+}

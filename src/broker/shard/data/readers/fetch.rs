@@ -1,0 +1,413 @@
+//! Fetch, on the shard that owns the partitions: finds the bytes, and wakes long polls when there are more.
+//!
+//! What an ask finds in memory is answered at once; a part that needs headers or an index from the
+//! disk becomes a [`LookUp`] and the answer waits for it.
+
+use super::Readers;
+use super::results::{read_slice, read_state};
+use crate::limits::SPARE_HEADER_BUFFERS_MAX;
+use crate::log::{Isolation, Sifted};
+use crate::mail::{Answer, Elsewhere, Outbox, ReadPart, ReadResult, Replicas, SessionRead};
+use crate::shard::data::leadership::Leadership;
+use crate::shard::data::partition::Partition;
+use crate::shard::data::partitions::Partitions;
+use crate::store::jobs::Sift;
+use crate::store::{Found, SCAN_BYTES, Slice, Want};
+use crate::types::{Few, NodeId, Now, Offset, PartitionId, ReturnTo};
+use crate::wire::ErrorCode;
+use bytes::BytesMut;
+use std::io;
+
+/// A part of a fetch that waits for the disk.
+pub(crate) struct LookUp {
+    to: To,
+    want: Want,
+
+    /// Batches without records, passed over on the way here.
+    emptied: Option<Slice>,
+}
+
+/// Where the result goes.
+#[derive(Clone, Copy)]
+pub(crate) enum To {
+    /// A fetch that asks this shard for one partition.
+    Alone {
+        to: ReturnTo,
+        /// The part's place in the request.
+        index: u32,
+    },
+    /// Any other fetch.
+    Part {
+        /// The answer in the making.
+        gather: u64,
+        /// The part's place in the request.
+        index: u32,
+    },
+    /// The coordinator of that partition, which loads its groups, in that load.
+    Groups(PartitionId, u64),
+    /// A question for the time of a record.
+    Time {
+        /// The answer in the making.
+        gather: u64,
+        /// The part's place in the question.
+        index: u32,
+    },
+}
+
+impl LookUp {
+    pub(crate) fn new(to: To, want: Want) -> LookUp {
+        LookUp {
+            to,
+            want,
+
+            emptied: None,
+        }
+    }
+
+    fn is_of_follower(&self) -> bool {
+        self.want.isolation == Isolation::Replica
+            && matches!(self.to, To::Alone { .. } | To::Part { .. })
+    }
+}
+
+/// A slice of a compacted segment that is looked through for batches without records.
+struct Sifting {
+    id: PartitionId,
+    lookup: LookUp,
+    slice: Slice,
+}
+
+impl Readers {
+    pub(crate) fn read(
+        &mut self,
+        partitions: &mut Partitions,
+        from: ReturnTo,
+        parts: Few<ReadPart>,
+        isolation: Isolation,
+        replicas: &Replicas,
+        out: &mut Outbox,
+    ) {
+        let gather = (parts.len() != 1).then(|| self.reads.open(from, parts.len()));
+        for part in parts {
+            let want = Want {
+                offset: part.offset,
+                bytes_max: part.bytes_max,
+                isolation,
+            };
+            let index = part.index;
+            let to = match gather {
+                None => To::Alone { to: from, index },
+                Some(gather) => To::Part { gather, index },
+            };
+            let lookup = LookUp::new(to, want);
+            let slot = match replicas {
+                Replicas::Leader => partitions.check_leader(part.partition, part.epoch),
+                Replicas::Any | Replicas::InRack(_) => {
+                    partitions.check_replica(part.partition, part.epoch)
+                }
+            };
+            match slot {
+                Err(error) => self.read_done(partitions, &lookup, ReadResult::refused(error), out),
+                Ok(slot) => {
+                    partitions.slot(slot).traffic.fetches += 1;
+                    match nearer_replica(partitions, slot, replicas, part.offset) {
+                        None => self.look_up(partitions, slot, lookup, out),
+                        Some(nearer) => {
+                            let state =
+                                read_state(partitions.slot(slot), isolation, ErrorCode::NONE);
+                            let elsewhere = Some(Box::new(Elsewhere::Replica(nearer)));
+                            let result = ReadResult { elsewhere, ..state };
+                            self.read_done(partitions, &lookup, result, out);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    pub(crate) fn look_up(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: LookUp,
+        out: &mut Outbox,
+    ) {
+        let found = partitions
+            .slot(slot)
+            .store
+            .locate(&lookup.want, &mut out.operations);
+        self.go_on(partitions, slot, lookup, found, out);
+    }
+
+    fn go_on(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        mut lookup: LookUp,
+        found: Found,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        let result = match found {
+            // A replica needs batches without records, too: they hold their producers' sequences.
+            Found::Slice(slice)
+                if partition.store.log().may_hold_emptied(slice.segment)
+                    && !lookup.is_of_follower() =>
+            {
+                let (id, range) = (partition.id, slice.range.clone());
+                return partitions.env_mut().submit(
+                    Sift { range },
+                    out,
+                    move |readers: &mut Readers, partitions, _, sifted, out| {
+                        readers.sifted(partitions, Sifting { id, lookup, slice }, sifted, out);
+                    },
+                );
+            }
+            Found::Slice(slice) => read_slice(partition, &lookup.want, slice),
+            // Nothing follows them: with these a client gets to the end of the log.
+            Found::End => match lookup.emptied.take() {
+                Some(slice) => read_slice(partition, &lookup.want, slice),
+                None => read_state(partition, lookup.want.isolation, ErrorCode::NONE),
+            },
+            // As Kafka, which tells nothing of a partition with an error.
+            Found::OutOfRange => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
+            Found::Corrupt => {
+                let directory = partition.store.directory().display();
+                let offset = lookup.want.offset.0;
+                tracing::error!(%directory, offset, "there is no batch where one should be");
+                partition.traffic.fetches_failed += 1;
+                read_state(partition, lookup.want.isolation, ErrorCode::CORRUPT_MESSAGE)
+            }
+            Found::ReadHeaders(scan) => {
+                let spare = self.header_buffers.pop();
+                let buffer = spare.unwrap_or_else(|| BytesMut::with_capacity(SCAN_BYTES));
+                let store = &mut partition.store;
+                match store.begin_scan(&scan, buffer, &mut out.operations) {
+                    Ok(operation) => {
+                        self.awaiting_headers
+                            .insert((slot, operation), (lookup, scan));
+                    }
+                    Err(buffer) => {
+                        self.header_buffers.push(buffer);
+                        self.look_up(partitions, slot, lookup, out);
+                    }
+                }
+                return;
+            }
+            Found::Opening(segment) => {
+                self.awaiting_segment
+                    .entry((slot, segment))
+                    .or_default()
+                    .push(lookup);
+                return;
+            }
+        };
+        self.read_done(partitions, &lookup, result, out);
+    }
+
+    fn sifted(
+        &mut self,
+        partitions: &mut Partitions,
+        sifting: Sifting,
+        sifted: io::Result<Sifted>,
+        out: &mut Outbox,
+    ) {
+        let Sifting {
+            id,
+            mut lookup,
+            mut slice,
+        } = sifting;
+        let (slot, partition) = match partitions.serving(id) {
+            Ok(serving) => serving,
+            Err(error) => {
+                return self.read_done(partitions, &lookup, ReadResult::refused(error), out);
+            }
+        };
+        if is_deleted(partition, &lookup) || slice.generation != partition.store.generation() {
+            return self.look_up(partitions, slot, lookup, out);
+        }
+        match sifted {
+            Ok(Sifted::Batches {
+                position,
+                length,
+                first_batch,
+            }) => {
+                slice.range.position = position;
+                slice.range.length = length;
+                slice.first_batch = first_batch;
+                let result = read_slice(partition, &lookup.want, slice);
+                self.read_done(partitions, &lookup, result, out);
+            }
+            Ok(Sifted::Emptied { next }) => {
+                lookup.want.offset = next;
+                slice.range.length = slice.range.length.min(slice.first_batch);
+                lookup.emptied.get_or_insert(slice);
+                self.look_up(partitions, slot, lookup, out);
+            }
+            Err(error) => {
+                partitions.read_failed(id, &error, out);
+                self.storage_failed(partitions, slot, &lookup, &error.to_string(), out);
+            }
+        }
+    }
+
+    pub(crate) fn headers_read(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        operation: u32,
+        bytes: Result<BytesMut, String>,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        let (lookup, scan) = self
+            .awaiting_headers
+            .remove(&(slot, operation))
+            .expect("headers are asked for");
+        if is_deleted(partition, &lookup) {
+            return self.look_up(partitions, slot, lookup, out);
+        }
+        match bytes {
+            Ok(mut bytes) => {
+                let store = &mut partition.store;
+                let found = store.on_scanned(&scan, &bytes, &lookup.want, &mut out.operations);
+                if self.header_buffers.len() < SPARE_HEADER_BUFFERS_MAX {
+                    bytes.clear();
+                    self.header_buffers.push(bytes);
+                }
+                self.go_on(partitions, slot, lookup, found, out);
+            }
+            Err(why) => self.storage_failed(partitions, slot, &lookup, &why, out),
+        }
+    }
+
+    pub(crate) fn segment_opened(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        base: Offset,
+        failed: Option<String>,
+        out: &mut Outbox,
+    ) {
+        for lookup in self
+            .awaiting_segment
+            .remove(&(slot, base))
+            .unwrap_or_default()
+        {
+            let is_deleted = is_deleted(partitions.slot(slot), &lookup);
+            match &failed {
+                Some(why) if !is_deleted => {
+                    self.storage_failed(partitions, slot, &lookup, why, out)
+                }
+                _ => self.look_up(partitions, slot, lookup, out),
+            }
+        }
+    }
+
+    fn storage_failed(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: &LookUp,
+        why: &str,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        tracing::error!(directory = %partition.store.directory().display(), "reading: {why}");
+        partition.traffic.fetches_failed += 1;
+        let failed = read_state(
+            partition,
+            lookup.want.isolation,
+            ErrorCode::KAFKA_STORAGE_ERROR,
+        );
+        if partition.store.has_read_fault() {
+            let log_dir = partition.log_dir;
+            partitions
+                .env()
+                .tell_of_log_dir(log_dir, &format!("a read: {why}"), out);
+        }
+        self.read_done(partitions, lookup, failed, out);
+    }
+
+    pub(super) fn read_done(
+        &mut self,
+        partitions: &mut Partitions,
+        lookup: &LookUp,
+        result: ReadResult,
+        out: &mut Outbox,
+    ) {
+        match lookup.to {
+            To::Alone { to, index } => {
+                out.answer(to, Answer::Read(Few::from_buf([(index, result)])));
+            }
+            To::Part { gather, index } => {
+                if let Some((to, parts)) = self.reads.add(gather, index, result) {
+                    out.answer(to, Answer::Read(parts));
+                }
+            }
+            To::Groups(id, number) => self.internal_reads.push(((id, number), result)),
+            To::Time { gather, index } => {
+                self.time_place_found(partitions, (gather, index), lookup.want.offset, result, out);
+            }
+        }
+    }
+
+    pub(crate) fn read_session(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        from: ReturnTo,
+        read: SessionRead,
+        out: &mut Outbox,
+    ) {
+        let SessionRead {
+            feed,
+            parts,
+            is_first,
+        } = read;
+        let params = &feed.params;
+        match params.follower.filter(|_| is_first) {
+            Some(follower) => {
+                self.read_replica(partitions, now, from, follower, parts.clone(), out)
+            }
+            None => {
+                let parts = parts.iter().map(|replica| replica.part).collect();
+                self.read(
+                    partitions,
+                    from,
+                    parts,
+                    params.isolation,
+                    &params.replicas,
+                    out,
+                );
+            }
+        }
+        for replica in parts {
+            partitions.subscribe(&feed, replica.part);
+        }
+    }
+}
+
+/// Whether what is looked for was deleted meanwhile, perhaps with its segment.
+fn is_deleted(partition: &Partition, lookup: &LookUp) -> bool {
+    lookup.want.offset < partition.store.log().log_start()
+}
+
+/// Where a consumer is to read instead, if it tells its rack to the leader and a replica is nearer to it.
+fn nearer_replica(
+    partitions: &Partitions,
+    slot: u32,
+    replicas: &Replicas,
+    offset: Offset,
+) -> Option<NodeId> {
+    let Replicas::InRack(rack) = replicas else {
+        return None;
+    };
+    let partition = partitions.get(slot)?;
+    match &partition.leadership {
+        Leadership::Leading(leadership) => {
+            leadership.read_from(rack, offset, &*partitions.env().image)
+        }
+        Leadership::Alone | Leadership::Following { .. } => None,
+    }
+}

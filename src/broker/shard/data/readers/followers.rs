@@ -1,0 +1,118 @@
+//! The fetches of followers, which also tell the leader how far they have come.
+
+use super::Readers;
+use super::fetch::{LookUp, To};
+use super::results::read_state;
+use crate::log::Isolation;
+use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart};
+use crate::replica::{self, Comparison, EpochEnd, FetchRefusal, FollowerFetch};
+use crate::shard::data::leadership::Leadership;
+use crate::shard::data::partitions::Partitions;
+use crate::store::Want;
+use crate::types::{Few, LeaderEpoch, NodeId, Now, ReturnTo};
+use crate::wire::ErrorCode;
+
+impl Readers {
+    /// Answers a follower's fetch: first what it asks for tells how far it has come.
+    pub(crate) fn read_replica(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        from: ReturnTo,
+        (follower, broker_epoch): (NodeId, i64),
+        parts: Few<ReplicaPart>,
+        out: &mut Outbox,
+    ) {
+        let gather = self.reads.open(from, parts.len());
+        for part in parts {
+            let index = part.part.index;
+            let want = Want {
+                offset: part.part.offset,
+                bytes_max: part.part.bytes_max,
+                isolation: Isolation::Replica,
+            };
+            let lookup = LookUp::new(To::Part { gather, index }, want);
+            match hear_follower(partitions, now, (follower, broker_epoch), &part, out) {
+                Ok(slot) => self.look_up(partitions, slot, lookup, out),
+                Err(result) => self.read_done(partitions, &lookup, *result, out),
+            }
+        }
+    }
+}
+
+/// Compares a follower's position with the log here, and notes it.
+fn hear_follower(
+    partitions: &mut Partitions,
+    now: Now,
+    (follower, broker_epoch): (NodeId, i64),
+    part: &ReplicaPart,
+    out: &mut Outbox,
+) -> Result<u32, Box<ReadResult>> {
+    let refused = |error| Box::new(ReadResult::refused(error));
+    let ReplicaPart {
+        part,
+        last_epoch,
+        log_start,
+    } = *part;
+    let slot = partitions
+        .check_leader(part.partition, part.epoch)
+        .map_err(refused)?;
+    let partition = partitions.slot(slot);
+    if partition.turn.is_some() {
+        // It does not lead in its epoch yet.
+        return Err(refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
+    }
+    let log = partition.store.log();
+    let (epoch, end) = log.epochs().end_offset_for(last_epoch, log.log_end());
+    match replica::compare(last_epoch, part.offset, EpochEnd { epoch, end }) {
+        Comparison::Agree => {}
+        // Truncating cannot help a follower that ends before the log start offset.
+        Comparison::Diverging(_) if part.offset < log.log_start() => {
+            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+        }
+        Comparison::Diverging(known) => {
+            return Err(Box::new(ReadResult {
+                elsewhere: Some(Box::new(Elsewhere::Diverging(known.epoch, known.end))),
+                ..read_state(partition, Isolation::Replica, ErrorCode::NONE)
+            }));
+        }
+        Comparison::OutOfRange => {
+            return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+        }
+    }
+    // A position outside the log proves nothing of what the follower has.
+    if !(log.log_start()..=log.log_end()).contains(&part.offset) {
+        return Err(refused(ErrorCode::OFFSET_OUT_OF_RANGE));
+    }
+    let Leadership::Leading(leadership) = &mut partition.leadership else {
+        return Err(refused(no_replica(part.epoch)));
+    };
+    let fetched = leadership.fetched(
+        now,
+        FollowerFetch {
+            follower,
+            broker_epoch,
+            offset: part.offset,
+            log_start,
+        },
+    );
+    match fetched {
+        Ok(_) => {}
+        Err(FetchRefusal::NotReplica) => {
+            return Err(refused(no_replica(part.epoch)));
+        }
+        Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
+    }
+    partitions.commit(now, slot, out);
+    partitions.want_change(now, slot);
+    Ok(slot)
+}
+
+/// The answer to a broker that is no replica. One that names the right epoch may be one in metadata that is still on
+/// its way here, and tries again.
+fn no_replica(epoch: LeaderEpoch) -> ErrorCode {
+    match epoch {
+        LeaderEpoch::UNKNOWN => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        _ => ErrorCode::UNKNOWN_LEADER_EPOCH,
+    }
+}

@@ -1,0 +1,193 @@
+//! ListOffsets, on the shard that owns the partitions (KIP-79, KIP-734, KIP-1005).
+
+use super::Readers;
+use crate::log::{Isolation, TimeFound, TimeTarget};
+use crate::mail::{Answer, OffsetPart, OffsetResult, Outbox};
+use crate::shard::data::leadership::Leadership;
+use crate::shard::data::partitions::Partitions;
+use crate::types::{Few, LeaderEpoch, Offset, ReturnTo, Timestamp};
+use crate::wire::ErrorCode;
+use std::io;
+
+/// Kafka's names for offsets, in the place of a timestamp.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// A look-up by time that runs off the shard.
+struct TimeLookUp {
+    gather: u64,
+    part: OffsetPart,
+    isolation: Isolation,
+    /// The segment that it reads.
+    segment: Offset,
+    /// The store's when it began.
+    generation: u32,
+}
+
+/// What a consumer is told of offsets beyond the end of what is committed: nothing is there, or that cannot be said
+/// yet, because an earlier leader may have had more committed.
+fn end_told(leadership: &Leadership, isolation: Isolation) -> ErrorCode {
+    match isolation == Isolation::Replica || leadership.has_proven_end() {
+        true => ErrorCode::NONE,
+        false => ErrorCode::OFFSET_NOT_AVAILABLE,
+    }
+}
+
+impl Readers {
+    pub(crate) fn offsets(
+        &mut self,
+        partitions: &mut Partitions,
+        from: ReturnTo,
+        parts: Few<OffsetPart>,
+        isolation: Isolation,
+        out: &mut Outbox,
+    ) {
+        let gather = self.offsets.open(from, parts.len());
+        for part in parts {
+            self.offset(partitions, gather, part, isolation, out);
+        }
+    }
+
+    fn offset(
+        &mut self,
+        partitions: &mut Partitions,
+        gather: u64,
+        part: OffsetPart,
+        isolation: Isolation,
+        out: &mut Outbox,
+    ) {
+        let index = part.index;
+        let found = match part.of_leader {
+            true => partitions.check_leader(part.partition, part.epoch),
+            false => partitions.check_replica(part.partition, part.epoch),
+        };
+        let slot = match found {
+            Ok(slot) => slot,
+            Err(error) => {
+                return self.offset_done(gather, index, OffsetResult::refused(error), out);
+            }
+        };
+        let partition = partitions.slot(slot);
+        let log = partition.store.log();
+        let named = |offset: Offset, epoch: Option<LeaderEpoch>| OffsetResult {
+            error: ErrorCode::NONE,
+            offset,
+            timestamp: Timestamp::NONE,
+            epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN),
+        };
+        let beyond = end_told(&partition.leadership, isolation);
+        let result = match part.timestamp {
+            LATEST if beyond != ErrorCode::NONE => OffsetResult::refused(beyond),
+            LATEST => named(log.bound(isolation), Some(partition.epoch)),
+            // Nothing is tiered, so the local log starts where the log starts.
+            EARLIEST | EARLIEST_LOCAL => {
+                named(log.log_start(), log.epochs().epoch_of(log.log_start()))
+            }
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => named(Offset::UNKNOWN, None),
+            timestamp => {
+                let target = match timestamp {
+                    MAX_TIMESTAMP => TimeTarget::Largest,
+                    at => TimeTarget::AtOrAfter(Timestamp(at)),
+                };
+                match log.time_lookup(target, isolation) {
+                    None => OffsetResult::refused(beyond),
+                    Some(lookup) => {
+                        let waiting = TimeLookUp {
+                            gather,
+                            part,
+                            isolation,
+                            segment: lookup.segment,
+                            generation: partition.store.generation(),
+                        };
+                        let job = partition.store.time_lookup(lookup);
+                        return partitions.env_mut().submit(
+                            job,
+                            out,
+                            move |readers: &mut Readers, partitions, _, found, out| {
+                                readers.offset_found(partitions, waiting, found, out)
+                            },
+                        );
+                    }
+                }
+            }
+        };
+        self.offset_done(gather, index, result, out);
+    }
+
+    fn offset_found(
+        &mut self,
+        partitions: &mut Partitions,
+        lookup: TimeLookUp,
+        found: io::Result<Option<TimeFound>>,
+        out: &mut Outbox,
+    ) {
+        if is_segment_another(partitions, &lookup) {
+            return self.offset(
+                partitions,
+                lookup.gather,
+                lookup.part,
+                lookup.isolation,
+                out,
+            );
+        }
+        let result = match found {
+            Ok(Some(TimeFound {
+                offset,
+                timestamp,
+                leader_epoch,
+            })) => OffsetResult {
+                error: ErrorCode::NONE,
+                offset,
+                timestamp,
+                epoch: leader_epoch,
+            },
+            Ok(None) => {
+                let found = partitions.find(lookup.part.partition);
+                let beyond = found.map(|(_, it)| end_told(&it.leadership, lookup.isolation));
+                OffsetResult::refused(beyond.unwrap_or(ErrorCode::NONE))
+            }
+            // Its records were deleted meanwhile: the answer lies further on.
+            Err(_) if is_segment_gone(partitions, &lookup) => {
+                return self.offset(
+                    partitions,
+                    lookup.gather,
+                    lookup.part,
+                    lookup.isolation,
+                    out,
+                );
+            }
+            Err(error) => {
+                partitions.read_failed(lookup.part.partition, &error, out);
+                tracing::error!("look-up by time: {error}");
+                OffsetResult::refused(ErrorCode::KAFKA_STORAGE_ERROR)
+            }
+        };
+        self.offset_done(lookup.gather, lookup.part.index, result, out);
+    }
+
+    fn offset_done(&mut self, gather: u64, index: u32, result: OffsetResult, out: &mut Outbox) {
+        if let Some((to, parts)) = self.offsets.add(gather, index, result) {
+            out.answer(to, Answer::Offsets(parts));
+        }
+    }
+}
+
+/// Whether another segment may have taken the place of the one that was read, meanwhile.
+fn is_segment_another(partitions: &mut Partitions, lookup: &TimeLookUp) -> bool {
+    partitions
+        .find(lookup.part.partition)
+        .is_some_and(|(_, partition)| partition.store.generation() != lookup.generation)
+}
+
+fn is_segment_gone(partitions: &mut Partitions, lookup: &TimeLookUp) -> bool {
+    partitions
+        .find(lookup.part.partition)
+        .is_some_and(|(_, partition)| {
+            let first = partition.store.log().segments().next();
+            first.is_some_and(|first| first.base > lookup.segment)
+        })
+}

@@ -1,0 +1,240 @@
+//! Fetch sessions at the shard that owns their partitions. Reading a partition subscribes the session to it, and the
+//! owner publishes every later change to the session's [`SessionFeed`]. An idle partition is not read again.
+//!
+//! Code that moves an offset of a log calls `Partitions::wake_readers`. Code that changes anything else in the outcome
+//! of a read (the role, the leader epoch, the store) calls `Partitions::wake_watchers`.
+//!
+//! A small append is copied, and the copy travels with the change that announces its records, so the response needs no
+//! read of the file.
+//!
+//! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
+//! closed sessions are dropped before a partition's list grows.
+
+use super::results::read_slice;
+use super::watches::wake;
+use crate::io::{AppendedBytes, Pieces};
+use crate::limits::COPIED_APPEND_BYTES_MAX;
+use crate::log::{Log, ReadEnd};
+use crate::mail::{
+    LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
+};
+use crate::mutation::{Mutation, planted};
+use crate::shard::data::leadership::Leadership;
+use crate::shard::data::partition::Partition;
+use crate::store::{Found, Want};
+use std::sync::{Arc, Weak};
+
+/// The weight of a change that wakes a request whatever its `min_bytes`.
+const URGENT: u64 = u64::MAX;
+
+/// Changes that a subscription publishes before the session has to renew it by a read. This bounds the feed.
+const CHANGES_MAX: u8 = 32;
+
+/// A session's subscription to one partition.
+struct Subscription {
+    feed: Weak<SessionFeed>,
+    part: ReadPart,
+    /// The state of the log at the last read or publication.
+    read_end: ReadEnd,
+    offsets: LogOffsets,
+    /// Changes since the last read.
+    published: u8,
+    /// The last small append, until the session may read it.
+    appended: Option<Arc<AppendedBytes>>,
+}
+
+/// The fetch sessions of each slot.
+#[derive(Default)]
+pub(crate) struct Subscriptions(Vec<Vec<Subscription>>);
+
+impl Subscriptions {
+    pub(crate) fn subscribe(
+        &mut self,
+        slot: u32,
+        partition: &mut Partition,
+        feed: &Arc<SessionFeed>,
+        part: ReadPart,
+    ) {
+        let slot = slot as usize;
+        if let Some(follower) = feed.params.follower
+            && let Leadership::Leading(leadership) = &mut partition.leadership
+        {
+            leadership.track_session(follower, &feed.last_fetch);
+        }
+        if self.0.len() <= slot {
+            self.0.resize_with(slot + 1, Vec::new);
+        }
+        let subscriptions = &mut self.0[slot];
+        let log = partition.store.log();
+        debug_assert!(
+            subscriptions
+                .iter()
+                .all(|subscription| subscription.is_current(log)),
+            "a change of {:?} was not published",
+            part.partition
+        );
+        let (read_end, offsets) = (log.read_end(feed.params.isolation), offsets_of(log));
+        let is_own =
+            |subscription: &&mut Subscription| subscription.feed.as_ptr() == Arc::as_ptr(feed);
+        if let Some(own) = subscriptions.iter_mut().find(is_own) {
+            (own.part, own.read_end, own.offsets) = (part, read_end, offsets);
+            own.published = 0;
+            return;
+        }
+        if subscriptions.len() == subscriptions.capacity() {
+            subscriptions.retain(|subscription| subscription.feed.strong_count() > 0);
+        }
+        subscriptions.push(Subscription {
+            feed: Arc::downgrade(feed),
+            part,
+            read_end,
+            offsets,
+            published: 0,
+            appended: None,
+        });
+    }
+
+    #[inline]
+    pub(crate) fn has_any(&self, slot: u32) -> bool {
+        self.0
+            .get(slot as usize)
+            .is_some_and(|list| !list.is_empty())
+    }
+
+    /// Gives a partition's subscriptions a copy of the append that a write has completed, before the store takes it.
+    #[inline(never)]
+    pub(crate) fn share_append(
+        &mut self,
+        slot: u32,
+        partition: &mut Partition,
+        pieces: &Pieces,
+        written: usize,
+    ) {
+        if pieces.len() <= COPIED_APPEND_BYTES_MAX
+            && let Some(copy) = partition.store.copy_append(pieces, written)
+        {
+            let copy = Arc::new(copy);
+            for subscription in &mut self.0[slot as usize] {
+                subscription.appended = Some(copy.clone());
+            }
+        }
+    }
+
+    /// Publishes the new records and offsets of a partition that has subscriptions.
+    #[inline(never)]
+    pub(crate) fn publish_changes(
+        &mut self,
+        slot: u32,
+        partition: &mut Partition,
+        out: &mut Outbox,
+    ) {
+        let offsets = offsets_of(partition.store.log());
+        self.0[slot as usize]
+            .retain_mut(|subscription| subscription.publish(partition, offsets, out));
+    }
+
+    /// Ends a partition's subscriptions, and has their sessions read it again.
+    pub(crate) fn invalidate(&mut self, slot: u32, out: &mut Outbox) {
+        let Some(subscriptions) = self.0.get_mut(slot as usize) else {
+            return;
+        };
+        for Subscription { feed, part, .. } in std::mem::take(subscriptions) {
+            if let Some(feed) = feed.upgrade()
+                && !planted(Mutation::SessionNotInvalidated)
+                && let Some(request) =
+                    feed.publish(part.index, PartitionChange::Stale, None, URGENT)
+            {
+                wake(request, out);
+            }
+        }
+    }
+}
+
+impl Subscription {
+    /// Publishes what has changed, if anything. Returns whether the subscription continues.
+    fn publish(
+        &mut self,
+        partition: &mut Partition,
+        offsets: LogOffsets,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(feed) = self.feed.upgrade() else {
+            return false;
+        };
+        let mut bytes = partition
+            .store
+            .log()
+            .more_since(&mut self.read_end, feed.params.isolation);
+        let before = std::mem::replace(&mut self.offsets, offsets);
+        let wait = feed.current_wait();
+        if (bytes == 0 && before == offsets)
+            || (planted(Mutation::SessionNotNotified) && wait.is_none())
+        {
+            return true;
+        }
+        let appended = self.appended.take_if(|_| bytes > 0);
+        self.published += 1;
+        let ends = self.published == CHANGES_MAX
+            || self.part.offset < offsets.log_start
+            || (bytes > 0 && wait.is_none());
+        let change = if ends {
+            // A request may have begun to wait meanwhile, and would miss the changes after this one.
+            bytes = URGENT;
+            PartitionChange::Stale
+        } else if bytes == 0 {
+            PartitionChange::Offsets(offsets)
+        } else if let Some((result, wait)) = self.locate(&feed, partition, out).zip(wait) {
+            PartitionChange::Records(result, wait)
+        } else {
+            PartitionChange::Stale
+        };
+        if feed.params.follows_commits && before.high_watermark != offsets.high_watermark {
+            bytes = URGENT;
+        }
+        if let Some(request) = feed.publish(self.part.index, change, appended, bytes) {
+            wake(request, out);
+        }
+        !ends
+    }
+
+    /// The records for a waiting request, which saves it a round trip. `None` if they take a disk read or the choice of
+    /// a replica. A request waits only after successful reads, whose checks hold until the subscription is invalidated.
+    fn locate(
+        &self,
+        feed: &SessionFeed,
+        partition: &mut Partition,
+        out: &mut Outbox,
+    ) -> Option<ReadResult> {
+        let may_redirect = matches!(feed.params.replicas, Replicas::InRack(_))
+            && partition.leadership.waits_for_others();
+        if may_redirect || partition.store.is_shut() {
+            return None;
+        }
+        let want = Want {
+            offset: self.part.offset,
+            bytes_max: self.part.bytes_max,
+            isolation: feed.params.isolation,
+        };
+        match partition.store.locate(&want, &mut out.operations) {
+            Found::Slice(slice) if !partition.store.log().may_hold_emptied(slice.segment) => {
+                Some(read_slice(partition, &want, slice))
+            }
+            _ => None,
+        }
+    }
+
+    fn is_current(&self, log: &Log) -> bool {
+        self.feed.upgrade().is_none_or(|feed| {
+            self.offsets == offsets_of(log)
+                && log.more_since(&mut { self.read_end }, feed.params.isolation) == 0
+        })
+    }
+}
+
+fn offsets_of(log: &Log) -> LogOffsets {
+    LogOffsets {
+        high_watermark: log.high_watermark(),
+        last_stable: log.last_stable(),
+        log_start: log.log_start(),
+    }
+}

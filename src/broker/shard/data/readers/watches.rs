@@ -1,0 +1,134 @@
+//! Long polls, which are woken when their partitions have more to read.
+
+use crate::log::{Isolation, ReadEnd};
+use crate::mail::{Mail, Outbox};
+use crate::shard::data::partition::Partition;
+use crate::sorted::SortedMap;
+use crate::types::{Few, ReturnTo};
+
+/// A shard's long polls. Each also has a [`Watcher`] at its partitions.
+#[derive(Default)]
+pub(crate) struct Watches(SortedMap<ReturnTo, Watch>);
+
+/// A long poll: woken once, when its partitions here have `bytes` more, which is positive until then.
+pub(crate) struct Watch {
+    bytes: i64,
+    slots: Few<u32>,
+}
+
+/// A long poll at one of its partitions.
+pub(crate) struct Watcher {
+    from: ReturnTo,
+    isolation: Isolation,
+    /// What has been counted.
+    seen: ReadEnd,
+}
+
+impl Watch {
+    pub(crate) fn new(bytes: u64, slots: Few<u32>) -> Watch {
+        Watch {
+            bytes: bytes as i64,
+            slots,
+        }
+    }
+}
+
+impl Watches {
+    pub(crate) fn add(
+        &mut self,
+        slots: &mut [Option<Partition>],
+        from: ReturnTo,
+        watch: Watch,
+        isolation: Isolation,
+        follows_commits: bool,
+    ) {
+        for slot in &watch.slots {
+            let partition = slots[*slot as usize].as_mut().expect("a slot in use");
+            let seen = partition.store.log().read_end(isolation);
+            partition.watchers.push(Watcher {
+                from,
+                isolation,
+                seen,
+            });
+            if follows_commits {
+                let isolation = Isolation::ReadUncommitted;
+                let seen = partition.store.log().read_end(isolation);
+                partition.watchers.push(Watcher {
+                    from,
+                    isolation,
+                    seen,
+                });
+            }
+        }
+        self.0.insert(from, watch);
+    }
+
+    pub(crate) fn remove(&mut self, slots: &mut [Option<Partition>], from: ReturnTo) {
+        let Some(watch) = self.0.remove(&from) else {
+            return;
+        };
+        for slot in watch.slots {
+            if let Some(Some(partition)) = slots.get_mut(slot as usize) {
+                partition.watchers.retain(|watcher| watcher.from != from);
+            }
+        }
+    }
+
+    /// Wakes those that have waited for what can be read now.
+    #[inline]
+    pub(crate) fn wake_satisfied(
+        &mut self,
+        slots: &mut [Option<Partition>],
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let partition = slots[slot as usize].as_mut();
+        let partition = partition.expect("a slot in use");
+        if partition.watchers.is_empty() {
+            return;
+        }
+        let log = partition.store.log();
+        let mut satisfied = Vec::new();
+        for watcher in &mut partition.watchers {
+            let more = log.more_since(&mut watcher.seen, watcher.isolation);
+            if more == 0 {
+                continue;
+            }
+            let watch = self.0.get_mut(&watcher.from);
+            let watch = watch.expect("watchers have watches");
+            // A fetch that names a partition twice stands here twice.
+            if watch.bytes > 0 {
+                watch.bytes = watch.bytes.saturating_sub_unsigned(more);
+                if watch.bytes <= 0 {
+                    satisfied.push(watcher.from);
+                }
+            }
+        }
+        for watcher in satisfied {
+            self.remove(slots, watcher);
+            wake(watcher, out);
+        }
+    }
+
+    pub(crate) fn wake_all(
+        &mut self,
+        slots: &mut [Option<Partition>],
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let partition = slots[slot as usize].as_mut().expect("a slot in use");
+        for watcher in std::mem::take(&mut partition.watchers) {
+            // One that names the partition twice is woken once.
+            if self.0.contains_key(&watcher.from) {
+                self.remove(slots, watcher.from);
+                wake(watcher.from, out);
+            }
+        }
+    }
+}
+
+/// There is more to read.
+pub(crate) fn wake(from: ReturnTo, out: &mut Outbox) {
+    let ticket = from.ticket;
+    out.mail.push_back((from.shard, Mail::Moved { ticket }));
+}

@@ -1,0 +1,28 @@
+//! The partitions that a timer has to visit, so that it skips the idle ones.
+
+/// A set of slots with constant-time insertion. A slot may have been vacated or reused by the time it is taken.
+#[derive(Default)]
+pub(super) struct SlotSet {
+    members: Vec<u32>,
+    is_member: Vec<bool>,
+}
+
+impl SlotSet {
+    pub(crate) fn insert(&mut self, slot: u32) {
+        let index = slot as usize;
+        if self.is_member.len() <= index {
+            self.is_member.resize(index + 1, false);
+        }
+        if !std::mem::replace(&mut self.is_member[index], true) {
+            self.members.push(slot);
+        }
+    }
+
+    /// Empties the set, and returns its slots in the order of their insertion.
+    pub(crate) fn take(&mut self) -> Vec<u32> {
+        for slot in &self.members {
+            self.is_member[*slot as usize] = false;
+        }
+        std::mem::take(&mut self.members)
+    }
+}

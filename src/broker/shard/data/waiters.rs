@@ -1,0 +1,199 @@
+//! Produces that wait for their batch to be written or committed.
+
+use crate::mail::Produced;
+use crate::types::{Now, Offset, ReturnTo};
+use std::collections::VecDeque;
+
+/// What a producer waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Acks {
+    /// acks=1, and acks=0 too: this replica has the batch.
+    Leader,
+    /// acks=-1: it is committed, before that time if others are to be waited for.
+    All { until_us: u64 },
+}
+
+impl Acks {
+    /// As a request says it.
+    #[inline]
+    pub(crate) fn new(acks: i16, timeout_ms: i32, now: Now) -> Acks {
+        match acks {
+            -1 => {
+                let timeout_us = u64::from(timeout_ms.max(0).unsigned_abs()) * 1000;
+                Acks::All {
+                    until_us: now.monotonic_us + timeout_us,
+                }
+            }
+            _ => Acks::Leader,
+        }
+    }
+}
+
+/// A produce that waits for its batch to be written, or committed.
+pub(super) struct PendingAck {
+    pub(super) last: Offset,
+    /// When it went to the store.
+    pub(super) since_us: u64,
+    pub(super) place: Place,
+    pub(super) acks: Acks,
+    pub(super) produced: Produced,
+}
+
+impl PendingAck {
+    /// Until when it waits for other replicas.
+    pub(super) fn until_us(&self) -> u64 {
+        match self.acks {
+            Acks::All { until_us } => until_us,
+            Acks::Leader => u64::MAX,
+        }
+    }
+}
+
+/// Where the answer for one record set belongs.
+#[derive(Clone, Copy)]
+pub(crate) enum Place {
+    /// By itself: the shard was asked for one record set, as by most requests.
+    Alone { to: ReturnTo, index: u32 },
+    /// In one answer with other record sets.
+    Gathered { gather: u64, index: u32 },
+    /// In the answer to a request with markers.
+    Marker { gather: u64, index: u32 },
+}
+
+/// A partition's produces that wait, by the last offset of their batch.
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// For the high watermark.
+    committed: VecDeque<PendingAck>,
+    /// For this replica.
+    written: VecDeque<PendingAck>,
+}
+
+impl Waiters {
+    pub(crate) fn insert(&mut self, ack: PendingAck) {
+        let queue = match ack.acks {
+            Acks::All { .. } => &mut self.committed,
+            Acks::Leader => &mut self.written,
+        };
+        // Only the duplicate of a batch still in flight arrives out of order.
+        if queue.back().is_none_or(|newest| newest.last <= ack.last) {
+            return queue.push_back(ack);
+        }
+        let at = queue.partition_point(|before| before.last <= ack.last);
+        queue.insert(at, ack);
+    }
+
+    /// The next one that is to be answered, where this replica stands there and the high watermark here.
+    #[inline]
+    pub(crate) fn pop(
+        &mut self,
+        replica_end: Offset,
+        high_watermark: Offset,
+    ) -> Option<PendingAck> {
+        let is_below = |bound: Offset| move |ack: &mut PendingAck| ack.last < bound;
+        match self.committed.pop_front_if(is_below(high_watermark)) {
+            None => self.written.pop_front_if(is_below(replica_end)),
+            ack => ack,
+        }
+    }
+
+    /// All of them: their batches are not in the log.
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = PendingAck> + use<> {
+        let Waiters { committed, written } = std::mem::take(self);
+        committed.into_iter().chain(written)
+    }
+
+    /// Those that wait for the high watermark.
+    pub(super) fn take_uncommitted(&mut self) -> VecDeque<PendingAck> {
+        std::mem::take(&mut self.committed)
+    }
+
+    /// Those whose batches do not lie before that offset.
+    pub(super) fn take_from(&mut self, end: Offset) -> impl Iterator<Item = PendingAck> + use<> {
+        let take = |queue: &mut VecDeque<PendingAck>| {
+            let (lost, kept) = std::mem::take(queue)
+                .into_iter()
+                .partition::<VecDeque<_>, _>(|ack| ack.last >= end);
+            *queue = kept;
+            lost
+        };
+        let committed = take(&mut self.committed);
+        committed.into_iter().chain(take(&mut self.written))
+    }
+
+    /// Takes out those that this replica has and that have waited for others until now.
+    pub(super) fn take_late(&mut self, replica_end: Offset, now_us: u64) -> Vec<PendingAck> {
+        let (late, waiting) = std::mem::take(&mut self.committed)
+            .into_iter()
+            .partition(|ack| ack.last < replica_end && ack.until_us() <= now_us);
+        self.committed = waiting;
+        late.into()
+    }
+
+    /// When the first of them has waited too long.
+    pub(crate) fn due_us(&self) -> Option<u64> {
+        self.committed.iter().map(PendingAck::until_us).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    use crate::types::ShardId;
+    use crate::wire::ErrorCode;
+
+    fn waiters(acks: &[(i64, Acks)]) -> Waiters {
+        let mut waiters = Waiters::default();
+        for (last, acks) in acks {
+            waiters.insert(PendingAck {
+                last: Offset(*last),
+                since_us: 0,
+                place: Place::Alone {
+                    to: ReturnTo::request(ShardId(0), 1),
+                    index: 0,
+                },
+                acks: *acks,
+                produced: Produced::refused(ErrorCode::NONE),
+            });
+        }
+        waiters
+    }
+
+    /// The batches of the produces that are answered at these marks.
+    fn answered(waiters: &mut Waiters, replica_end: i64, high_watermark: i64) -> Vec<i64> {
+        let next = || waiters.pop(Offset(replica_end), Offset(high_watermark));
+        std::iter::from_fn(next).map(|ack| ack.last.0).collect()
+    }
+
+    const ALL: Acks = Acks::All { until_us: 50 };
+
+    #[test]
+    fn a_produce_waits_for_the_mark_that_its_acks_name() {
+        let mut waiters = waiters(&[(0, ALL), (1, Acks::Leader), (3, ALL), (2, Acks::Leader)]);
+        assert!(answered(&mut waiters, 0, 0).is_empty());
+        assert_eq!(answered(&mut waiters, 2, 0), [1]);
+        assert_eq!(answered(&mut waiters, 9, 3), [0, 2]);
+        assert_eq!(answered(&mut waiters, 9, 4), [3]);
+    }
+
+    #[test]
+    fn what_is_in_the_log_waits_on_when_later_batches_are_lost() {
+        let mut waiters = waiters(&[(0, ALL), (1, Acks::Leader), (2, ALL), (3, Acks::Leader)]);
+        let lost = waiters.take_from(Offset(2));
+        assert_eq!(lost.map(|ack| ack.last.0).collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(answered(&mut waiters, 9, 9), [0, 1]);
+    }
+
+    #[test]
+    fn only_what_this_replica_has_waits_for_others_in_vain() {
+        let later = Acks::All { until_us: 90 };
+        let mut waiters = waiters(&[(0, later), (1, ALL), (2, Acks::Leader), (3, ALL)]);
+        assert_eq!(waiters.due_us(), Some(50));
+        assert!(waiters.take_late(Offset(3), 49).is_empty());
+        let late = waiters.take_late(Offset(3), 50);
+        assert_eq!(late.iter().map(|ack| ack.last.0).collect::<Vec<_>>(), [1]);
+        assert_eq!(answered(&mut waiters, 9, 9), [0, 3, 2]);
+    }
+}

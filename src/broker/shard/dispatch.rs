@@ -1,0 +1,373 @@
+//! Passes each message and completion to the part of the shard that handles it.
+
+use super::Shard;
+use crate::controller::host::Controller;
+use crate::io::{Completion, Outcome, Token};
+use crate::job::JobOutput;
+use crate::mail::{Answer, Ask, CheckpointMail, Mail, Outbox, QuarantineEvent};
+use crate::shard::coordinators::list_transactions;
+use crate::shard::data::{LeaderRequest, Life, RemoteQueues, Requester, Verified};
+use crate::shard::replication::{follower_appended, follower_failed};
+use crate::shard::upkeep::durable;
+use crate::types::{Now, ReturnTo};
+use crate::wire::ErrorCode;
+use crate::{limits, store};
+
+impl Shard {
+    /// Handles a request from any shard.
+    pub(crate) fn handle_ask(&mut self, now: Now, from: ReturnTo, ask: Ask, out: &mut Outbox) {
+        match ask {
+            Ask::Produce(ask) => self.partitions.produce(now, from, ask, out),
+            Ask::TransactionalProduce(id, ask) => self
+                .partitions
+                .produce_transactional(now, from, &id, *ask, out),
+            Ask::WriteMarkers(parts) => self.partitions.write_markers(now, from, &parts, out),
+            Ask::Read {
+                parts,
+                isolation,
+                replicas,
+            } => self
+                .readers
+                .read(&mut self.partitions, from, parts, isolation, &replicas, out),
+            Ask::Replicate { follower, parts } => {
+                self.readers
+                    .read_replica(&mut self.partitions, now, from, follower, parts, out);
+            }
+            Ask::ReadSession(read) => {
+                self.readers
+                    .read_session(&mut self.partitions, now, from, read, out)
+            }
+            Ask::Offsets { parts, isolation } => {
+                self.readers
+                    .offsets(&mut self.partitions, from, parts, isolation, out)
+            }
+            Ask::DeleteRecords(parts, timeout_ms) => {
+                self.upkeep.deletions.delete_records(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    parts,
+                    timeout_ms,
+                    out,
+                );
+            }
+            Ask::PreferDirs(dirs) => {
+                dirs.iter()
+                    .for_each(|dir| self.upkeep.preferred_dirs.insert(dir));
+                out.answer(from, Answer::ReplicasMove(Vec::new()));
+            }
+            Ask::MoveReplicas(parts) => self.upkeep.moves.move_replicas(
+                &mut self.partitions,
+                &mut self.upkeep.cleaner,
+                now,
+                from,
+                &parts,
+                out,
+            ),
+            Ask::Transaction { partition, call } => {
+                self.coordinators.transaction_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::ListTransactions(filter) => {
+                out.answer(from, list_transactions(&self.partitions, &filter))
+            }
+            Ask::Group { partition, call } => {
+                self.coordinators.group_call(
+                    &mut self.partitions,
+                    now,
+                    from,
+                    partition,
+                    *call,
+                    out,
+                );
+            }
+            Ask::Charge(debits) => {
+                let held_ms = self.quotas.charge(now, debits);
+                out.answer(from, Answer::Charged { held_ms });
+            }
+            Ask::ChargeReplicas { way, bytes, bound } => {
+                let held_ms = self.quotas.charge_replicas(now, way, bytes, bound);
+                out.answer(from, Answer::Charged { held_ms });
+            }
+            Ask::Inspect(ask) => self.inspect(from, ask, out),
+            Ask::MetadataLog(ask) => self.control.controller().read_metadata_log(
+                self.partitions.env_mut(),
+                now,
+                from,
+                ask,
+                None,
+                out,
+            ),
+            Ask::ObserveMetadataLog(ask, reader) => self.control.controller().read_metadata_log(
+                self.partitions.env_mut(),
+                now,
+                from,
+                ask,
+                Some(*reader),
+                out,
+            ),
+            Ask::MetadataSnapshot(id, position) => {
+                self.control
+                    .controller()
+                    .read_metadata_snapshot(from, id, position, out);
+            }
+            Ask::ChangeInSyncSet { .. } | Ask::NoteDirectory { .. } => {
+                unreachable!("the worker routes requests for the controller to the cluster")
+            }
+            Ask::Admin(ask) => self.control.with_controller(
+                self.partitions.env_mut(),
+                out,
+                |controller, env, out| controller.admin(env, now, from, ask, out),
+            ),
+            Ask::Quorum(ask) => {
+                if let Some(host) = &mut self.control.voter {
+                    host.handle_ask(self.partitions.env_mut(), now, from, *ask, out);
+                }
+            }
+            Ask::ForgetStrays(change) => self.quarantine_strays(now, from, change, out),
+            Ask::Install(change) => self.install(now, from, change, out),
+        }
+    }
+
+    /// Takes one message.
+    pub(crate) fn on_mail(&mut self, now: Now, mail: Mail, out: &mut Outbox) {
+        match mail {
+            Mail::Ask { from, ask } => self.handle_ask(now, from, ask, out),
+            Mail::Watch {
+                from,
+                isolation,
+                seen,
+                bytes,
+            } => self.partitions.watch(from, isolation, seen, bytes, out),
+            Mail::Control(message) => {
+                self.control
+                    .handle_message(self.partitions.env(), now, message, out)
+            }
+            Mail::Unwatch { from } => self.partitions.unwatch(from),
+            Mail::Answer {
+                desk: crate::types::Desk::Leaders,
+                ticket,
+                answer,
+            } => {
+                let results = self
+                    .partitions
+                    .leader_channel_mut()
+                    .local_results(ticket, answer);
+                self.on_leader_results(now, results, out);
+            }
+            Mail::LogDirFailed { log_dir, why } => self.log_dir_failed(log_dir, &why, out),
+            Mail::Stop(step) => self.stop_step(now, step, out),
+            Mail::Checkpoint(mail) => self.handle_checkpoint_mail(now, *mail, out),
+            Mail::Unreadable { file, why } => self.partitions.segment_unreadable(&file, &why, out),
+            Mail::CutNoted { partition } => self.cut_noted(now, partition, out),
+            Mail::PlaceNoted {
+                partition,
+                is_written,
+            } => self
+                .upkeep
+                .moves
+                .place_noted(&mut self.partitions, partition, is_written, out),
+            // The worker routes it to the cluster; a shard that runs without one has nobody to notify.
+            Mail::Missing { .. } => {}
+            mail => unreachable!("{mail:?} is the worker's"),
+        }
+    }
+
+    /// A round of events has been dealt with: what they brought together is begun together.
+    pub(crate) fn finish_round(&mut self, now: Now, out: &mut Outbox) {
+        if self.coordinators.has_ready_loads(&self.readers) {
+            self.coordinators.go_on_loading_groups(
+                &mut self.partitions,
+                &mut self.readers,
+                now,
+                out,
+            );
+        }
+        self.coordinators
+            .tell_groups_of_topics(&mut self.partitions, now, out);
+        self.partitions.drive(now, out);
+    }
+
+    /// Whether [`Shard::drive`] would find something to do.
+    pub fn wants_drive(&self) -> bool {
+        self.partitions.wants_drive()
+    }
+
+    /// Whether the gathered record sets should be appended now: gathering saves calls while a call
+    /// costs more than its bytes, and beyond that only takes buffers out of the cache.
+    pub fn is_worth_a_write(&self) -> bool {
+        self.partitions.gathered_bytes() >= limits::GATHERED_BYTES_MAX
+    }
+
+    /// Begins the appends that have gathered.
+    pub(crate) fn start_appends(&mut self, now: Now, out: &mut Outbox) {
+        self.partitions.drive(now, out)
+    }
+
+    /// Takes the end of one of its operations.
+    pub(crate) fn on_completion(
+        &mut self,
+        now: Now,
+        Completion { token, outcome }: Completion<JobOutput>,
+        out: &mut Outbox,
+    ) {
+        match (token, outcome) {
+            (
+                Token::Partition {
+                    slot: Controller::TOKEN_SLOT,
+                    operation,
+                },
+                outcome,
+            ) => {
+                self.control.with_controller(
+                    self.partitions.env_mut(),
+                    out,
+                    |controller, env, out| {
+                        controller.handle_metadata_store(env, now, operation, outcome, out)
+                    },
+                );
+            }
+            (Token::Partition { slot, operation }, outcome) => {
+                if let Some(event) = self
+                    .partitions
+                    .on_completion(now, slot, operation, outcome, out)
+                {
+                    self.handle_store_event(now, slot, event, out);
+                }
+                self.settle(now, slot, out);
+            }
+            (Token::Ticket(ticket), Outcome::Done(output)) => {
+                self.partitions.env_mut().take_continuation(ticket)(self, now, output, out);
+                self.report_closed(out);
+            }
+            (token, _) => unreachable!("{token:?} is not a shard's"),
+        }
+    }
+
+    /// Something of a partition is no longer in flight: a new role, a truncation, a move or a stop may have waited for that.
+    #[inline]
+    pub(super) fn settle(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        self.take_turn_if_due(now, slot, out);
+        self.slot_is_quiet(slot, out);
+    }
+
+    fn handle_checkpoint_mail(&mut self, now: Now, mail: CheckpointMail, out: &mut Outbox) {
+        match mail {
+            CheckpointMail::PrepareTruncation { from, log } => {
+                self.control.checkpoints.prepare_truncation(from, &log, out);
+            }
+            CheckpointMail::DepartedForgotten { install } => self.one_less(install, out),
+            CheckpointMail::LogStartWritten {
+                partition,
+                log_start,
+            } => {
+                if let Some((_, partition)) = self.partitions.find(partition) {
+                    partition.store.log_start_checkpointed(log_start);
+                }
+            }
+            CheckpointMail::MakeRoom { log_dir } => {
+                self.upkeep
+                    .retention
+                    .free_deleted_segments(&self.partitions, now, log_dir)
+            }
+            CheckpointMail::Lowered { slot, is_written } => {
+                self.checkpoints_corrected(slot, is_written, out);
+            }
+        }
+    }
+
+    /// The requests for other brokers. Each one that is taken out must come back to [`Shard::on_leader_results`].
+    pub(crate) fn remote_leader_requests(&mut self) -> &mut RemoteQueues {
+        self.partitions.leader_channel_mut().remote_mut()
+    }
+
+    /// Retries each request or reports its result.
+    pub(crate) fn on_leader_results(
+        &mut self,
+        now: Now,
+        results: Vec<(LeaderRequest, ErrorCode)>,
+        out: &mut Outbox,
+    ) {
+        let partitions = &mut self.partitions;
+        for (request, error) in results {
+            let (leaders, env) = partitions.leader_channel_with_env();
+            let Some(Verified {
+                ticket,
+                requester,
+                key,
+            }) = leaders.on_result(now, &env.config, request, error)
+            else {
+                continue;
+            };
+            match requester {
+                Requester::Produce => partitions.on_batch_verified(now, ticket, key, error, out),
+                Requester::TxnOffsetCommit => self
+                    .coordinators
+                    .transaction_verified(partitions, now, ticket, error, out),
+            }
+        }
+        while let Some((ticket, result)) = partitions.leader_channel_mut().pop_finished() {
+            self.coordinators
+                .markers_written(partitions, now, ticket, result, out);
+        }
+    }
+
+    fn handle_store_event(&mut self, now: Now, slot: u32, event: store::Event, out: &mut Outbox) {
+        match event {
+            store::Event::Appended { .. } => {
+                self.partitions.commit(now, slot, out);
+                follower_appended(&mut self.partitions, slot);
+            }
+            store::Event::AppendsFailed { why } => {
+                self.upkeep.retention.make_room(now);
+                QuarantineEvent::WriteFailed.send(out);
+                self.appends_failed(slot, &why, out);
+                follower_failed(&mut self.partitions, slot);
+                self.replication
+                    .handovers
+                    .appends_failed(&mut self.partitions, now, slot);
+            }
+            store::Event::Offline { why, disk } => self.partition_failed(slot, &why, disk, out),
+            store::Event::Segment { base, failed } => {
+                self.readers
+                    .segment_opened(&mut self.partitions, slot, base, failed, out);
+            }
+            store::Event::Headers { operation, bytes } => {
+                self.readers
+                    .headers_read(&mut self.partitions, slot, operation, bytes, out);
+            }
+            store::Event::SegmentsDeleted { segments } => {
+                self.upkeep.retention.segments_deleted(
+                    &mut self.partitions,
+                    now,
+                    slot,
+                    segments,
+                    out,
+                );
+            }
+            store::Event::CompactionStepped { bytes } => {
+                self.upkeep
+                    .cleaner
+                    .compaction_stepped(&mut self.partitions, slot, bytes, out);
+            }
+            store::Event::CompactionEnded { cleaned } => {
+                self.upkeep
+                    .cleaner
+                    .compaction_ended(&mut self.partitions, now, slot, cleaned, out);
+            }
+            store::Event::Durable { to } => {
+                durable(&mut self.partitions, slot, to, out);
+                self.partitions.commit(now, slot, out);
+                if self.partitions.slot(slot).life == Life::Serving {
+                    follower_appended(&mut self.partitions, slot);
+                }
+            }
+        }
+    }
+}

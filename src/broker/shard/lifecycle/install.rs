@@ -1,0 +1,582 @@
+//! A new image takes force on a shard: partitions are made, changed and deleted.
+//!
+//! A shard shows the image to its clients only when the partitions that it owns in it are ready. Those of other
+//! shards may still be opening, and give a retriable error until then.
+//!
+//! Only a metadata record deletes a log. A log that is merely absent from an image that came from a snapshot is
+//! quarantined.
+
+use super::missing::MissingPartition;
+use super::strays::{AfterQuarantine, Inventory};
+use crate::config::TopicConfig;
+use crate::mail::{Answer, Change, Outbox, QuarantineEvent, ReplicaNews};
+use crate::metadata::{self, Image, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY};
+use crate::shard::Shard;
+use crate::shard::coordinators::configure_coordinator;
+use crate::shard::data::{Leadership, Life, Partition};
+use crate::shard::replication::meet_brokers;
+use crate::shard::upkeep::correct_checkpoints;
+use crate::shard_env::{deleted_name, emptiest, log_config, topic_config};
+use crate::store::jobs::SetAside;
+use crate::store::quarantine::Reason;
+use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A change on its way into force.
+pub(crate) struct Install {
+    from: ReturnTo,
+    change: Arc<Change>,
+    missing: usize,
+    /// When it began, if the image does not follow from the previous one by records: logs that it lacks are quarantined.
+    inferred_at: Option<Timestamp>,
+}
+
+/// A partition being made, or opened.
+pub(super) struct Creation {
+    install: u64,
+    pub(super) partition: MissingPartition,
+}
+
+/// A partition as the start found it on disk.
+pub struct FoundPartition {
+    /// Which.
+    pub id: PartitionId,
+    /// Its topic's name.
+    pub topic: Arc<str>,
+    /// Its topic's settings.
+    pub config: Arc<TopicConfig>,
+    /// The log directory's index.
+    pub log_dir: usize,
+    /// Where.
+    pub directory: PathBuf,
+    /// Its log.
+    pub opened: OpenedLog,
+    /// As far as the checkpoint says.
+    pub high_watermark: Offset,
+    /// The epoch of its leader.
+    pub epoch: LeaderEpoch,
+    /// How many replicas it has.
+    pub replicas: usize,
+}
+
+impl Shard {
+    /// Takes over a partition whose log is open.
+    pub fn adopt(&mut self, found: FoundPartition) {
+        let config = self.lifecycle.topic_configs.share(found.config);
+        let OpenedLog {
+            mut log,
+            active,
+            recovery_point,
+            ..
+        } = found.opened;
+        if found.replicas > 1 {
+            // The others may not have what lies behind.
+            log.begin_high_watermark(found.high_watermark);
+        }
+        let log_config = self.lifecycle.log_configs.share(log.config().clone());
+        let slot = self.partitions.insert(|slot| {
+            let mut store = Store::new(slot, found.directory, log, active, recovery_point);
+            store.configure(log_config);
+            Partition::new(
+                found.id,
+                found.topic,
+                found.log_dir,
+                config,
+                found.epoch,
+                store,
+            )
+        });
+        self.coordinators.coordinate(&mut self.partitions, slot);
+    }
+
+    /// A topic's settings in this image, in the copy that all who have the same share.
+    pub(crate) fn topic_config(&mut self, image: &Image, topic: &str) -> Arc<TopicConfig> {
+        let config = topic_config(&self.partitions.env().config, image, topic);
+        self.lifecycle.topic_configs.share(config)
+    }
+
+    /// Puts its topic's settings into force for a partition.
+    pub(crate) fn configure(&mut self, slot: u32, config: &Arc<TopicConfig>) {
+        let id = self.partitions.slot(slot).id;
+        let log_config = log_config(&self.partitions.env().config, config, id);
+        let log_config = self.lifecycle.log_configs.share(log_config);
+        let partition = self.partitions.slot(slot);
+        partition.store.configure(log_config);
+        let before = std::mem::replace(&mut partition.config, config.clone());
+        if !config.has_retention_of(&before) {
+            self.upkeep.retention.look_again(slot);
+        }
+        configure_coordinator(&mut self.partitions, slot);
+    }
+
+    pub(crate) fn install(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        change: Arc<Change>,
+        out: &mut Outbox,
+    ) {
+        self.partitions.env_mut().newest_image = change.image.clone();
+        self.partitions.env_mut().newest_owners = change.owners.clone();
+        let has_other_settings = self.take_settings(&change.image);
+        if self.partitions.env().image_offset.0 < 0 {
+            self.plan_opening(now, &change.image);
+        }
+        let mut crowds = self.partitions_by_log_dir();
+        let install = self.partitions.env_mut().next_ticket();
+        let is_replayed = change
+            .image
+            .shares_lineage_with(&self.partitions.env().image);
+        self.lifecycle.installs.insert(
+            install,
+            Install {
+                from,
+                change: change.clone(),
+                missing: 1,
+                inferred_at: (!is_replayed).then_some(now.wall),
+            },
+        );
+        let mut missing = 0;
+        for id in &change.touched {
+            match change.image.topic_by_id(*id) {
+                Some(topic) => {
+                    missing +=
+                        self.install_topic(now, install, topic, &change.image, &mut crowds, out);
+                    missing += self.remove_surplus_partitions(install, topic, out);
+                }
+                None => missing += self.remove_topic(install, *id, out),
+            }
+        }
+        missing += usize::from(self.control.checkpoints.forget_departed(
+            self.partitions.env(),
+            install,
+            &change,
+        ));
+        self.lifecycle.found = Inventory::default();
+        if has_other_settings
+            || !change
+                .image
+                .shares_brokers_with(&self.partitions.env().image)
+        {
+            meet_brokers(&mut self.partitions, now, &change.image, out);
+        }
+        self.lifecycle
+            .installs
+            .get_mut(&install)
+            .expect("just inserted")
+            .missing += missing;
+        self.one_less(install, out);
+    }
+
+    /// Removes the partitions that a topic no longer has, as after a recovery of older metadata; returns how many.
+    fn remove_surplus_partitions(
+        &mut self,
+        install: u64,
+        topic: &Topic,
+        out: &mut Outbox,
+    ) -> usize {
+        let before = self.partitions.env().image.topic_by_id(topic.id);
+        let Some(before) = before
+            .filter(|before| before.partitions.len() > topic.partitions.len())
+            .cloned()
+        else {
+            return 0;
+        };
+        let mut removed = 0;
+        for &index in before.partitions.keys() {
+            let id = PartitionId {
+                topic: topic.id,
+                index,
+            };
+            if !topic.partitions.contains_key(&index)
+                && self.partitions.env().owner(id) == self.partitions.env().id
+            {
+                removed += self.remove_partition(install, id, out);
+            }
+        }
+        removed
+    }
+
+    /// Applies settings and epochs to the partitions that are there, makes those that are not;
+    /// returns how many are being made.
+    fn install_topic(
+        &mut self,
+        now: Now,
+        install: u64,
+        topic: &Arc<Topic>,
+        image: &Image,
+        crowds: &mut [usize],
+        out: &mut Outbox,
+    ) -> usize {
+        let config = self.topic_config(image, &topic.name);
+        let before = self.partitions.env().image.topic_by_id(topic.id).cloned();
+        let mut missing = 0;
+        for (index, assigned) in &topic.partitions {
+            let id = PartitionId {
+                topic: topic.id,
+                index: *index,
+            };
+            let is_ours = assigned
+                .replicas
+                .contains(&self.partitions.env().config.node_id);
+            let preferred = is_ours
+                .then(|| self.upkeep.preferred_dirs.take(&topic.name, *index))
+                .flatten();
+            if self.partitions.env().owner(id) != self.partitions.env().id {
+                continue;
+            }
+            if !is_ours {
+                missing += self.remove_partition(install, id, out);
+                continue;
+            }
+            if let Some(slot) = self.partitions.slot_of(id) {
+                let partition = self.partitions.slot(slot);
+                let is_current = partition.epoch == assigned.leader_epoch
+                    && Arc::ptr_eq(&partition.config, &config)
+                    && before
+                        .as_ref()
+                        .and_then(|topic| topic.partitions.get(index))
+                        == Some(assigned);
+                if !is_current {
+                    self.configure(slot, &config);
+                    self.take_role(now, slot, assigned, image, out);
+                }
+                continue;
+            }
+            if self.lifecycle.missing.has(id) {
+                continue;
+            }
+            // With several log directories the metadata leaves it to us where a new partition goes. The start finds
+            // it by looking.
+            let assigned_to = assigned
+                .directory_of(self.partitions.env().config.node_id)
+                .unwrap_or_default();
+            let there = self
+                .lifecycle
+                .found
+                .find(topic, id.index, self.partitions.env().config.node_id)
+                .cloned();
+            // A replica that the start has not found may be in a directory that it could not read.
+            let unreadable = { self.partitions.env().failed_dirs.first().copied() }
+                .filter(|_| self.partitions.env().image_offset.0 < 0)
+                .filter(|_| {
+                    !is_new_follower(assigned, self.partitions.env().config.node_id, assigned_to)
+                });
+            let log_dir = { there.as_ref() }
+                .map(|it| it.log_dir)
+                // The assignment lags behind a move, and an only replica cannot be fetched again.
+                .or(unreadable.filter(|_| assigned.replicas.len() == 1))
+                .or(preferred.filter(|log_dir| {
+                    !self.partitions.env().failed_dirs.contains(log_dir)
+                        && !self
+                            .partitions
+                            .env()
+                            .config
+                            .cordoned_log_dirs
+                            .contains(log_dir)
+                }))
+                .or_else(|| self.partitions.env().placement.find(assigned_to))
+                .or(unreadable)
+                .unwrap_or_else(|| {
+                    emptiest(
+                        crowds,
+                        &self.partitions.env().config,
+                        &self.partitions.env().failed_dirs,
+                    )
+                });
+            crowds[log_dir] += 1;
+            let directory =
+                self.partitions
+                    .env()
+                    .placement
+                    .partition_directory(log_dir, &topic.name, id.index);
+            let remembered = there
+                .as_ref()
+                .map_or(Remembered::default(), |it| it.remembered);
+            // It may have been here before: then its records are.
+            let load = LogToLoad {
+                directory: directory.clone(),
+                topic: topic.id,
+                config: log_config(&self.partitions.env().config, &config, id),
+                remembered,
+                is_replicated: assigned.replicas.len() > 1,
+                cut: None,
+                now: now.wall,
+            };
+            let creation = Creation {
+                install,
+                partition: MissingPartition {
+                    id,
+                    topic: topic.name.clone(),
+                    log_dir,
+                    directory,
+                    remembered: Remembered {
+                        // One that never was keeps no stop from being a clean one.
+                        clean: there.is_none() || remembered.clean,
+                        ..remembered
+                    },
+                    why: String::new(),
+                },
+            };
+            if self.lifecycle.opening.over_limit.remove(&id)
+                || self.partitions.env().failed_dirs.contains(&log_dir)
+            {
+                self.keep_offline(now, creation.partition, image, out);
+                continue;
+            }
+            self.load_log(creation, load, out);
+            missing += 1;
+        }
+        missing
+    }
+
+    pub(super) fn created(
+        &mut self,
+        now: Now,
+        creation: Creation,
+        loaded: Result<OpenedLog, LoadFault>,
+        out: &mut Outbox,
+    ) {
+        let Creation {
+            install,
+            mut partition,
+        } = creation;
+        self.lifecycle
+            .opening
+            .count_opened(self.partitions.env().id, now);
+        self.load_next_log(out);
+        let image = self.lifecycle.installs[&install].change.image.clone();
+        match self
+            .partitions
+            .env()
+            .unless_failed(&[partition.log_dir], loaded)
+        {
+            Ok(opened) => self.take_in(now, partition, opened, &image, out),
+            Err(fault) => {
+                partition.why = fault.to_string();
+                self.not_made(now, partition, &fault, &image, out);
+            }
+        }
+        self.one_less(install, out);
+    }
+
+    /// Takes over a partition whose log could be opened after the start, in the role that the image gives it.
+    pub(super) fn take_in(
+        &mut self,
+        now: Now,
+        partition: MissingPartition,
+        opened: OpenedLog,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        if opened.log.has_quarantined {
+            QuarantineEvent::Admitted.send(out);
+        }
+        let config = topic_config(&self.partitions.env().config, image, &partition.topic);
+        let id = partition.id;
+        let assigned = image.partition(id.topic, id.index);
+        let (epoch, replicas) = assigned.map_or((LeaderEpoch(0), 1), |(_, assigned)| {
+            (assigned.leader_epoch, assigned.replicas.len())
+        });
+        self.adopt(FoundPartition {
+            id,
+            topic: partition.topic,
+            config: config.into(),
+            log_dir: partition.log_dir,
+            directory: partition.directory,
+            opened,
+            high_watermark: partition.remembered.high_watermark,
+            epoch,
+            replicas,
+        });
+        correct_checkpoints(&mut self.partitions, id, partition.remembered, out);
+        self.begin_role(now, id, image, out);
+    }
+
+    /// Lets the image say what this broker is to a partition whose log was just opened.
+    fn begin_role(&mut self, now: Now, id: PartitionId, image: &Image, out: &mut Outbox) {
+        let (slot, partition) = self.partitions.find(id).expect("just adopted");
+        // Until then it does not lead.
+        partition.epoch = LeaderEpoch::UNKNOWN;
+        partition.leadership = Leadership::Following {
+            high_watermark: partition.store.log().high_watermark(),
+        };
+        let log_dir = partition.log_dir;
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
+        // One that was missing is shown without a leader: the next image has its role.
+        if let Some((_, assigned)) = { image.partition(id.topic, id.index) }
+            && assigned.leader != NO_LEADER
+        {
+            let assigned = assigned.clone();
+            self.take_role(now, slot, &assigned, image, out);
+        }
+        self.partitions
+            .env_mut()
+            .note_directory(id, Some(log_dir), image);
+    }
+
+    pub(crate) fn one_less(&mut self, install: u64, out: &mut Outbox) {
+        let open = self
+            .lifecycle
+            .installs
+            .get_mut(&install)
+            .expect("it waits for this one");
+        open.missing -= 1;
+        if open.missing == 0 {
+            self.in_force(install, out);
+        }
+    }
+
+    fn in_force(&mut self, install: u64, out: &mut Outbox) {
+        let done = self
+            .lifecycle
+            .installs
+            .remove(&install)
+            .expect("installs end once");
+        let before = std::mem::replace(
+            &mut self.partitions.env_mut().image,
+            done.change.image.clone(),
+        );
+        self.partitions.env_mut().image_offset = done.change.offset;
+        self.partitions.env_mut().owners = done.change.owners.clone();
+        self.coordinators
+            .note_topics(&done.change.touched, &before, &done.change.image);
+        out.answer(done.from, Answer::Installed);
+    }
+
+    /// Takes the partitions of a topic out of service; returns how many directories are on their way
+    /// out of the way. The deletion is answered when they are: a topic of the same name may come next.
+    fn remove_topic(&mut self, install: u64, topic: Uuid, out: &mut Outbox) -> usize {
+        let gone = self.partitions.unlist_topic(topic);
+        for slot in &gone {
+            self.retire(install, *slot, out);
+        }
+        gone.len() + self.remove_missing_if(install, |id| id.topic == topic, out)
+    }
+
+    /// Takes a partition that others hold now out of service; returns how many directories are on their way out
+    /// of the way.
+    fn remove_partition(&mut self, install: u64, id: PartitionId, out: &mut Outbox) -> usize {
+        let Some(slot) = self.partitions.slot_of(id) else {
+            return self.remove_missing_if(install, |it| it == id, out);
+        };
+        self.partitions.unlist(id);
+        self.retire(install, slot, out);
+        1
+    }
+
+    fn retire(&mut self, install: u64, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        partition.life = Life::Dying { install };
+        let id = partition.id;
+        self.partitions
+            .env_mut()
+            .replica_news
+            .push(ReplicaNews::Unfollow(id));
+        self.partitions.wake_watchers(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
+        self.bury_when_quiet(slot, out);
+    }
+
+    /// Sets the directory of a dying partition aside once nothing of it is in flight.
+    pub(super) fn bury_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let Life::Dying { install } = partition.life else {
+            return;
+        };
+        if !partition.is_quiet() {
+            return;
+        }
+        let partition = self.vacate(slot, out);
+        let directory = partition.store.directory().to_owned();
+        self.put_aside(install, directory, &partition.topic, partition.id, out);
+    }
+
+    /// Has a deleted partition's directory renamed, then removed; or quarantined, if no record has deleted it.
+    pub(super) fn put_aside(
+        &mut self,
+        install: u64,
+        directory: PathBuf,
+        topic: &str,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) {
+        if let Some(now) = self.lifecycle.installs[&install].inferred_at {
+            let logs = vec![(directory, Reason::Unassigned)];
+            return self.quarantine(logs, now, AfterQuarantine::Install(install), out);
+        }
+        let name = deleted_name(topic, id, self.partitions.env_mut().next_ticket());
+        let renamed = directory.with_file_name(name);
+        let job = SetAside {
+            directory,
+            renamed: renamed.clone(),
+        };
+        self.partitions
+            .env_mut()
+            .submit(job, out, move |shard: &mut Shard, _, _, result, out| {
+                shard.set_aside(install, renamed, result, out)
+            });
+    }
+
+    fn set_aside(
+        &mut self,
+        install: u64,
+        renamed: PathBuf,
+        result: io::Result<()>,
+        out: &mut Outbox,
+    ) {
+        match result {
+            Ok(()) => self.partitions.env_mut().remove_directory(renamed, out),
+            // The next start finds it without a topic and sets it aside.
+            Err(error) => {
+                tracing::error!("{}: a deleted partition stays: {error}", renamed.display());
+            }
+        }
+        self.one_less(install, out);
+    }
+
+    /// Takes a partition out of its slot. No client is left waiting for it.
+    pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
+        self.send_clients_away(slot, out);
+        let partition = self.partitions.remove(slot);
+        self.readers.forget(slot);
+        self.upkeep.cleaner.forget_store(partition.id);
+        self.upkeep.moves.forget_store(partition.id);
+        self.replication.handovers.forget(partition.id);
+        partition
+    }
+
+    /// How many partitions of this shard lie in each log directory, or are being made there.
+    fn partitions_by_log_dir(&self) -> Vec<usize> {
+        let mut counts = vec![0; self.partitions.env().placement.log_dirs.len()];
+        if counts.len() == 1 {
+            // There is nothing to balance.
+            return counts;
+        }
+        for (_, partition) in self.partitions.iter() {
+            counts[partition.log_dir] += 1;
+        }
+        for (log_dir, loads) in &self.lifecycle.opening.loading {
+            counts[*log_dir] += loads;
+        }
+        counts
+    }
+}
+
+/// Whether a replica was never placed in a log directory or has lost its log, and cannot be elected before it has fetched the log.
+fn is_new_follower(partition: &metadata::Partition, node: NodeId, directory: Uuid) -> bool {
+    [UNASSIGNED_DIRECTORY, NO_LOG_DIRECTORY].contains(&directory)
+        && partition.replicas.len() > 1
+        && !is_candidate(partition, node)
+}
+
+/// Whether a replica leads, or can be elected without an operator's consent.
+pub(super) fn is_candidate(partition: &metadata::Partition, node: NodeId) -> bool {
+    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    candidates.iter().any(|nodes| nodes.contains(&node))
+}

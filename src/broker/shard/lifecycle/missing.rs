@@ -1,0 +1,368 @@
+//! Partitions whose logs this broker does not have, though it should: making or opening them has failed,
+//! because a disk was full or the process had too many files open.
+//!
+//! They are tried again, one at a time and with growing pauses, until they are there. Until then the cluster
+//! tells of them without a leader ([`Image::without_leaders`]), as of any partition that is offline.
+
+use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
+use crate::metadata::Image;
+use crate::metrics::{LogReport, Unsynced};
+use crate::shard::Shard;
+use crate::shard_env::{log_config, topic_config};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::exhaustion::advice;
+use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered};
+use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The pause after the first failure, and the longest one.
+const PAUSE_MS: (u64, u64) = (250, 4000);
+/// A partition that goes offline this soon after the last one continues its backoff.
+const RELAPSE_US: u64 = 60_000_000;
+
+/// A partition whose log is not there.
+#[derive(Clone, Debug)]
+pub struct MissingPartition {
+    /// Which.
+    pub id: PartitionId,
+    /// Its topic's name.
+    pub topic: Arc<str>,
+    /// The log directory's index.
+    pub log_dir: usize,
+    /// Where it belongs.
+    pub directory: PathBuf,
+    /// What the checkpoints say of it.
+    pub remembered: Remembered,
+    /// Why it is not there.
+    pub why: String,
+}
+
+/// The missing partitions of a shard.
+#[derive(Default)]
+pub(crate) struct Missing {
+    waiting: VecDeque<MissingPartition>,
+    /// The partition that is being tried, and the install that deletes its topic meanwhile.
+    trying: Option<(PartitionId, Option<u64>)>,
+    /// The log end offsets that others rely on, of replicas that went offline in a move.
+    required_ends: SortedMap<PartitionId, Offset>,
+    /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
+    damaged: SortedSet<PartitionId>,
+    pause_ms: u64,
+    due_us: Option<u64>,
+    /// When a partition last went offline, and the pause before its first retry.
+    last_outage: Option<(u64, u64)>,
+    /// Partitions that the shard may have: the process can open no more files.
+    pub(super) partitions_max: Option<usize>,
+}
+
+impl Missing {
+    /// When the next one is to be tried.
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    /// All that wait to be tried again.
+    pub(crate) fn ids(&self) -> Vec<PartitionId> {
+        self.waiting.iter().map(|it| it.id).collect()
+    }
+
+    /// Keeps a replica offline if its log ends before that offset when it opens.
+    pub(super) fn require_end(&mut self, id: PartitionId, end: Offset) {
+        self.required_ends.insert(id, end);
+    }
+
+    /// Whether it is one of them.
+    pub(super) fn has(&self, id: PartitionId) -> bool {
+        self.trying.is_some_and(|(trying, _)| trying == id)
+            || self.waiting.iter().any(|it| it.id == id)
+    }
+
+    /// As logs that have nothing more to say than what their checkpoints say.
+    pub(super) fn closed(&mut self) -> impl Iterator<Item = ClosedLog> {
+        self.due_us = None;
+        self.waiting.drain(..).map(|it| ClosedLog {
+            log_dir: it.log_dir,
+            topic: it.topic,
+            partition: it.id,
+            first_segment: Offset(0),
+            remembered: Remembered {
+                clean: it.remembered.clean && !self.required_ends.contains_key(&it.id),
+                ..it.remembered
+            },
+        })
+    }
+
+    /// For the console.
+    pub(crate) fn reports(&self, image: &Image, me: NodeId) -> impl Iterator<Item = LogReport> {
+        let is_led = move |id: PartitionId| {
+            let known = image.partition(id.topic, id.index);
+            known.is_none_or(|(_, partition)| partition.leader == me)
+        };
+        self.waiting.iter().map(move |it| LogReport {
+            topic: it.topic.clone(),
+            topic_id: it.id.topic,
+            partition: it.id.index.0,
+            bytes: 0,
+            log_start: it.remembered.log_start,
+            high_watermark: it.remembered.log_start,
+            log_end: it.remembered.log_start,
+            segments: 0,
+            unsynced: Unsynced::default(),
+            is_offline: true,
+            replicas: 1,
+            insync_replicas: 0,
+            insync_replicas_min: 1,
+            is_led: is_led(it.id),
+            is_reassigning: false,
+            lag: 0,
+            followers: Vec::new(),
+            log_dir: it.log_dir,
+            retention_percent: 0,
+            outlook: Outlook::default(),
+        })
+    }
+
+    /// Schedules the first retry. A log that opens but fails again, as in a truncation, must not flap at full speed.
+    fn begin_outage(&mut self, now: Now) {
+        if let Some((began_us, pause_ms)) = self.last_outage
+            && now.monotonic_us < began_us + RELAPSE_US
+        {
+            self.pause_ms = self.pause_ms.max(pause_ms);
+        }
+        self.pause(now);
+        self.last_outage = Some((now.monotonic_us, self.pause_ms));
+    }
+
+    fn pause(&mut self, now: Now) {
+        let (shortest, longest) = PAUSE_MS;
+        self.pause_ms = (self.pause_ms * 2).clamp(shortest, longest);
+        self.due_us = Some(now.monotonic_us + self.pause_ms * 1000);
+    }
+}
+
+impl Shard {
+    /// Takes note of a partition that the start could not open.
+    pub fn miss(&mut self, partition: MissingPartition) {
+        self.lifecycle.missing.waiting.push_back(partition);
+        self.lifecycle.missing.due_us = Some(0);
+    }
+
+    /// The process may open no more files than for the partitions that are here or were tried: another one
+    /// comes only when one of these goes.
+    pub fn limit_partitions(&mut self) {
+        let tried = self.lifecycle.missing.waiting.len();
+        self.lifecycle.missing.partitions_max = Some(self.partitions.listed().count() + tried);
+    }
+
+    /// A partition could not be made.
+    pub(super) fn not_made(
+        &mut self,
+        now: Now,
+        partition: MissingPartition,
+        fault: &LoadFault,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        let why = match fault {
+            LoadFault::Io(error) => advice(error),
+            LoadFault::Log(error) => error.to_string(),
+        };
+        let directory = partition.directory.display();
+        tracing::error!(%directory, "the partition cannot be opened and is tried again: {why}");
+        self.keep_offline(now, partition, image, out);
+    }
+
+    /// Reports a replica as offline, and retries it unless its log directory has failed.
+    pub(super) fn keep_offline(
+        &mut self,
+        now: Now,
+        partition: MissingPartition,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        // The attempt may have quarantined records before it failed.
+        QuarantineEvent::Admitted.send(out);
+        QuarantineEvent::WriteFailed.send(out);
+        tell_of_missing(partition.id, true, out);
+        // The controller knows of a failed directory, and its assignment tells where the records are.
+        if !self
+            .partitions
+            .env()
+            .failed_dirs
+            .contains(&partition.log_dir)
+        {
+            self.partitions
+                .env_mut()
+                .note_directory(partition.id, None, image);
+        }
+        self.lifecycle.missing.waiting.push_back(partition);
+        if self.lifecycle.missing.due_us.is_none() && self.lifecycle.missing.trying.is_none() {
+            self.lifecycle.missing.begin_outage(now);
+        }
+    }
+
+    /// Tries the next one.
+    pub(crate) fn try_missing(&mut self, now: Now, out: &mut Outbox) {
+        self.lifecycle.missing.due_us = None;
+        let is_idle =
+            self.lifecycle.missing.trying.is_none() && !self.lifecycle.missing.waiting.is_empty();
+        if self.partitions.env().is_stopping() || !is_idle {
+            return;
+        }
+        let has = self.partitions.count();
+        if self
+            .lifecycle
+            .missing
+            .partitions_max
+            .is_some_and(|max| has >= max)
+        {
+            return self.lifecycle.missing.pause(now);
+        }
+        let waiting = &mut self.lifecycle.missing.waiting;
+        let usable = waiting.iter().position(|partition| {
+            !self
+                .partitions
+                .env()
+                .failed_dirs
+                .contains(&partition.log_dir)
+                && !self.lifecycle.missing.damaged.contains(&partition.id)
+        });
+        let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
+            return;
+        };
+        self.lifecycle.missing.trying = Some((next.id, None));
+        let config = topic_config(
+            &self.partitions.env().config,
+            &self.partitions.env().image,
+            &next.topic,
+        );
+        let assigned = self
+            .partitions
+            .env()
+            .image
+            .partition(next.id.topic, next.id.index);
+        let load = LogToLoad {
+            directory: next.directory.clone(),
+            topic: next.id.topic,
+            config: log_config(&self.partitions.env().config, &config, next.id),
+            remembered: Remembered {
+                // Of a log that no checkpoint knows, it is not known either how it was closed.
+                clean: next.remembered.clean && next.remembered.recovery_point > Offset(0),
+                ..next.remembered
+            },
+            is_replicated: assigned.is_some_and(|(_, it)| it.replicas.len() > 1),
+            cut: None,
+            now: now.wall,
+        };
+        self.partitions
+            .env_mut()
+            .submit(load, out, |shard: &mut Shard, _, now, loaded, out| {
+                shard.loaded(now, next, loaded, out)
+            });
+    }
+
+    /// It is there, or it is tried again after a longer pause.
+    fn loaded(
+        &mut self,
+        now: Now,
+        mut partition: MissingPartition,
+        loaded: Result<OpenedLog, LoadFault>,
+        out: &mut Outbox,
+    ) {
+        let trying = self.lifecycle.missing.trying.take();
+        let (_, deleted) = trying.expect("one is tried at a time");
+        if let Some(install) = deleted {
+            self.lifecycle.missing.due_us = Some(0);
+            return self.remove_missing(install, partition, out);
+        }
+        if self.partitions.env().is_stopping() {
+            return self.lifecycle.missing.waiting.push_back(partition);
+        }
+        let directory = partition.directory.display();
+        let opened = match self
+            .partitions
+            .env()
+            .unless_failed(&[partition.log_dir], loaded)
+        {
+            Ok(opened) => opened,
+            Err(fault) => {
+                let why = fault.to_string();
+                if why != partition.why {
+                    tracing::warn!(%directory, "the partition is still not there: {why}");
+                    partition.why = why;
+                }
+                self.lifecycle.missing.waiting.push_back(partition);
+                return self.lifecycle.missing.pause(now);
+            }
+        };
+        let (id, end) = (partition.id, opened.log.log_end());
+        if let Some(&required) = self.lifecycle.missing.required_ends.get(&id)
+            && end < required
+        {
+            tracing::error!(
+                %directory,
+                "partition is offline until the next start: its log is corrupt, and ends at {end} instead of {required}"
+            );
+            QuarantineEvent::Admitted.send(out);
+            self.lifecycle.missing.damaged.insert(id);
+            self.lifecycle.missing.waiting.push_back(partition);
+            return self.lifecycle.missing.pause(now);
+        }
+        self.lifecycle.missing.required_ends.remove(&id);
+        tracing::info!(%directory, "the partition is there now");
+        let image = self.partitions.env().newest_image.clone();
+        self.take_in(now, partition, opened, &image, out);
+        tell_of_missing(id, false, out);
+        // Where there is room for one there is room for more, as a rule.
+        self.lifecycle.missing.pause_ms = 0;
+        self.lifecycle.missing.due_us = Some(0);
+    }
+
+    /// Partitions are deleted, or moved to other brokers: what has been made of the missing ones goes. Returns how many
+    /// directories are on their way out.
+    pub(super) fn remove_missing_if(
+        &mut self,
+        install: u64,
+        is_gone: impl Fn(PartitionId) -> bool,
+        out: &mut Outbox,
+    ) -> usize {
+        let mut count = 0;
+        if let Some((id, deleted)) = &mut self.lifecycle.missing.trying
+            && is_gone(*id)
+        {
+            *deleted = Some(install);
+            count += 1;
+        }
+        let waiting = std::mem::take(&mut self.lifecycle.missing.waiting);
+        let (gone, stay): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|it| is_gone(it.id));
+        self.lifecycle.missing.waiting = stay.into();
+        for partition in gone {
+            self.remove_missing(install, partition, out);
+            count += 1;
+        }
+        count
+    }
+
+    fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
+        self.lifecycle.missing.required_ends.remove(&partition.id);
+        self.lifecycle.missing.damaged.remove(&partition.id);
+        tell_of_missing(partition.id, false, out);
+        self.put_aside(
+            install,
+            partition.directory,
+            &partition.topic,
+            partition.id,
+            out,
+        );
+    }
+}
+
+pub(super) fn tell_of_missing(partition: PartitionId, is_missing: bool, out: &mut Outbox) {
+    let mail = Mail::Missing {
+        partition,
+        is_missing,
+    };
+    out.mail.push_back((ShardId(0), mail));
+}

@@ -1,0 +1,39 @@
+//! How partitions come and go: a new image opens and deletes logs, failures take them offline, and a stop closes them.
+
+mod failure;
+mod install;
+mod missing;
+mod opening;
+mod placing;
+mod reopen;
+mod settings;
+mod stop;
+mod strays;
+
+pub use install::FoundPartition;
+pub(crate) use install::Install;
+pub use missing::MissingPartition;
+pub(crate) use opening::LogCounts;
+pub use settings::effective;
+pub use strays::FoundDirectory;
+
+use crate::config::TopicConfig;
+use crate::log::LogConfig;
+use crate::sorted::SortedMap;
+use missing::Missing;
+use opening::Opening;
+use settings::Common;
+use strays::Inventory;
+
+#[derive(Default)]
+pub(super) struct Lifecycle {
+    installs: SortedMap<u64, Install>,
+    pub(super) missing: Missing,
+    opening: Opening,
+    /// Partitions whose directories the start has found, until the first image says which are this broker's.
+    found: Inventory,
+    /// What its partitions' topics have set.
+    topic_configs: Common<TopicConfig>,
+    /// What that means for its partitions' logs.
+    log_configs: Common<LogConfig>,
+}

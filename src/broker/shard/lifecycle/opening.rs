@@ -1,0 +1,199 @@
+//! Opening the logs of the first image: which of them stay offline, and how far the others have come.
+
+use super::install::Creation;
+use crate::limits;
+use crate::mail::{Outbox, data_shards};
+use crate::metadata::Image;
+use crate::shard::Shard;
+use crate::shard::control::Checkpoints;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::LogToLoad;
+use crate::types::{Now, PartitionId, ShardId};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A start that takes longer logs its progress at this interval, in microseconds.
+const PROGRESS_US: u64 = 2_000_000;
+
+/// The logs of the first image on all shards.
+#[derive(Debug, Default)]
+pub(crate) struct LogCounts {
+    pub(crate) open: AtomicUsize,
+    pub(crate) all: AtomicUsize,
+}
+
+#[derive(Default)]
+pub(crate) struct Opening {
+    /// The process's limit of open files.
+    files_max: Option<usize>,
+    /// This shard's replicas for which no file descriptor is left.
+    pub(super) over_limit: SortedSet<PartitionId>,
+    expected: usize,
+    opened: usize,
+    logged_us: u64,
+    counts: Arc<LogCounts>,
+    /// How many more logs of the first image may load at once, if that is limited.
+    loads_left: Option<usize>,
+    /// The number of loads in flight, by log directory.
+    pub(super) loading: SortedMap<usize, usize>,
+    /// The loads beyond that limit. Each load that ends starts one of them.
+    queued: VecDeque<(Creation, LogToLoad)>,
+}
+
+impl Opening {
+    pub(super) fn count_opened(&mut self, shard: ShardId, now: Now) {
+        self.opened += 1;
+        let (opened, expected) = (self.opened, self.expected);
+        if opened <= expected {
+            self.counts.open.fetch_add(1, Relaxed);
+        }
+        if opened < expected && now.monotonic_us >= self.logged_us + PROGRESS_US {
+            self.logged_us = now.monotonic_us;
+            tracing::info!(
+                "starting: {opened} of {expected} partition logs are open on shard {shard}"
+            );
+        }
+    }
+}
+
+impl Shard {
+    /// Sets what the start has found: the limit of open files, and the log directories that are unusable.
+    pub(crate) fn set_start_conditions(&mut self, files_max: usize, failed_dirs: SortedSet<usize>) {
+        self.lifecycle.opening.files_max = Some(files_max);
+        self.partitions.env_mut().failed_dirs = failed_dirs;
+    }
+
+    /// Limits this shard to its share of `loads_max` concurrent loads during the start, and counts them in `counts`.
+    pub(crate) fn limit_loads(&mut self, loads_max: usize, counts: Arc<LogCounts>) {
+        let share = loads_max / data_shards(self.partitions.env().shards).len();
+        self.lifecycle.opening.loads_left = Some(share.max(1));
+        self.lifecycle.opening.counts = counts;
+    }
+
+    /// Starts to load a partition's log, or queues it behind the other loads of the first image.
+    pub(super) fn load_log(&mut self, creation: Creation, load: LogToLoad, out: &mut Outbox) {
+        let is_starting = self.partitions.env().image_offset.0 < 0;
+        match &mut self.lifecycle.opening.loads_left {
+            Some(0) if is_starting => {
+                return self.lifecycle.opening.queued.push_back((creation, load));
+            }
+            Some(left) if is_starting => *left -= 1,
+            _ => {}
+        }
+        self.submit_load(creation, load, out);
+    }
+
+    fn submit_load(&mut self, creation: Creation, load: LogToLoad, out: &mut Outbox) {
+        let log_dir = creation.partition.log_dir;
+        *self.lifecycle.opening.loading.entry(log_dir).or_default() += 1;
+        self.partitions.env_mut().submit(
+            load,
+            out,
+            move |shard: &mut Shard, _, now, loaded, out| {
+                *shard.lifecycle.opening.loading.entry(log_dir).or_default() -= 1;
+                shard.created(now, creation, loaded, out);
+            },
+        );
+    }
+
+    pub(super) fn load_next_log(&mut self, out: &mut Outbox) {
+        if let Some((creation, load)) = self.lifecycle.opening.queued.pop_front() {
+            self.submit_load(creation, load, out);
+        }
+    }
+
+    /// Returns a constructor of another shard that knows what the start has told this one.
+    pub(crate) fn sibling(&self, id: ShardId, seed: u64) -> impl FnOnce() -> Shard + Send + use<> {
+        let own = self.partitions.env();
+        let (config, placement) = (own.config.clone(), own.placement.clone());
+        let image = (own.image.clone(), own.image_offset);
+        let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
+        let (found, recopies) = (
+            self.lifecycle.found.clone(),
+            self.replication.recopies.clone(),
+        );
+        move || {
+            let mut shard = Shard::new(
+                id,
+                config,
+                image,
+                placement,
+                None,
+                Checkpoints::default(),
+                seed,
+            );
+            shard.set_start_conditions(files_max, failed_dirs);
+            shard.lifecycle.found = found;
+            shard.replication.recopies = recopies;
+            shard
+        }
+    }
+
+    pub(crate) fn open_files_max(&self) -> usize {
+        self.lifecycle.opening.files_max.unwrap_or(usize::MAX)
+    }
+
+    /// Chooses the replicas to open. All shards make the same choice.
+    pub(super) fn plan_opening(&mut self, now: Now, image: &Image) {
+        for (id, log_dir, copy) in std::mem::take(&mut self.lifecycle.found.moves) {
+            if self.owner(id) == self.id() {
+                self.resume_move(id, log_dir, Some(copy));
+            }
+        }
+        let mut replicas: Vec<(bool, PartitionId)> = image
+            .partitions()
+            .filter(|(.., partition)| {
+                partition
+                    .replicas
+                    .contains(&self.partitions.env().config.node_id)
+            })
+            .map(|(topic, index, _)| {
+                (
+                    topic.name.starts_with("__"),
+                    PartitionId {
+                        topic: topic.id,
+                        index,
+                    },
+                )
+            })
+            .collect();
+        // Internal topics come first, because groups depend on them.
+        replicas.sort_by_key(|(is_internal, _)| !is_internal);
+        let files = self.open_files_max();
+        let max = files.saturating_sub(
+            limits::FILES_BESIDE_PARTITIONS + 8 * usize::from(self.partitions.env().shards),
+        );
+        let (within, over) = replicas.split_at(max.min(replicas.len()));
+        let owned = |replicas: &[(bool, PartitionId)]| -> SortedSet<PartitionId> {
+            replicas
+                .iter()
+                .map(|(_, id)| *id)
+                .filter(|id| self.partitions.env().owner(*id) == self.partitions.env().id)
+                .collect()
+        };
+        (
+            self.lifecycle.opening.expected,
+            self.lifecycle.opening.over_limit,
+        ) = (owned(within).len(), owned(over));
+        self.lifecycle.opening.logged_us = now.monotonic_us;
+        self.lifecycle
+            .opening
+            .counts
+            .all
+            .fetch_add(self.lifecycle.opening.expected, Relaxed);
+        if over.is_empty() {
+            return;
+        }
+        self.lifecycle.missing.partitions_max = Some(self.lifecycle.opening.expected);
+        if self.partitions.env().id == ShardId(0) {
+            tracing::error!(
+                "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \
+                 open files (ulimit -n, LimitNOFILE= of a systemd unit) and start again",
+                replicas.len(),
+                over.len()
+            );
+        }
+    }
+}

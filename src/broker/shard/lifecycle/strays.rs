@@ -1,0 +1,236 @@
+//! Partition directories that the start has found, until the first image says which are this broker's.
+//!
+//! A directory belongs to a replica if its name and its topic id both match. Without an id the name suffices only for
+//! an only replica, whose id earlier releases did not sync. All other directories are strays. Shard 0 quarantines them
+//! before any shard gets the image, so their names are free for new partitions.
+
+use crate::mail::{Change, Outbox, QuarantineEvent};
+use crate::metadata::Topic;
+use crate::mutation::{Mutation, planted};
+use crate::shard::Shard;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::Remembered;
+use crate::store::jobs::Quarantine;
+use crate::store::quarantine::Reason;
+use crate::types::{NodeId, Now, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// A partition's directory.
+#[derive(Clone, PartialEq, Debug)]
+pub struct FoundDirectory {
+    /// The topic's name, by the directory's.
+    pub topic: Arc<str>,
+    /// The log directory's index.
+    pub log_dir: usize,
+    /// What the checkpoints say of the partition.
+    pub remembered: Remembered,
+}
+
+/// The directories of one name, at most one in each log directory. A missing topic id is [`Uuid::ZERO`].
+type Candidates = Vec<(PartitionId, FoundDirectory)>;
+
+/// All directories. The shards share them, because only the first image says who owns which.
+#[derive(Clone, Default)]
+pub(super) struct Inventory {
+    by_name: Arc<SortedMap<(Arc<str>, PartitionIndex), Candidates>>,
+    /// Interrupted moves, each with its target log directory and its partial copy.
+    pub(super) moves: Vec<(PartitionId, usize, PathBuf)>,
+    /// Replicas whose directory has lost all its records.
+    wiped: SortedSet<PartitionId>,
+    /// Directories of which an equal copy is kept in another log directory.
+    duplicates: Candidates,
+}
+
+impl Inventory {
+    /// The directory of the replica that `node` has of a partition.
+    pub(crate) fn find(
+        &self,
+        topic: &Topic,
+        index: PartitionIndex,
+        node: NodeId,
+    ) -> Option<&FoundDirectory> {
+        let candidates = self.by_name.get(&(topic.name.clone(), index))?;
+        let replicas = &topic.partitions.get(&index)?.replicas;
+        let with_id = |wanted| candidates.iter().find(|(id, _)| id.topic == wanted);
+        let name_suffices = replicas.len() == 1 || planted(Mutation::AdoptedWithoutTopicId);
+        let (_, found) =
+            with_id(topic.id).or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))?;
+        replicas.contains(&node).then_some(found)
+    }
+}
+
+impl IntoIterator for Inventory {
+    type Item = (PartitionId, FoundDirectory);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        let all = self.by_name.values().flatten().cloned();
+        all.chain(self.duplicates).collect::<Vec<_>>().into_iter()
+    }
+}
+
+/// What waits for logs to enter the quarantine.
+pub(super) enum AfterQuarantine {
+    FirstImage(ReturnTo, Arc<Change>),
+    Install(u64),
+}
+
+impl Shard {
+    /// The start has found a partition's directory. Its topic id is [`Uuid::ZERO`] if it has none.
+    pub fn remember(&mut self, id: PartitionId, found: FoundDirectory) {
+        let name = (found.topic.clone(), id.index);
+        Arc::make_mut(&mut self.lifecycle.found.by_name)
+            .entry(name)
+            .or_default()
+            .push((id, found));
+    }
+
+    /// Registers a move between log directories, which the replica's owner resumes with the first image.
+    pub(crate) fn note_interrupted_move(&mut self, id: PartitionId, log_dir: usize, copy: PathBuf) {
+        self.lifecycle.found.moves.push((id, log_dir, copy));
+    }
+
+    /// Registers a redundant copy of a log, which is quarantined with the strays (shard 0).
+    pub(crate) fn note_duplicate(&mut self, id: PartitionId, found: FoundDirectory) {
+        self.lifecycle.found.duplicates.push((id, found));
+    }
+
+    /// The start has found a partition's directory without the records that it had (shard 0).
+    pub(crate) fn note_wiped_log(&mut self, id: PartitionId) {
+        self.lifecycle.found.wiped.insert(id);
+    }
+
+    /// Whether the start has not found a replica's log, and no failed directory may hold it (shard 0, before the first
+    /// image).
+    pub(crate) fn has_lost_log(&self, topic: &Topic, index: PartitionIndex) -> bool {
+        let node = self.partitions.env().config.node_id;
+        let partition = &topic.partitions[&index];
+        let mut assigned = partition.replicas.iter().zip(&partition.directories);
+        let was_searched = self.partitions.env().failed_dirs.is_empty()
+            || assigned.any(|(id, directory)| {
+                *id == node && self.partitions.env().placement.find(*directory).is_some()
+            });
+        let id = PartitionId {
+            topic: topic.id,
+            index,
+        };
+        self.lifecycle.found.wiped.contains(&id)
+            || was_searched && self.lifecycle.found.find(topic, index, node).is_none()
+    }
+
+    /// Quarantines the strays of the first image, then removes them from the checkpoints (shard 0).
+    pub(crate) fn quarantine_strays(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        change: Arc<Change>,
+        out: &mut Outbox,
+    ) {
+        let inventory = std::mem::take(&mut self.lifecycle.found);
+        let mut logs = Vec::new();
+        for (id, found) in &inventory.duplicates {
+            let placement = &self.partitions.env().placement;
+            let directory = placement.partition_directory(found.log_dir, &found.topic, id.index);
+            logs.push((directory, Reason::Duplicate));
+        }
+        for (stored, found) in inventory.by_name.values().flatten() {
+            let index = stored.index;
+            if let Some(topic) = change.image.topic(&found.topic)
+                && inventory.find(topic, index, self.partitions.env().config.node_id) == Some(found)
+            {
+                self.note_found(
+                    PartitionId {
+                        topic: topic.id,
+                        index,
+                    },
+                    found,
+                );
+                continue;
+            }
+            let reason = if stored.topic == Uuid::ZERO {
+                Reason::Unidentified
+            } else {
+                Reason::Unassigned
+            };
+            logs.push((
+                self.partitions.env().placement.partition_directory(
+                    found.log_dir,
+                    &found.topic,
+                    index,
+                ),
+                reason,
+            ));
+        }
+        self.lifecycle.found = inventory;
+        if logs.is_empty() {
+            return self.control.checkpoints.forget_strays(
+                self.partitions.env(),
+                from,
+                &change.image,
+                out,
+            );
+        }
+        self.quarantine(
+            logs,
+            now.wall,
+            AfterQuarantine::FirstImage(from, change),
+            out,
+        );
+    }
+
+    pub(super) fn quarantine(
+        &mut self,
+        logs: Vec<(PathBuf, Reason)>,
+        now: Timestamp,
+        next: AfterQuarantine,
+        out: &mut Outbox,
+    ) {
+        self.partitions.env_mut().submit(
+            Quarantine { logs, now },
+            out,
+            |shard: &mut Shard, _, _, result, out| shard.quarantined(next, result, out),
+        );
+    }
+
+    /// A log that could not be quarantined stays where it is. Opening a partition checks the topic id again, so it is
+    /// never served. A duplicate would pass that check at a later start, when it may be stale, so it stops the broker.
+    fn quarantined(&mut self, next: AfterQuarantine, result: io::Result<()>, out: &mut Outbox) {
+        if let Err(error) = result {
+            tracing::warn!(
+                "quarantining stray logs failed and is retried at the next start: {error}"
+            );
+            if let AfterQuarantine::FirstImage(..) = next
+                && let Some((id, found)) = self.lifecycle.found.duplicates.first()
+            {
+                self.partitions.env_mut().fail(format!(
+                    "{}-{} was in two log directories, and quarantining failed: {error}",
+                    found.topic, id.index
+                ));
+            }
+        }
+        QuarantineEvent::Admitted.send(out);
+        match next {
+            AfterQuarantine::FirstImage(from, change) => self.control.checkpoints.forget_strays(
+                self.partitions.env(),
+                from,
+                &change.image,
+                out,
+            ),
+            AfterQuarantine::Install(install) => self.one_less(install, out),
+        }
+    }
+
+    /// The start of a member has found a partition's directory (shard 0).
+    pub fn note_found(&mut self, id: PartitionId, found: &FoundDirectory) {
+        self.control
+            .checkpoints
+            .note_found(id, found.log_dir, found.topic.clone());
+    }
+
+    /// The start has found a `-stray` directory (shard 0).
+    pub(crate) fn note_quarantine_entry(&mut self) {
+        self.control.sweeper.handle_event(QuarantineEvent::Admitted);
+    }
+}

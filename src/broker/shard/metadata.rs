@@ -1,0 +1,129 @@
+//! The shard's entry points for the acceptor and for the controller or voter that it runs.
+
+use super::Shard;
+use crate::controller::host::Controller;
+use crate::io::Socket;
+use crate::mail::Outbox;
+use crate::metadata::Image;
+use crate::quorum::Voter;
+use crate::quorum::host::VoterHost;
+use crate::shard::control::Acceptor;
+use crate::types::{NodeId, Now, Offset};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+impl Shard {
+    pub(crate) fn acceptor_mut(&mut self) -> &mut Acceptor {
+        &mut self.control.acceptor
+    }
+
+    /// Whether the node has begun to accept connections.
+    pub(crate) fn is_accepting(&self) -> bool {
+        self.control.acceptor.is_open()
+    }
+
+    /// Handles a completed accept. Returns the peer and the reason if a connection limit refuses it.
+    pub(crate) fn accepted(
+        &mut self,
+        now: Now,
+        listener: usize,
+        result: io::Result<(Socket, SocketAddr)>,
+        out: &mut Outbox,
+    ) -> Result<(), (SocketAddr, String)> {
+        self.control.acceptor.accepted(
+            now,
+            listener,
+            result,
+            &self.partitions.env().config,
+            &self.partitions.env().image,
+            out,
+        )
+    }
+
+    /// What the metadata log has committed, where it is kept here; otherwise what this shard was given last.
+    pub fn committed_image(&self) -> &Image {
+        self.control
+            .committed()
+            .map_or(self.image(), |state| &state.image)
+    }
+
+    /// The offset of the last record in [`Shard::committed_image`].
+    pub(crate) fn committed_offset(&self) -> Offset {
+        let committed = self.control.committed();
+        committed.map_or(self.partitions.env().image_offset, |state| {
+            Offset(state.position.end.0 - 1)
+        })
+    }
+
+    /// Whether the controller runs on this shard.
+    pub(crate) fn has_controller(&self) -> bool {
+        self.control.controller.is_some()
+    }
+
+    /// Runs the controller on this shard.
+    pub(crate) fn host_controller(&mut self, controller: Controller) {
+        self.control.controller = Some(controller);
+    }
+
+    /// The listeners are open, so brokers' sessions may expire from now on.
+    pub(crate) fn resume_controller(&mut self) {
+        if let Some(controller) = &mut self.control.controller {
+            controller.resume();
+        }
+    }
+
+    /// All shards have applied the metadata up to that offset.
+    pub(crate) fn release_admin_responses(&mut self, applied: Offset, out: &mut Outbox) {
+        if let Some(controller) = &mut self.control.controller {
+            controller.release_responses(applied, out);
+        }
+    }
+
+    /// The process of a broker that had registered with this epoch has ended: it is fenced at once.
+    pub fn process_ended(&mut self, id: NodeId, epoch: i64) {
+        match &mut self.control.voter {
+            Some(host) => host.process_ended(id, epoch),
+            None => self.control.controller().on_process_ended(id, epoch),
+        }
+    }
+
+    pub(crate) fn host_voter(&mut self, host: VoterHost) {
+        self.control.voter = Some(Box::new(host));
+    }
+
+    pub(crate) fn voter_host(&self) -> Option<&VoterHost> {
+        self.control.voter.as_deref()
+    }
+
+    pub(crate) fn voter_host_mut(&mut self) -> Option<&mut VoterHost> {
+        self.control.voter.as_deref_mut()
+    }
+
+    /// The image that the requests of a listener see.
+    #[inline(always)]
+    pub(crate) fn image_for(&self, listener: usize) -> &Arc<Image> {
+        self.voter_host()
+            .and_then(|host| host.image_for(listener))
+            .unwrap_or(self.image())
+    }
+
+    /// The voter for the connections to its peers, with the cluster's id, while it takes part in the quorum.
+    pub(crate) fn voter_mut(&mut self) -> Option<(&mut Voter, &str)> {
+        self.voter_host_mut()?.open_voter()
+    }
+
+    /// Does what follows from a change that was made through [`Shard::voter_mut`].
+    pub(crate) fn advance_voter(&mut self, now: Now, out: &mut Outbox) {
+        if let Some(host) = &mut self.control.voter {
+            host.advance(self.partitions.env_mut(), now, out);
+        }
+    }
+
+    /// The node's connections are about to end, so it takes no further part in the quorum.
+    pub(crate) fn close_voter(&mut self, now: Now, out: &mut Outbox) {
+        if let Some(host) = &mut self.control.voter {
+            host.close(self.partitions.env_mut(), now, out);
+        }
+    }
+}

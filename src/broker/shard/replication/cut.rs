@@ -1,0 +1,189 @@
+//! A replica gives up what its leader does not have.
+//!
+//! The log is closed as for a stop, what waits for it ends with an error that has clients look for the leader, the
+//! checkpoints are lowered, and only then is the log truncated and reopened, in the same slot.
+//!
+//! The high watermark checkpoint is the exception. It decides which records are quarantined, also when an interrupted
+//! truncation is repeated, so it is lowered after the truncation and before the partition is served again. After a
+//! crash in between, `correct_checkpoints` lowers it. Either way, no checkpoint covers an offset at which
+//! a new record is appended.
+
+use crate::log::Cut;
+use crate::mail::{CheckpointMail, ControlMessage, Outbox};
+use crate::shard::Shard;
+use crate::shard::data::{CutStep, Life};
+use crate::store::quarantine::{Swap, SwapAndLoad};
+use crate::store::{LoadFault, LogToLoad, OpenedLog};
+use crate::types::{Now, PartitionId, ShardId, Timestamp};
+use crate::wire::ErrorCode;
+
+impl Shard {
+    /// Has a partition's log end before what its leader does not have. Until that is done the partition is not
+    /// served: [`Shard::is_served`].
+    ///
+    /// # Errors
+    /// It is not served here.
+    pub(crate) fn truncate_log(
+        &mut self,
+        id: PartitionId,
+        cut: Cut,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
+        self.begin_truncation(id, cut, None, out)
+    }
+
+    pub(super) fn begin_truncation(
+        &mut self,
+        id: PartitionId,
+        cut: Cut,
+        swap: Option<Swap>,
+        out: &mut Outbox,
+    ) -> Result<(), ErrorCode> {
+        let (slot, partition) = self.partitions.serving(id)?;
+        if partition.life != Life::Serving {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        partition.life = Life::Cutting(CutStep::Emptying(cut));
+        partition.store.shut_for_truncation(partition.epoch);
+        match swap {
+            Some(swap) => self.replication.recopies.swaps.insert(id, swap),
+            None => self.replication.recopies.swaps.remove(&id),
+        };
+        self.send_clients_away(slot, out);
+        self.upkeep
+            .cleaner
+            .give_compaction_up(&mut self.partitions, slot, out);
+        self.slot_is_quiet(slot, out);
+        Ok(())
+    }
+
+    /// Whether the partition's log is there to be read and written.
+    pub fn is_served(&mut self, id: PartitionId) -> bool {
+        self.partitions.serving(id).is_ok()
+    }
+
+    /// The checkpoints that a truncation waits for are on disk.
+    pub(crate) fn cut_noted(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
+        // The broker may have begun to stop, or the topic may be gone.
+        let Some((slot, partition)) = self.partitions.find(id) else {
+            return;
+        };
+        match partition.life {
+            Life::Cutting(CutStep::Noting(cut)) => {
+                partition.life = Life::Cutting(CutStep::Noted(cut, now.wall));
+                self.slot_is_quiet(slot, out);
+            }
+            Life::Cutting(CutStep::Truncated) if partition.store.is_offline() => {
+                self.slot_is_quiet(slot, out);
+            }
+            Life::Cutting(CutStep::Truncated) => {
+                partition.store.resume_serving();
+                self.serve_again(now, slot, out);
+            }
+            _ => {}
+        }
+    }
+
+    /// The log is there again, shorter; or it is not, and is tried again like one that the start has not opened.
+    fn reopened(
+        &mut self,
+        now: Now,
+        slot: u32,
+        cut: Cut,
+        loaded: Result<OpenedLog, LoadFault>,
+        out: &mut Outbox,
+    ) {
+        let partition = self.partitions.slot(slot);
+        partition.is_being_opened = false;
+        if !matches!(partition.life, Life::Cutting(_)) {
+            return self.slot_is_quiet(slot, out);
+        }
+        let log_dir = partition.log_dir;
+        let loaded = self.partitions.env().unless_failed(&[log_dir], loaded);
+        let partition = self.partitions.slot(slot);
+        match loaded {
+            Ok(opened) => {
+                let before = &partition.store;
+                let directory = before.directory().to_owned();
+                let (log_end, was) = (opened.log.log_end(), before.log().log_end());
+                tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
+                self.install_store(slot, directory, opened, out);
+                self.lower_high_watermark_checkpoint(slot, out);
+            }
+            Err(fault) => {
+                // Some of it may be gone.
+
+                let directory = partition.store.directory().to_owned();
+                let (id, before) = (partition.id, partition.store.remembered());
+                let mut remembered = before.without(cut);
+                if !self.replication.recopies.is_restoring(id) {
+                    remembered.high_watermark = before.high_watermark;
+                }
+                self.lose_store(now, slot, (directory, remembered), &fault, out);
+            }
+        }
+    }
+
+    /// Keeps a truncated log shut until no checkpoint lies beyond its end. On a full disk the write is retried.
+    fn lower_high_watermark_checkpoint(&mut self, slot: u32, out: &mut Outbox) {
+        let from = self.partitions.env().id;
+        let partition = self.partitions.slot(slot);
+        partition.life = Life::Cutting(CutStep::Truncated);
+        partition.store.shut();
+        let log = partition.cut_log(partition.store.log().log_end());
+        out.send_control(ControlMessage::Cut { from, log });
+        self.slot_is_quiet(slot, out);
+    }
+
+    /// Nothing of the partition is in flight.
+    pub(crate) fn go_on_cutting(&mut self, slot: u32, step: CutStep, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        if partition.store.is_offline() {
+            partition.life = Life::Serving;
+            return;
+        }
+        let cut = match step {
+            CutStep::Emptying(cut) if partition.store.begin_close(&mut out.operations) => {
+                partition.life = Life::Cutting(CutStep::Closing(cut));
+                return;
+            }
+            CutStep::Emptying(cut) | CutStep::Closing(cut) => cut,
+            CutStep::Noting(_) | CutStep::Truncated => return,
+            CutStep::Noted(cut, noted) => return self.reopen_truncated(noted, slot, cut, out),
+        };
+        partition.life = Life::Cutting(CutStep::Noting(cut));
+        let log = partition.cut_log(cut.at());
+        let from = self.partitions.env().id;
+        if self.replication.recopies.is_restoring(log.partition) {
+            out.send_control(ControlMessage::Cut { from, log });
+        } else {
+            let request = CheckpointMail::PrepareTruncation { from, log };
+            out.mail.push_back((ShardId(0), request.into()));
+        }
+    }
+
+    fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let id = partition.id;
+        partition.is_being_opened = true;
+        let load = LogToLoad {
+            directory: partition.store.directory().to_owned(),
+            topic: id.topic,
+            config: partition.store.log().config().clone(),
+            remembered: partition.store.remembered_for_truncation(),
+            is_replicated: true,
+            cut: Some(cut),
+            now,
+        };
+        let then = move |shard: &mut Shard, _: &mut (), now, loaded, out: &mut Outbox| {
+            shard.reopened(now, slot, cut, loaded, out)
+        };
+        match self.replication.recopies.swaps.get(&id).cloned() {
+            Some(swap) => self
+                .partitions
+                .env_mut()
+                .submit(SwapAndLoad { swap, load }, out, then),
+            None => self.partitions.env_mut().submit(load, out, then),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
+
+use crate::io::Pieces;
+use crate::log::Misplaced;
+use crate::mail::{Outbox, ReplicaNews};
+use crate::metrics::Replicated;
+use crate::replica::{EpochEnd, Marks, Position};
+use crate::shard::Shard;
+use crate::shard::data::{Leadership, Partitions};
+use crate::shard::upkeep::checkpoint_log_start;
+use crate::store::FetchFault;
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
+
+/// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
+/// disk where `flush.messages` demands that: the next fetch confirms these records.
+pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
+    let partition = partitions.slot(slot);
+    let log = partition.store.log();
+    let follows = matches!(partition.leadership, Leadership::Following { .. });
+    if follows
+        && log.staged() == 0
+        && log.replica_end() == log.log_end()
+        && partition.turn.is_none()
+    {
+        let Position {
+            end, last_epoch, ..
+        } = position(log);
+        let id = partition.id;
+        partitions
+            .env_mut()
+            .replica_news
+            .push(ReplicaNews::Appended {
+                id,
+                end,
+                last_epoch,
+            });
+    }
+}
+
+/// What was fetched is not in the log.
+pub(crate) fn follower_failed(partitions: &mut Partitions, slot: u32) {
+    let partition = partitions.slot(slot);
+    if !partition.leadership.leads() {
+        let id = partition.id;
+        partitions
+            .env_mut()
+            .replica_news
+            .push(ReplicaNews::Failed(id));
+    }
+}
+
+/// A log that was cut is there again.
+pub(crate) fn follower_moved(partitions: &mut Partitions, slot: u32) {
+    let partition = partitions.slot(slot);
+    let position = position(partition.store.log());
+    let id = partition.id;
+    partitions
+        .env_mut()
+        .replica_news
+        .push(ReplicaNews::Moved { id, position });
+}
+
+impl Shard {
+    /// Appends what was fetched from the leader of that epoch.
+    pub fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
+        let is_stopping = self.partitions.env().is_stopping();
+        let serving = self.partitions.serving(id).ok();
+        // A log that is closed, or about to be, takes nothing more.
+        let Some((slot, partition)) = serving.filter(|_| !is_stopping) else {
+            return self
+                .partitions
+                .env_mut()
+                .replica_news
+                .push(ReplicaNews::Failed(id));
+        };
+        let epoch = partition.epoch;
+        match partition.store.append_fetched(records, epoch, now) {
+            Ok(fetched) => {
+                let is_throttled = partition.config.fetched_throttled.contains(id.index);
+                self.partitions.note_staged(slot, fetched.bytes);
+                let moves_here = self.partitions.env().image.partition(id.topic, id.index);
+                let moves_here = moves_here.is_some_and(|(_, it)| {
+                    it.adding.contains(&self.partitions.env().config.node_id)
+                });
+                self.partitions.metrics_mut().replicated(Replicated {
+                    bytes: fetched.bytes,
+                    bytes_for_moves: if moves_here { fetched.bytes } else { 0 },
+                    bytes_throttled: if is_throttled { fetched.bytes } else { 0 },
+                });
+                follower_appended(&mut self.partitions, slot);
+            }
+            Err(FetchFault::Misplaced(Misplaced { first, last, next }))
+                if (Offset(0)..next).contains(&first) && last >= next =>
+            {
+                self.partitions
+                    .env_mut()
+                    .replica_news
+                    .push(ReplicaNews::BeginsEarlier(id, first));
+            }
+            Err(fault) => {
+                let directory = partition.store.directory().display();
+                tracing::error!(%directory, "what the leader sent is not appended: {fault}");
+                self.partitions
+                    .env_mut()
+                    .replica_news
+                    .push(ReplicaNews::Failed(id));
+            }
+        }
+    }
+
+    /// Whether this broker fetches only so much a second of that partition and others.
+    pub fn is_fetched_throttled(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.by_id(id);
+        partition.is_some_and(|it| it.config.fetched_throttled.contains(id.index))
+    }
+
+    /// Bytes of throttled partitions that were fetched since the start.
+    pub fn bytes_fetched_throttled(&self) -> u64 {
+        self.partitions.metrics().all_replicated().bytes_throttled
+    }
+
+    /// The leader's marks hold for this follower, too.
+    pub(crate) fn on_leader_marks(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        marks: Marks,
+        out: &mut Outbox,
+    ) {
+        let Ok((slot, partition)) = self.partitions.serving(id) else {
+            return;
+        };
+        if let Leadership::Following { high_watermark } = &mut partition.leadership {
+            *high_watermark = marks.high_watermark;
+            self.partitions.commit(now, slot, out);
+        }
+        let partition = self.partitions.slot(slot);
+        let log = partition.store.log();
+        if marks.log_start > log.log_start() && marks.log_start <= log.high_watermark() {
+            let moved = partition
+                .store
+                .advance_log_start(marks.log_start, &mut out.operations);
+            if moved == Ok(true) {
+                checkpoint_log_start(&mut self.partitions, slot, out);
+            }
+        }
+    }
+
+    /// Where the records of that epoch, or of the next older one, end in the log here.
+    pub fn epoch_end_here(&mut self, id: PartitionId, epoch: LeaderEpoch) -> EpochEnd {
+        let log = self
+            .partitions
+            .find(id)
+            .map(|(_, partition)| partition.store.log());
+        let found = log.map(|log| log.epochs().end_offset_for(epoch, log.log_end()));
+        let (epoch, end) = found.unwrap_or((LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
+        EpochEnd { epoch, end }
+    }
+
+    /// Where the log here stands.
+    pub fn position_here(&mut self, id: PartitionId) -> Option<Position> {
+        self.partitions
+            .find(id)
+            .map(|(_, it)| position(it.store.log()))
+    }
+
+    /// Where a log would start after a crash.
+    pub(crate) fn durable_log_start(&self, id: PartitionId) -> Option<Offset> {
+        let partition = self.partitions.by_id(id)?;
+        Some(partition.store.durable_log_start())
+    }
+}
+
+/// Where a log stands, as a follower tells its leader.
+pub(crate) fn position(log: &crate::log::Log) -> Position {
+    Position {
+        end: log.log_end(),
+        last_epoch: log.last_fetched_epoch(),
+        log_start: log.log_start(),
+        high_watermark: log.high_watermark(),
+    }
+}

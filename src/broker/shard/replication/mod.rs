@@ -1,0 +1,22 @@
+//! A shard's part in replication. The rules are in [`crate::replica`], the connections in [`crate::cluster`].
+
+mod cut;
+mod following;
+mod handovers;
+mod isr;
+mod recopy;
+mod roles;
+mod silence;
+
+pub(crate) use following::{follower_appended, follower_failed, follower_moved};
+pub(crate) use isr::{look_after_followers, meet_brokers};
+pub use roles::address_of;
+
+use handovers::Handovers;
+use recopy::Recopies;
+
+#[derive(Default)]
+pub(super) struct ReplicaState {
+    pub(super) handovers: Handovers,
+    pub(super) recopies: Recopies,
+}

@@ -1,0 +1,227 @@
+//! A partition's part in its replication: led here, or following another broker.
+//!
+//! An image says who leads in which epoch. A leader steps down at once; a role is taken up when nothing is on its
+//! way into the log any more, because an epoch begins at the log's end. What follows elsewhere (connections to
+//! leaders, questions to the controller) hears of it by [`ReplicaNews`].
+
+use super::following::position;
+use super::isr::{leadership_config, take_followers};
+use crate::config::Address;
+use crate::mail::{Outbox, ReplicaNews};
+use crate::metadata::{self, Image, NO_LEADER};
+use crate::replica::{self, ChangeAnswer};
+use crate::shard::Shard;
+use crate::shard::data::{Leadership, Life, Turn};
+use crate::types::{LeaderEpoch, NodeId, Now, PartitionId};
+
+impl Shard {
+    /// Takes the role that the metadata give this broker.
+    pub(crate) fn take_role(
+        &mut self,
+        now: Now,
+        slot: u32,
+        assigned: &metadata::Partition,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        let me = self.partitions.env().config.node_id;
+        let partition = self.partitions.slot(slot);
+        let (id, log_dir) = (partition.id, partition.log_dir);
+        if !partition.store.is_offline() {
+            self.partitions
+                .env_mut()
+                .note_directory(id, Some(log_dir), image);
+        }
+        let partition = self.partitions.slot(slot);
+        if assigned.leader_epoch < partition.epoch {
+            return;
+        }
+        if assigned.leader_epoch == partition.epoch {
+            let gets_followers =
+                assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
+            // While its log was offline, the image showed this epoch without a leader.
+            let is_back_online = assigned.leader == me && !partition.leadership.leads();
+            if gets_followers || is_back_online || matches!(partition.turn, Some(Turn::Lead(_))) {
+                partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
+                self.take_turn(now, slot, image, out);
+            } else {
+                take_followers(&mut self.partitions, now, slot, assigned, image, out);
+            }
+            return;
+        }
+        let turn = match assigned.leader {
+            NO_LEADER => None,
+            leader if leader == me => Some(Turn::Lead(Box::new(assigned.clone()))),
+            leader => {
+                let address = address_of(
+                    image,
+                    leader,
+                    &self.partitions.env().config.inter_broker_listener,
+                );
+                Some(Turn::Follow(leader, address))
+            }
+        };
+        let partition = self.partitions.slot(slot);
+        partition.epoch = assigned.leader_epoch;
+        partition.turn = turn;
+        let id = partition.id;
+        self.partitions
+            .env_mut()
+            .replica_news
+            .push(ReplicaNews::Unfollow(id));
+        if assigned.leader != me {
+            self.step_down(slot, out);
+        } else {
+            self.partitions.wake_watchers(slot, out);
+            self.coordinators
+                .on_new_leader_epoch(&mut self.partitions, slot, out);
+        }
+        self.take_turn(now, slot, image, out);
+    }
+
+    /// The broker starts as its own controller: partitions that other brokers have, too, take their roles.
+    pub(crate) fn assume_roles(&mut self, now: Now, out: &mut Outbox) {
+        let image = self.partitions.env().image.clone();
+        for slot in 0..self.partitions.slot_count() {
+            let Some(partition) = self.partitions.get_mut(slot) else {
+                continue;
+            };
+            let id = partition.id;
+            let assigned = image.partition(id.topic, id.index);
+            let Some((_, assigned)) = assigned.filter(|(_, it)| it.replicas.len() > 1) else {
+                continue;
+            };
+            partition.epoch = LeaderEpoch::UNKNOWN;
+            self.take_role(now, slot, assigned, &image, out);
+        }
+        for id in self.lifecycle.missing.ids() {
+            self.partitions.env_mut().note_directory(id, None, &image);
+        }
+    }
+
+    /// Another broker leads, or nobody: what waits for this one ends with an error that has clients look for the
+    /// leader.
+    fn step_down(&mut self, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.slot(slot);
+        let high_watermark = partition.store.log().high_watermark();
+        partition.leadership = Leadership::Following { high_watermark };
+        self.send_clients_away(slot, out);
+    }
+
+    /// Something that was on its way into a partition's log, or the log itself, has arrived: the role that waits for
+    /// that may be taken up.
+    pub(crate) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let partition = self.partitions.get(slot);
+        if partition.is_some_and(|it| it.turn.is_some()) {
+            let image = self.partitions.env().newest_image.clone();
+            self.take_turn(now, slot, &image, out);
+        }
+    }
+
+    /// Takes up the role that a partition waits for, if nothing is on its way into its log.
+    pub(super) fn take_turn(&mut self, now: Now, slot: u32, image: &Image, out: &mut Outbox) {
+        let config = leadership_config(&mut self.partitions, slot);
+        let me = self.partitions.env().config.node_id;
+        let partition = self.partitions.slot(slot);
+
+        if partition.turn.is_none() || !partition.is_at_rest() || partition.life != Life::Serving {
+            return;
+        }
+        // A fetch confirms the whole log, so it waits for the sync that `flush.messages` demands.
+        let log = partition.store.log();
+        if matches!(partition.turn, Some(Turn::Follow(..)))
+            && log.replica_end() < log.log_end()
+            && !partition.store.is_offline()
+        {
+            return;
+        }
+        let is_unclean =
+            matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
+        if is_unclean && self.restore_outdated_log(slot, out) {
+            return;
+        }
+        let partition = self.partitions.slot(slot);
+        let (id, epoch) = (partition.id, partition.epoch);
+        match partition.turn.take().expect("just seen") {
+            // Nothing can be appended until the next start.
+            Turn::Follow(..) if partition.store.is_offline() => {}
+            Turn::Follow(leader, address) => {
+                let position = position(partition.store.log());
+                self.partitions
+                    .env_mut()
+                    .replica_news
+                    .push(ReplicaNews::Follow {
+                        id,
+                        leader,
+                        address,
+                        epoch,
+                        position,
+                    });
+            }
+            Turn::Lead(assigned) => {
+                partition.store.begin_epoch(epoch, &mut out.operations);
+                partition.leadership = match assigned.replicas.len() {
+                    0 | 1 => Leadership::Alone,
+                    _ => {
+                        let log = partition.store.log();
+                        let (end, committed) = (log.replica_end(), log.high_watermark());
+                        Leadership::Leading(Box::new(replica::Leadership::new(
+                            now, me, &assigned, image, config, end, committed,
+                        )))
+                    }
+                };
+                self.coordinators.coordinate(&mut self.partitions, slot);
+                self.partitions.commit(now, slot, out);
+            }
+        }
+    }
+
+    /// What has become of partitions that other brokers have, since this was last asked.
+    pub fn take_replica_news(&mut self) -> Vec<ReplicaNews> {
+        std::mem::take(&mut self.partitions.env_mut().replica_news)
+    }
+
+    /// Whether there are any.
+    #[inline]
+    pub fn has_replica_news(&self) -> bool {
+        !self.partitions.env().replica_news.is_empty()
+    }
+
+    /// The controller has answered a change that was made on that partition epoch.
+    pub(crate) fn on_isr_response(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        partition_epoch: i32,
+        answer: ChangeAnswer,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, partition)) = self.partitions.find(id) else {
+            return;
+        };
+        if let Leadership::Leading(leadership) = &mut partition.leadership {
+            leadership.change_answered(now, partition_epoch, answer);
+            let changes = leadership.take_changes();
+            self.partitions.metrics_mut().in_sync_sets_changed(changes);
+            self.partitions.commit(now, slot, out);
+        }
+    }
+
+    /// The partition is not served here any more: producers, readers and groups that wait for it look for its leader.
+    pub(crate) fn send_clients_away(&mut self, slot: u32, out: &mut Outbox) {
+        self.partitions.send_producers_away(slot, out);
+        self.partitions.wake_watchers(slot, out);
+        self.coordinators
+            .give_groups_up(&mut self.partitions, slot, out);
+    }
+}
+
+/// Where a broker listens for others.
+pub fn address_of(image: &Image, broker: NodeId, listener: &str) -> Option<Address> {
+    let broker = image.broker(broker)?;
+    let endpoint = broker.endpoints.iter().find(|it| it.name == listener)?;
+    Some(Address {
+        host: endpoint.host.clone(),
+        port: endpoint.port,
+    })
+}

@@ -1,0 +1,48 @@
+//! Finds the partitions whose followers cannot reach their leader here.
+//!
+//! Such a leader still sends heartbeats, so nothing fences it, and it can commit nothing. It asks the controller to
+//! elect one of the followers instead ([`crate::replica::Leadership::check_followers`]).
+
+use crate::mail::ReplicaNews;
+use crate::shard::data::{Leadership, Partitions};
+use crate::sorted::SortedSet;
+use crate::types::Now;
+
+/// Makes the check if it is due.
+pub(super) fn check_silence(partitions: &mut Partitions, now: Now) {
+    let config = partitions.env().config.clone();
+    let Some(since_us) = partitions
+        .replica_timers_mut()
+        .take_silence_check(now, &config.replication)
+    else {
+        return;
+    };
+    // A follower that fetches any partition reaches this broker, even if it has yet to open the others.
+    let (mut heard, mut led) = (SortedSet::new(), Vec::new());
+    for (slot, partition) in partitions.iter() {
+        if let Leadership::Leading(leadership) = &partition.leadership {
+            led.push(slot);
+            heard.extend(leadership.followers_heard_since(since_us));
+        }
+    }
+    for slot in led {
+        partitions.replica_timers_mut().continue_silence_checks(now);
+        let partition = partitions.slot(slot);
+        let Leadership::Leading(leadership) = &mut partition.leadership else {
+            continue;
+        };
+        let (id, is_resigning) = (partition.id, leadership.is_resigning());
+        if let Some(change) = leadership.check_followers(&heard) {
+            partitions
+                .env_mut()
+                .replica_news
+                .push(ReplicaNews::Change { id, change });
+        }
+        // The ISR may shrink again after this check.
+        if is_resigning {
+            partitions
+                .replica_timers_mut()
+                .schedule_isr_check(now, slot, u64::MAX);
+        }
+    }
+}

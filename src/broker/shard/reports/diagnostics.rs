@@ -1,0 +1,72 @@
+//! The partitions' and coordinators' part of a shard's diagnostics.
+
+use crate::metrics::{Growth, ShardDiagnostics};
+use crate::shard::Shard;
+use crate::shard::coordinators::group_coordinator;
+use crate::types::Now;
+use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
+
+impl Shard {
+    /// Adds its partitions and the rebalances of its groups. Returns the number of its partitions.
+    pub(crate) fn diagnose(
+        &self,
+        now: Now,
+        (sections, group): (Sections, Option<&str>),
+        part: &mut ShardDiagnostics,
+    ) -> u64 {
+        let (partitions, document) = (&self.partitions, &mut part.document);
+        let mut total = partitions.metrics().gone();
+        let mut count = 0;
+        for (slot, partition) in partitions.listed() {
+            let traffic = partition.traffic;
+            total += traffic;
+            count += 1;
+            if sections.contains(Sections::PARTITIONS) && partition.leadership.leads() {
+                document.partitions.push(PartitionLoad {
+                    topic: partition.topic.to_string(),
+                    partition: partition.id.index.0,
+                    shard: partitions.env().id.0,
+                    batches_in: traffic.produces,
+                    records_in: traffic.messages_in,
+                    bytes_in: traffic.bytes_in,
+                });
+            }
+            if sections.contains(Sections::TOPICS) {
+                match document.topics.last_mut() {
+                    Some(sum) if sum.topic == *partition.topic => {
+                        sum.records_in += traffic.messages_in;
+                        sum.bytes_in += traffic.bytes_in;
+                    }
+                    _ => document.topics.push(TopicTraffic {
+                        topic: partition.topic.to_string(),
+                        records_in: traffic.messages_in,
+                        bytes_in: traffic.bytes_in,
+                        bytes_out: 0,
+                    }),
+                }
+            }
+            if sections.contains(Sections::REBALANCES)
+                && let Some(coordinator) = group_coordinator(partitions, slot)
+            {
+                document
+                    .rebalances
+                    .extend(coordinator.rebalances(group).cloned());
+            }
+        }
+        document.traffic.records_in = total.messages_in;
+        document.traffic.bytes_in = total.bytes_in;
+        if sections.contains(Sections::CLIENTS) {
+            document
+                .oversized
+                .extend_from_slice(&partitions.metrics().oversized.entries);
+        }
+        if sections.contains(Sections::LOG_DIRS) {
+            let logs = self.log_reports(now).into_iter();
+            part.growths.extend(logs.map(|log| {
+                let growth = Growth::of(log.bytes, &log.outlook);
+                (log.log_dir, growth, log.outlook.bytes_per_second)
+            }));
+        }
+        count
+    }
+}

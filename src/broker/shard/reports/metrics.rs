@@ -1,0 +1,254 @@
+//! A shard's figures of its partitions, for the console.
+
+use crate::controller::host::ControllerFigures;
+use crate::group::{Bookmark, StandingPage};
+use crate::limits::GROUP_STANDINGS_PER_PAGE;
+use crate::metadata::{NO_LEADER, OFFSETS_TOPIC_NAME};
+use crate::metrics::{
+    ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
+    PartitionTransactions, QuorumHealth, Report, Row, ShardReport, TransactionReport, Unsynced,
+};
+use crate::shard::Shard;
+use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
+use crate::shard::upkeep::retention_rules;
+use crate::types::{Now, PartitionIndex, ShardId};
+
+/// As in Kafka, a transaction counts as late this long after the maximum timeout.
+const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
+
+impl Shard {
+    /// Has checks of record sets timed with that clock, which tells nanoseconds.
+    pub fn measure_with(&mut self, clock: fn() -> u64) {
+        self.partitions.metrics_mut().measure_with(clock);
+    }
+
+    /// How long things took here.
+    pub fn stages(&self) -> Vec<Row> {
+        self.partitions.metrics().rows()
+    }
+
+    /// Adds its partitions, their topics' traffic and the cluster to a report.
+    pub fn report(&self, now: Now, report: &mut Report) {
+        report.gone += self.partitions.metrics().gone();
+        report.segments_deleted = self.partitions.metrics().deleted_segments();
+        for (_, partition) in self.partitions.listed() {
+            *report.topics.entry(partition.topic.clone()).or_default() += partition.traffic;
+        }
+        report.logs = self.log_reports(now);
+        report.replicated = self.partitions.metrics().all_replicated();
+        report.in_sync_changes = self.partitions.metrics().in_sync_changes();
+        if self.partitions.env().id == ShardId(0) {
+            report.member = Some(self.member_report());
+        }
+        report.cluster = self
+            .control
+            .controller_figures()
+            .map(|figures| self.cluster_report(figures));
+    }
+
+    /// Completes a report with the figures of its partitions and the cluster.
+    pub(crate) fn complete_report(&self, core: Report) -> ShardReport {
+        let listed = self.partitions.listed().map(|(_, partition)| partition);
+        let controller = self.control.controller_figures();
+        ShardReport {
+            uncleanable: listed
+                .filter(|partition| partition.store.is_uncleanable())
+                .map(|partition| (partition.topic.clone(), partition.id.index.0))
+                .collect(),
+            quarantine: (self.partitions.env().id == ShardId(0))
+                .then(|| self.control.sweeper.report()),
+            controller: controller.map(|controller| ControllerCounters {
+                unclean_elections: controller.unclean_elections,
+                metadata_errors: controller.write_errors,
+            }),
+            quorum: self.control.voter.as_ref().map(|host| QuorumHealth {
+                is_up: host.voter().is_up(),
+                voters: host.voter().voters().count(),
+            }),
+            ..core.into()
+        }
+    }
+
+    /// The figures of each of its logs.
+    pub fn log_reports(&self, now: Now) -> Vec<LogReport> {
+        let clock = self.partitions.env().config.retention_clock;
+        let mut logs = Vec::new();
+        for (_, partition) in self.partitions.listed() {
+            let log = partition.store.log();
+            let (topic, id) = (&partition.topic, partition.id);
+            let unsynced = partition.store.unsynced();
+            let known = self.partitions.env().image.partition(id.topic, id.index);
+            let replicas = known.map_or(1, |(_, it)| it.replicas.len() - it.adding.len());
+            logs.push(LogReport {
+                topic: topic.clone(),
+                topic_id: id.topic,
+                partition: id.index.0,
+                bytes: log.size(),
+                log_start: log.log_start(),
+                high_watermark: log.high_watermark(),
+                log_end: log.log_end(),
+                unsynced: Unsynced {
+                    records: unsynced.records,
+                    bytes: unsynced.bytes,
+                    ms: unsynced
+                        .since
+                        .map_or(0, |at| (now.wall.0 - at.0).max(0) as u64),
+                },
+                segments: log.segments().count(),
+                is_offline: partition.store.is_offline(),
+                replicas,
+                insync_replicas: known.map_or(1, |(_, it)| it.isr.len()),
+                insync_replicas_min: replicas.min(partition.config.insync_replicas_min as usize),
+                is_led: partition.leadership.leads(),
+                is_reassigning: known
+                    .is_some_and(|(_, it)| !it.adding.is_empty() || !it.removing.is_empty()),
+                lag: partition.leadership.lag(log.log_end()),
+                followers: partition.leadership.followers(now),
+                log_dir: partition.log_dir,
+                retention_percent: match partition.config.retention_bytes {
+                    bytes @ 1.. => log.size() * 100 / bytes as u64,
+                    _ => 0,
+                },
+                outlook: log.outlook(retention_rules(&partition.config, clock).as_ref(), now.wall),
+            });
+        }
+        logs.extend(self.lifecycle.missing.reports(
+            &self.partitions.env().image,
+            self.partitions.env().config.node_id,
+        ));
+        logs
+    }
+
+    /// The transactions of its partitions and coordinators.
+    pub(crate) fn transaction_report(&self, now: Now) -> TransactionReport {
+        let partitions = &self.partitions;
+        let late_before = now.wall.0
+            - i64::from(partitions.env().config.transaction_timeout_ms_max)
+            - LATE_TRANSACTION_MARGIN_MS;
+        let mut report = TransactionReport {
+            pending_markers: partitions.leader_channel().pending_markers(),
+            verification_failures: partitions.verification_failures(),
+            ..TransactionReport::default()
+        };
+        let prepared = self.coordinators.prepared_ids();
+        for (_, partition) in partitions.listed() {
+            let log = partition.store.log();
+            report.producer_ids += log.producers();
+            if partition.leadership.leads() {
+                let blocker = log.blocking_producer();
+                report.partitions.push(PartitionTransactions {
+                    topic: partition.topic.clone(),
+                    partition: partition.id.index.0,
+                    last_stable_lag: log.high_watermark().0 - log.last_stable().0,
+                    blocker,
+                    is_late: blocker.is_some_and(|(_, last)| (1..late_before).contains(&last.0)),
+                });
+            }
+            let Some(coordinator) = transaction_coordinator(partition) else {
+                continue;
+            };
+            report.transactional_ids += coordinator.id_count();
+            for (id, described) in coordinator.open_transactions(&prepared) {
+                report.open += 1;
+                let open = OpenTransaction {
+                    started: described.started,
+                    transactional_id: id.clone(),
+                    producer_id: described.producer.id,
+                };
+                for (topic, _) in &described.partitions {
+                    report.add_open(topic, &open);
+                }
+            }
+        }
+        report
+    }
+
+    fn member_report(&self) -> MemberReport {
+        const STARTING: u8 = 1;
+        const RUNNING: u8 = 3;
+        const LEAVING: u8 = 6;
+        let own = self
+            .partitions
+            .env()
+            .image
+            .broker(self.partitions.env().config.node_id);
+        MemberReport {
+            state: match own {
+                None => STARTING,
+                Some(broker) if broker.in_controlled_shutdown => LEAVING,
+                Some(_) => RUNNING,
+            },
+            log_dirs_offline: self.partitions.env().failed_dirs.len(),
+        }
+    }
+
+    fn cluster_report(&self, controller: ControllerFigures) -> ClusterReport {
+        let fenced = self
+            .partitions
+            .env()
+            .image
+            .brokers()
+            .filter(|broker| broker.fenced)
+            .count();
+        let mut report = ClusterReport {
+            brokers_active: self.partitions.env().image.brokers().count() - fenced,
+            brokers_fenced: fenced,
+            topics: 0,
+            partitions: 0,
+            epoch: controller.epoch,
+            log_end: controller.log_end,
+            partitions_offline: 0,
+            partitions_elsewhere: 0,
+        };
+        for topic in self.partitions.env().image.topics() {
+            report.topics += 1;
+            report.partitions += topic.partitions.len();
+            for partition in topic.partitions.values() {
+                let is_elsewhere = partition.replicas.first() != Some(&partition.leader);
+                report.partitions_offline += usize::from(partition.leader == NO_LEADER);
+                report.partitions_elsewhere += usize::from(is_elsewhere);
+            }
+        }
+        report
+    }
+
+    /// The groups that are coordinated here, from that place on. Those that are still being loaded are
+    /// left out.
+    pub fn group_standings(&self, now: Now, from: Option<Bookmark>) -> StandingPage {
+        let mut page = StandingPage {
+            at: now.wall,
+            standings: Vec::new(),
+            next: None,
+        };
+        let Some(topic) = self.partitions.env().image.topic(OFFSETS_TOPIC_NAME) else {
+            return page;
+        };
+        let (first, mut told) = match from {
+            Some(Bookmark { coordinator, told }) => (coordinator, told),
+            None => (PartitionIndex(0), None),
+        };
+        let mut room = GROUP_STANDINGS_PER_PAGE;
+        for (index, slot) in self.partitions.of_topic(topic.id, first) {
+            let told = told.take().filter(|_| index == first);
+            let Some(coordinator) = group_coordinator(&self.partitions, slot) else {
+                continue;
+            };
+            let mut stopped = None;
+            if room > 0 {
+                let (standings, left) =
+                    coordinator.standings(&self.partitions.env().image, told.as_ref(), &mut room);
+                page.standings.extend(standings);
+                if left.is_none() {
+                    continue;
+                }
+                stopped = left;
+            }
+            page.next = Some(Bookmark {
+                coordinator: index,
+                told: stopped,
+            });
+            break;
+        }
+        page
+    }
+}

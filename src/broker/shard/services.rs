@@ -1,0 +1,51 @@
+//! The parts of a shard that submit jobs, and where their continuations find them.
+
+use super::Shard;
+use crate::controller::host::Controller;
+use crate::mail::Outbox;
+use crate::quorum::host::VoterHost;
+use crate::shard::control::{Checkpoints, Sweeper};
+use crate::shard::coordinators::Coordinators;
+use crate::shard::data::{Partitions, Readers};
+use crate::shard::upkeep::Moves;
+use crate::shard_env::{Service, ShardEnv};
+use crate::types::{Few, Now};
+use std::any::Any;
+
+/// Declares each service as `type, context => how a continuation is called`.
+macro_rules! services {
+    (|$shard:ident, $now:ident, $out:ident, $then:ident| $($service:ty, $context:ty => $call:expr;)*) => {$(
+        impl Service for $service {
+            type Context = $context;
+
+            #[allow(unused_variables, reason = "few services need the time")]
+            fn resume($shard: &mut dyn Any, $now: Now, $out: &mut Outbox, $then: impl FnOnce(&mut Self, &mut $context, &mut Outbox)) {
+                let $shard: &mut Shard = $shard.downcast_mut().expect("only shards run continuations");
+                $call;
+            }
+        }
+    )*};
+}
+
+services! { |shard, now, out, then|
+    Shard, () => then(shard, &mut (), out);
+    ShardEnv, () => then(shard.partitions.env_mut(), &mut (), out);
+    // A continuation names the slots in which something is no longer in flight.
+    Partitions, Few<u32> => {
+        let mut settled = Few::new();
+        then(&mut shard.partitions, &mut settled, out);
+        for slot in settled {
+            shard.settle(now, slot, out);
+        }
+    };
+    Readers, Partitions => then(&mut shard.readers, &mut shard.partitions, out);
+    Coordinators, Partitions => then(&mut shard.coordinators, &mut shard.partitions, out);
+    Moves, Partitions => then(&mut shard.upkeep.moves, &mut shard.partitions, out);
+    Checkpoints, ShardEnv => then(&mut shard.control.checkpoints, shard.partitions.env_mut(), out);
+    Sweeper, ShardEnv => then(&mut shard.control.sweeper, shard.partitions.env_mut(), out);
+    Controller, ShardEnv => shard.control.with_controller(shard.partitions.env_mut(), out, then);
+    VoterHost, ShardEnv => {
+        let host = shard.control.voter.as_mut().expect("a voter stays on its shard");
+        then(host, shard.partitions.env_mut(), out);
+    };
+}

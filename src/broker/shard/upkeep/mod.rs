@@ -1,0 +1,28 @@
+//! Background work on the logs. Each service owns its state and borrows the partitions.
+
+mod checkpoints;
+mod compaction;
+mod delete_records;
+mod moves;
+mod preferred_dirs;
+mod retention;
+
+pub(crate) use checkpoints::{
+    checkpoint_log_start, correct_checkpoints, durable, tell_high_watermarks,
+};
+pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
+pub(crate) use moves::Moves;
+pub(crate) use retention::retention_rules;
+
+use delete_records::Deletions;
+use preferred_dirs::PreferredDirs;
+use retention::Retention;
+
+#[derive(Default)]
+pub(super) struct Upkeep {
+    pub(super) retention: Retention,
+    pub(super) cleaner: Cleaner,
+    pub(super) moves: Moves,
+    pub(super) preferred_dirs: PreferredDirs,
+    pub(super) deletions: Deletions,
+}

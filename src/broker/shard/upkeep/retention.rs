@@ -1,0 +1,228 @@
+//! Retention: which partitions are looked at when, and when the files of deleted segments are unlinked.
+//!
+//! Every `log.retention.check.interval.ms` all partitions of the shard are looked at, some at a time, so that
+//! connections are served between them. The rules are the log's, the files' work is the store's. A partition
+//! in whose way something is in flight, or whose settings of retention have changed, does not wait for the
+//! next round.
+//!
+//! A deleted segment's files are renamed at once and unlinked after `file.delete.delay.ms`, off the shard;
+//! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait, and
+//! rounds follow each other more closely.
+
+use crate::config::{RetentionClock, TopicConfig};
+use crate::limits::{
+    RETENTION_NEED_US, RETENTION_PARTITIONS_PER_TURN, RETENTION_RETRY_US, RETENTION_TURN_PAUSE_US,
+};
+use crate::log::{AgeClock, RetentionRules};
+use crate::mail::Outbox;
+use crate::shard::data::Partitions;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::store::jobs::UnlinkDeleted;
+use crate::types::{Now, Offset};
+use std::path::PathBuf;
+
+/// The longest time between two rounds while appends fail, in microseconds.
+const FULL_DISK_ROUND_US: u64 = 5_000_000;
+
+/// How far a shard's look at its partitions has come.
+#[derive(Default)]
+pub(crate) struct Retention {
+    /// When the next partitions are looked at; not known before the first turn.
+    due_us: Option<u64>,
+    /// The first round has begun.
+    is_begun: bool,
+    /// When this round began.
+    begun_us: u64,
+    /// The slot with which the round goes on.
+    next_slot: u32,
+    /// Slots of partitions to look at again, and when.
+    again: SortedSet<u32>,
+    again_us: u64,
+    /// Segments whose files are to be unlinked, by when that is and a number.
+    deleted: SortedMap<(u64, u64), (PathBuf, Vec<Offset>)>,
+    deletions: u64,
+    /// Until then a log had no room a moment ago.
+    in_need_until_us: u64,
+}
+
+impl Retention {
+    /// A log has no room: what is deleted is unlinked at once.
+    pub(crate) fn make_room(&mut self, now: Now) {
+        self.in_need_until_us = now.monotonic_us + RETENTION_NEED_US;
+        if self.is_begun {
+            let round_us = self.begun_us + FULL_DISK_ROUND_US;
+            self.due_us = self.due_us.map(|due_us| due_us.min(round_us));
+        }
+        for ((_, number), segments) in std::mem::take(&mut self.deleted) {
+            self.deleted.insert((now.monotonic_us, number), segments);
+        }
+    }
+
+    /// When it wants to hear that time has passed.
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        let again_us = (!self.again.is_empty()).then_some(self.again_us);
+        let unlink_us = self.deleted.keys().next().map(|(due_us, _)| *due_us);
+        let due_us = [Some(self.due_us.unwrap_or(0)), again_us, unlink_us];
+        due_us.into_iter().flatten().min()
+    }
+
+    /// The partition in this slot does not wait for the next round.
+    pub(crate) fn look_again(&mut self, slot: u32) {
+        self.again.insert(slot);
+    }
+
+    /// Does what is due of retention.
+    pub(crate) fn retain(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        if partitions.env().is_stopping() {
+            return *self = Retention {
+                due_us: Some(u64::MAX),
+                ..Retention::default()
+            };
+        }
+        match self.due_us {
+            // A clock that is put right soon after the machine's start deletes nothing.
+            None => {
+                let delay_ms = partitions.env().config.initial_task_delay_ms;
+                let delay_us = delay_ms.min(partitions.env().config.retention_check_ms) * 1000;
+                self.due_us = Some(now.monotonic_us + delay_us);
+            }
+            Some(due_us) if now.monotonic_us >= due_us => {
+                self.go_on_retaining(partitions, now, out)
+            }
+            Some(_) => {}
+        }
+        if now.monotonic_us >= self.again_us {
+            self.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
+            for slot in std::mem::take(&mut self.again) {
+                self.trim(partitions, slot, now, out);
+            }
+        }
+        self.unlink_deleted(partitions, now, out);
+    }
+
+    /// A log directory has no room for its log starts: the segments before them are deleted without delay.
+    pub(crate) fn free_deleted_segments(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        log_dir: usize,
+    ) {
+        self.make_room(now);
+        for (slot, partition) in partitions.iter() {
+            if partition.log_dir == log_dir
+                && partition.store.durable_log_start() < partition.store.log().log_start()
+            {
+                self.look_again(slot);
+            }
+        }
+    }
+
+    /// Looks at the next partitions of the round.
+    fn go_on_retaining(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        if self.next_slot == 0 {
+            self.is_begun = true;
+            self.begun_us = now.monotonic_us;
+        }
+        let first = self.next_slot;
+        let end = (first + RETENTION_PARTITIONS_PER_TURN).min(partitions.slot_count());
+        let is_over = end == partitions.slot_count();
+        let interval_us = partitions
+            .env()
+            .config
+            .retention_check_ms
+            .saturating_mul(1000);
+        let due_us;
+        (self.next_slot, due_us) = match is_over {
+            true => (0, self.begun_us.saturating_add(interval_us)),
+            false => (end, now.monotonic_us + RETENTION_TURN_PAUSE_US),
+        };
+        self.due_us = Some(due_us);
+        for slot in first..end {
+            self.trim(partitions, slot, now, out);
+        }
+    }
+
+    fn trim(&mut self, partitions: &mut Partitions, slot: u32, now: Now, out: &mut Outbox) {
+        let clock = partitions.env().config.retention_clock;
+        let idle_ms = i64::try_from(partitions.env().config.retention_check_ms).unwrap_or(i64::MAX);
+        let is_begun = self.is_begun;
+        let partition = partitions.get_mut(slot);
+        let Some(partition) = partition.filter(|partition| partition.allows_retention()) else {
+            return;
+        };
+        let rules = retention_rules(&partition.config, clock);
+        let store = &mut partition.store;
+        if !is_begun {
+            // Settings may change before the first round, too, but only deleted records go.
+            if store.durable_log_start() < store.log().log_start() {
+                // The checkpoint may lack space, which rolling a fully deleted segment frees.
+                store.apply_retention(None, i64::MAX, now, &mut out.operations);
+            } else {
+                store.delete_old_segments(&mut out.operations);
+            }
+        } else if store.apply_retention(rules.as_ref(), idle_ms, now, &mut out.operations) {
+            out.send_control(partition.log_start());
+        }
+        if partition.store.is_to_trim() {
+            self.look_again(slot);
+        }
+        partitions.wake_readers(slot, out);
+    }
+
+    /// The files of segments have the names of deleted ones. Only now may the checkpoint forget the log's
+    /// start: with the segments still there, it is what keeps their records deleted.
+    pub(crate) fn segments_deleted(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        segments: Vec<Offset>,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        out.send_control(partition.log_start());
+        let delay_us = partition.config.file_delete_delay_ms.unsigned_abs() * 1000;
+        let directory = partition.store.directory().to_owned();
+        partitions.metrics_mut().segments_deleted(segments.len());
+
+        self.deletions += 1;
+        let due_us = match now.monotonic_us < self.in_need_until_us {
+            true => now.monotonic_us,
+            false => now.monotonic_us.saturating_add(delay_us),
+        };
+        let key = (due_us, self.deletions);
+        self.deleted.insert(key, (directory, segments));
+    }
+
+    /// Each deletion is a task of its own, so that other tasks get their turn between them.
+    fn unlink_deleted(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        while let Some(first) = self.deleted.first_entry()
+            && first.key().0 <= now.monotonic_us
+        {
+            let (directory, segments) = first.remove();
+            partitions.env_mut().submit_cleanup(
+                UnlinkDeleted {
+                    directory,
+                    segments,
+                },
+                "files of deleted segments stay until the next start",
+                out,
+            );
+        }
+    }
+}
+
+/// By which rules segments of a topic are deleted; nothing where they are not.
+pub(crate) fn retention_rules(
+    config: &TopicConfig,
+    clock: RetentionClock,
+) -> Option<RetentionRules> {
+    config.cleanup_policy.delete.then_some(RetentionRules {
+        bytes: config.retention_bytes,
+        ms: config.retention_ms,
+        clock: match clock {
+            RetentionClock::Records => AgeClock::Records,
+            RetentionClock::Appends => AgeClock::Appends,
+        },
+    })
+}

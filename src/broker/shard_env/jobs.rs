@@ -1,0 +1,90 @@
+//! Jobs with their continuations.
+
+use super::ShardEnv;
+use crate::io::Token;
+use crate::job::{self, Job, JobOutput};
+use crate::mail::Outbox;
+use crate::store::jobs::Remove;
+use crate::types::Now;
+use std::any::Any;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+/// A part of a shard that continues when its jobs end. `shard/services.rs` lists them.
+pub(crate) trait Service: 'static {
+    /// What else of the shard its continuations may use.
+    type Context;
+
+    /// Calls `then` with this part of `shard`.
+    fn resume(
+        shard: &mut dyn Any,
+        now: Now,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut Self, &mut Self::Context, &mut Outbox),
+    );
+}
+
+/// Takes the shard and the result of a job.
+pub(crate) type Continuation =
+    Box<dyn FnOnce(&mut dyn Any, Now, JobOutput, &mut Outbox) + Send + Sync>;
+
+impl ShardEnv {
+    /// Runs a job in its pool, and later `then` with its result on this shard. A shutdown waits for both.
+    pub(crate) fn submit<J: Job, S: Service>(
+        &mut self,
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        let ticket = self.next_ticket();
+        let continuation: Continuation = Box::new(move |shard, now, output, out| {
+            S::resume(shard, now, out, |service, context, out| {
+                then(service, context, now, output.of::<J>(), out)
+            });
+        });
+        self.continuations.insert(ticket, continuation);
+        out.operations
+            .push((Token::Ticket(ticket), job::operation(job)));
+    }
+
+    /// Runs a job whose failure only deserves a warning, which begins with `consequence`.
+    pub(crate) fn submit_cleanup(
+        &mut self,
+        job: impl Job<Output = std::io::Result<()>>,
+        consequence: &'static str,
+        out: &mut Outbox,
+    ) {
+        self.submit(job, out, move |_: &mut ShardEnv, _, _, result, _| {
+            if let Err(error) = result {
+                tracing::warn!("{consequence}: {error}");
+            }
+        });
+    }
+
+    /// Removes a directory that has the name of a deleted partition.
+    pub(crate) fn remove_directory(&mut self, directory: PathBuf, out: &mut Outbox) {
+        self.submit(
+            Remove { directory },
+            out,
+            |_: &mut ShardEnv, _, _, result, _| {
+                if let Err(error) = result
+                    && error.kind() != ErrorKind::NotFound
+                {
+                    tracing::warn!(
+                        "a deleted partition's files stay until the next start: {error}"
+                    );
+                }
+            },
+        );
+    }
+
+    pub(crate) fn take_continuation(&mut self, ticket: u64) -> Continuation {
+        self.continuations
+            .remove(&ticket)
+            .expect("tickets are answered once")
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        !self.continuations.is_empty()
+    }
+}

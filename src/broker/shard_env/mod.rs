@@ -1,0 +1,121 @@
+//! What all services of a shard share: the configuration, the metadata, the state of the log directories and the
+//! progress of a shutdown, and the way to run a job.
+
+mod failures;
+mod jobs;
+mod log_config;
+mod placement;
+
+pub(crate) use jobs::Service;
+pub use log_config::{log_config, topic_config};
+pub(crate) use placement::deleted_name;
+pub use placement::{Placement, emptiest};
+
+use crate::config::BrokerConfig;
+use crate::mail::{Mail, Outbox, Owners, ReplicaNews, TopicOwners};
+use crate::metadata::Image;
+use crate::random::Random;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::{Offset, PartitionId, ShardId};
+use jobs::Continuation;
+use std::sync::Arc;
+
+pub(crate) struct ShardEnv {
+    pub(crate) id: ShardId,
+    pub(crate) shards: u16,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) image: Arc<Image>,
+    /// The offset of the last metadata record in it.
+    pub(crate) image_offset: Offset,
+    /// The image that the partitions have their roles and settings from. It may not be in force for clients yet.
+    pub(crate) newest_image: Arc<Image>,
+    /// The shards of the replicas in `image`, and in `newest_image`.
+    pub(crate) owners: Owners,
+    pub(crate) newest_owners: Owners,
+    pub(crate) placement: Placement,
+    /// Log directories whose disk has failed, by index.
+    pub(crate) failed_dirs: SortedSet<usize>,
+    /// What has become of partitions with several replicas.
+    pub(crate) replica_news: Vec<ReplicaNews>,
+    /// For ids.
+    pub(crate) random: Random,
+    /// The broker stops: clients that need it for longer look for another one.
+    pub(crate) is_leaving: bool,
+    pub(crate) stopping: Stopping,
+    /// Why the broker cannot go on (shard 0).
+    failure: Option<String>,
+    tickets: u64,
+    /// The continuations of the jobs in flight, by ticket.
+    continuations: SortedMap<u64, Continuation>,
+}
+
+/// How far the stop has come on this shard.
+#[derive(Default)]
+pub(crate) enum Stopping {
+    /// Not at all.
+    #[default]
+    No,
+    /// Logs are being closed. This slot was the last one found open.
+    Closing { open_slot: u32 },
+    /// All is said; the thread may end.
+    Ended,
+}
+
+impl ShardEnv {
+    pub(crate) fn new(
+        id: ShardId,
+        config: Arc<BrokerConfig>,
+        (image, image_offset): (Arc<Image>, Offset),
+        placement: Placement,
+        seed: u64,
+    ) -> ShardEnv {
+        ShardEnv {
+            id,
+            shards: config.shards,
+            config,
+            newest_image: image.clone(),
+            image,
+            image_offset,
+            owners: Owners::default(),
+            newest_owners: Owners::default(),
+            placement,
+            failed_dirs: SortedSet::new(),
+            replica_news: Vec::new(),
+            random: Random::new(seed),
+            is_leaving: false,
+            stopping: Stopping::No,
+            failure: None,
+            tickets: 0,
+            continuations: SortedMap::new(),
+        }
+    }
+
+    /// The shard that owns a partition.
+    pub(crate) fn owner(&self, partition: PartitionId) -> ShardId {
+        TopicOwners::new(&self.newest_owners, partition.topic, self.shards).get(partition.index)
+    }
+
+    /// Whether this broker has a replica of the partition, by that image.
+    pub(crate) fn holds(&self, id: PartitionId) -> bool {
+        self.newest_image.has_replica(id, self.config.node_id)
+    }
+
+    /// Whether this shard closes its logs, or has.
+    pub(crate) fn is_stopping(&self) -> bool {
+        !matches!(self.stopping, Stopping::No)
+    }
+
+    /// A number that nothing else on this shard has.
+    pub(crate) fn next_ticket(&mut self) -> u64 {
+        self.tickets += 1;
+        self.tickets
+    }
+
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    pub(crate) fn tell_all(&self, mail: impl Fn() -> Mail, out: &mut Outbox) {
+        out.broadcast(self.shards, mail);
+    }
+}
