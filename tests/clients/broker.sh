@@ -43,21 +43,8 @@ leave() {
     rm -rf "$WORK"
 }
 
-# free_ports N: ports below the range from which the kernel serves outgoing connections, so that none of those takes one.
-free_ports() {
-    python3 - "$1" <<'PY'
-import random, socket, sys
-held = []
-while len(held) < int(sys.argv[1]):
-    s = socket.socket()
-    try:
-        s.bind(("127.0.0.1", random.randrange(15000, 32000)))
-        held.append(s)
-    except OSError:
-        s.close()
-print(*[s.getsockname()[1] for s in held])
-PY
-}
+# free_ports N: prints N ports that no other call, in this suite or another, is given.
+free_ports() { python3 "$ROOT/tests/cluster/ports.py" "$1"; }
 
 # java_run MAIN ARGUMENT...: one of Kafka's own programs, by its main class. The classes that the first run of
 # a tool loads are kept in an archive (java_archive), which halves the start of each later one. JARS is another directory

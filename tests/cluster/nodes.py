@@ -11,7 +11,6 @@ Every process ends with the cluster.
 import errno
 import json
 import os
-import random
 import re
 import signal
 import socket
@@ -24,6 +23,8 @@ from pathlib import Path
 from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Any, Self
+
+from ports import free_ports
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 MILLSTREAM = Path(os.environ.get("MILLSTREAM", ROOT / "target/dist/millstream")).resolve()
@@ -40,9 +41,6 @@ AS_SHIPPED = """-server -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:I
 
 KAFKA_PROTOCOLS = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 
-# What `free_ports` has returned, and a node may not have bound yet.
-GIVEN_PORTS: set[int] = set()
-
 
 class Failed(Exception):
     """The cluster does not do what is expected of it."""
@@ -50,26 +48,6 @@ class Failed(Exception):
 
 def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports below the range from which the kernel serves outgoing connections."""
-    held: list[socket.socket] = []
-    while len(held) < count:
-        port = random.randrange(15000, 32000)
-        if port in GIVEN_PORTS:
-            continue
-        tried = socket.socket()
-        try:
-            tried.bind(("127.0.0.1", port))
-            held.append(tried)
-            GIVEN_PORTS.add(port)
-        except OSError:
-            tried.close()
-    ports = [it.getsockname()[1] for it in held]
-    for it in held:
-        it.close()
-    return ports
 
 
 def java(main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars") -> list[str]:

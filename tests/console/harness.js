@@ -1,16 +1,17 @@
 // Brokers, the command line and a headless Chromium for the console's tests. Everything runs on loopback.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import { createRequire } from "node:module";
-import net from "node:net";
 import os from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 
 const CACHE = process.env.CACHE ?? path.join(os.homedir(), ".cache/millstream");
 const MILLSTREAM = path.resolve(process.env.MILLSTREAM ?? "target/debug/millstream");
@@ -49,16 +50,11 @@ export async function eventually(check) {
   }
 }
 
-/** A port below the range from which the kernel serves outgoing connections. */
-const taken = new Set();
+/** A port that no other call, in this suite or another, is given. */
 export async function freePort() {
-  const port = 15000 + Math.floor(Math.random() * 17000);
-  if (taken.has(port)) return freePort();
-  taken.add(port);
-  const server = net.createServer().listen(port, "127.0.0.1");
-  const isFree = await once(server, "listening").then(() => true, () => false);
-  await new Promise((resolve) => server.close(resolve));
-  return isFree ? port : freePort();
+  const chooser = fileURLToPath(new URL("../cluster/ports.py", import.meta.url));
+  const { stdout } = await promisify(execFile)("python3", [chooser, "1"]);
+  return Number(stdout);
 }
 
 function run(args, env = {}) {
