@@ -35,7 +35,7 @@ impl Settings for Connect {
                     .advise(format!("there is {}", known.join(", ")))
             }
             Unreachable::Advertised(node, error) => Failure::from(error).advise(format!(
-                "broker {node} tells clients this address: see its advertised.listeners"
+                "broker {node} tells clients this address: try again if it has just stopped, else see its advertised.listeners"
             )),
         })
     }
