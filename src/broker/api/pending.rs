@@ -34,7 +34,7 @@ pub enum Pending {
     Metadata(metadata::AutoCreate),
     /// For topics to be made.
     CreateTopics(create_topics::CreateTopics),
-    /// For settings to be in force.
+    /// For the changed configuration to be applied.
     AlterConfigs(alter_configs::AlterConfigs),
     /// For partitions to be made.
     CreatePartitions(create_partitions::CreatePartitions),

@@ -425,7 +425,7 @@ pub(crate) fn unclean_election(before: &Image, record: &Record) -> Option<String
     })
 }
 
-/// What is to be done when it is in force.
+/// What follows when a change is committed.
 pub(crate) enum Then {
     Nothing,
     Answer(ReturnTo, AdminAnswer),

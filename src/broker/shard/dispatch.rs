@@ -250,7 +250,7 @@ impl Shard {
         }
     }
 
-    /// Something of a partition is no longer in flight: a new role, a truncation, a move or a stop may have waited for that.
+    /// An operation of a partition has completed: a new role, a truncation, a move or a stop may be waiting for it.
     #[inline]
     pub(super) fn settle(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         self.take_turn_if_due(now, slot, out);

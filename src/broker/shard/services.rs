@@ -30,7 +30,7 @@ macro_rules! services {
 services! { |shard, now, out, then|
     Shard, () => then(shard, &mut (), out);
     ShardEnv, () => then(shard.partitions.env_mut(), &mut (), out);
-    // A continuation names the slots in which something is no longer in flight.
+    // A continuation lists the slots whose job has completed.
     Partitions, Few<u32> => {
         let mut settled = Few::new();
         then(&mut shard.partitions, &mut settled, out);

@@ -307,7 +307,7 @@ impl Controller {
         }
     }
 
-    /// Appends records; what follows happens when they are durable and in force.
+    /// Appends records. `then` runs when they are synced and applied.
     fn change(
         &mut self,
         env: &mut ShardEnv,
