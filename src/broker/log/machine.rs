@@ -537,6 +537,11 @@ impl Log {
             return Ok(());
         }
         let known = self.staged_producer(header.producer_id);
+        // No producer can have expired from a log that was never written, so its earlier batches were refused. Accepting
+        // this one would make their retries look like duplicates (KAFKA-15591).
+        if known.is_none() && header.base_sequence != 0 && self.next_offset() == Offset(0) {
+            return Err(Refused::OutOfOrderSequence { last_sequence: -1 });
+        }
         Producer::judge(known.as_deref(), header).map_err(|objection| match objection {
             Objection::Duplicate(batch) => Refused::Duplicate {
                 base_offset: batch.first,

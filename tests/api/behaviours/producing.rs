@@ -107,10 +107,14 @@ fn behaviour_15_sequence_numbers_wrap_to_0_after_2_to_the_31_minus_1() {
     let broker = Broker::start(&directory, &settings);
     let [over, between] = ["over", "between"].map(|name| broker.topic(name, 1));
     let mut client = broker.client();
+    // Offsets count from behind another producer's record.
+    for topic in [&over, &between] {
+        client.append(topic, 0, sequenced(PRODUCER + 1, 0, 0, 1));
+    }
     let append = |client: &mut Client, topic: &Topic, sequence, count| {
-        client.append(topic, 0, sequenced(PRODUCER, 0, sequence, count))
+        client.append(topic, 0, sequenced(PRODUCER, 0, sequence, count)) - 1
     };
-    // A producer that the partition does not know may begin anywhere. One of these batches goes over
+    // In a log with records, a producer that it does not know may begin anywhere. One of these batches goes over
     // the end: 2^31 - 2, 2^31 - 1, 0; or one ends at it, and the next begins at 0.
     assert_eq!(append(&mut client, &over, i32::MAX - 3, 2), 0);
     assert_eq!(append(&mut client, &over, i32::MAX - 1, 3), 2);

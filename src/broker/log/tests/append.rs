@@ -208,6 +208,7 @@ fn a_retry_of_what_is_still_being_written_is_told_so() {
 #[test]
 fn sequences_must_follow_and_epochs_fence() {
     let mut store = Store::new(config());
+    store.append(&batch(1, 10, NOW.0)).unwrap();
     // Unknown: any first sequence.
     store.append(&from_producer(5, 3, 1000, 1)).unwrap();
     assert_eq!(
@@ -239,6 +240,7 @@ fn sequences_must_follow_and_epochs_fence() {
 #[test]
 fn sequences_go_on_from_zero_after_their_largest() {
     let mut store = Store::new(config());
+    store.append(&batch(1, 10, NOW.0)).unwrap();
     store.append(&from_producer(5, 0, i32::MAX - 1, 2)).unwrap();
     store.append(&from_producer(5, 0, 0, 2)).unwrap();
     store.append(&from_producer(6, 0, i32::MAX, 3)).unwrap();
@@ -247,7 +249,7 @@ fn sequences_go_on_from_zero_after_their_largest() {
     else {
         panic!("a batch across the wrap was appended twice");
     };
-    assert_eq!(base_offset, Offset(4));
+    assert_eq!(base_offset, Offset(5));
     store.append(&from_producer(6, 0, 2, 1)).unwrap();
 }
 
@@ -502,4 +504,15 @@ fn the_time_of_an_offset_is_that_of_the_record_there() {
         let found = time(&file, second, 4);
         assert_eq!(found, Some(102), "{codec:?}");
     }
+}
+
+#[test]
+fn a_log_that_was_never_written_takes_only_a_producers_first_batch() {
+    let mut store = Store::new(config());
+    let refused = store.append(&from_producer(7, 0, 3, 1)).unwrap_err();
+    assert_eq!(refused, Refused::OutOfOrderSequence { last_sequence: -1 });
+    store.append(&from_producer(7, 0, 0, 3)).unwrap();
+    store.append(&from_producer(7, 0, 3, 1)).unwrap();
+    // This one's state may have expired.
+    store.append(&from_producer(8, 0, 3, 1)).unwrap();
 }
