@@ -27,6 +27,7 @@
 mod append;
 mod cleaning;
 mod compaction;
+mod disk_errors;
 mod epochs;
 pub(crate) mod exhaustion;
 mod fetched;
@@ -52,6 +53,7 @@ pub use cleaning::{Compacted, HeldSegment};
 pub use compaction::{
     Compaction, CompactionFault, CompactionMeans, SegmentSwap, Stepped, swap_segments,
 };
+pub(crate) use disk_errors::is_of_the_disk;
 pub use fetched::{FetchFault, Fetched};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
 pub use jobs::{Content, Conversion, Seal};
@@ -347,6 +349,8 @@ pub struct Store {
     owes_topic_id: bool,
     /// The last append has failed, which has been said.
     is_failing: bool,
+    /// A seal or a flush has failed since the log last became more durable.
+    has_put_off: bool,
     /// Ends of seals and flushes that are done while an earlier seal is not.
     durable_to: Vec<Offset>,
     /// The segment whose name in the directory is durable.
@@ -409,6 +413,7 @@ impl Store {
             unsealed: Vec::new(),
             unflushed: false,
             is_failing: false,
+            has_put_off: false,
             durable_to: Vec::new(),
             named: None,
             removed: Vec::new(),
@@ -986,10 +991,12 @@ impl Store {
         Event::AppendsFailed { why: why.into() }
     }
 
-    /// Something that nothing waits for has failed, and is tried again.
-    fn put_off(&self, what: &str, error: &io::Error) {
-        let directory = self.directory.display();
-        tracing::warn!(%directory, "{what} is put off: {error}");
+    /// Something that nothing waits for has failed, and is tried again. The log says it once.
+    fn put_off(&mut self, what: &str, error: &io::Error) {
+        if !std::mem::replace(&mut self.has_put_off, true) {
+            let directory = self.directory.display();
+            tracing::warn!(%directory, "{what} is put off: {error}");
+        }
     }
 
     /// Flushes what is complete, unless the replica's end waits for nothing, or for the flush that is
@@ -1060,6 +1067,7 @@ impl Store {
         }
         self.log.set_flushed(durable);
         self.unsynced.durable(durable);
+        self.has_put_off = false;
         Some(Event::Durable { to: durable })
     }
 
@@ -1254,17 +1262,3 @@ impl Store {
         }
     }
 }
-
-/// Whether an error speaks of the disk and not of this one operation: what it has of other files is
-/// not to be trusted either.
-pub(crate) fn is_of_the_disk(error: &io::Error) -> bool {
-    let is_of_a_sync = error
-        .get_ref()
-        .is_some_and(|it| it.is::<files::NotSynced>());
-    is_of_a_sync
-        || error.kind() == io::ErrorKind::ReadOnlyFilesystem
-        || error.raw_os_error() == Some(EIO)
-}
-
-/// errno(3): input/output error. The same number on every Linux.
-const EIO: i32 = 5;
