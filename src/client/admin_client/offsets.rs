@@ -60,6 +60,7 @@ pub fn is_stale(code: ErrorCode) -> bool {
             | ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::UNKNOWN_LEADER_EPOCH
             | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::KAFKA_STORAGE_ERROR
             | ErrorCode::REPLICA_NOT_AVAILABLE
             | ErrorCode::BROKER_NOT_AVAILABLE
     )
@@ -103,7 +104,8 @@ pub(crate) fn list_offsets_request<'a>(
             At::Latest => -1,
             At::Earliest => -2,
             At::MaxTimestamp => -3,
-            At::Time(time) => time.0,
+            // Negative timestamps name other offsets.
+            At::Time(time) => time.0.max(0),
         },
         ..Default::default()
     });
