@@ -102,6 +102,8 @@ pub(crate) mod bug {
         BatchReversed,
         /// A flush trims its segment to the length that it has just read, which cuts off an append in between.
         TrimmedToStaleLength,
+        /// An election by logs takes the first replica that has reported.
+        LogsNotCompared,
     }
 
     #[cfg(feature = "mutations")]

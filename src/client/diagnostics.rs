@@ -415,11 +415,11 @@ impl Connection {
         unless_unserved(self.describe_diagnostics(sections, group))
     }
 
-    fn describe_diagnostics(
+    pub(crate) fn describe_diagnostics<T: serde::de::DeserializeOwned>(
         &mut self,
         sections: Sections,
         group: Option<&str>,
-    ) -> Result<Diagnostics> {
+    ) -> Result<T> {
         let request = DescribeDiagnosticsRequest {
             sections: sections.0,
             group_id: group.map(Into::into),

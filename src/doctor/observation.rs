@@ -1,6 +1,7 @@
 //! The facts that the rules judge: a cluster over an interval.
 
 use millstream_client::diagnostics::Diagnostics;
+use millstream_client::internal::Health;
 use std::collections::BTreeMap;
 
 /// A topic's name and a partition's index.
@@ -29,6 +30,8 @@ pub(crate) struct Broker {
     /// At the start and at the end of the interval.
     pub(crate) diagnostics: Option<[Diagnostics; 2]>,
     pub(crate) page_cache_bytes: Option<u64>,
+    /// At the end of the interval.
+    pub(crate) health: Health,
 }
 
 #[derive(Default)]

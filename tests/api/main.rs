@@ -34,6 +34,7 @@ mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod consumers;
 mod cordoned_log_dirs;
+mod corruption;
 mod create_acls;
 mod create_delegation_token;
 mod create_partitions;

@@ -14,6 +14,7 @@ use crate::wire::{DecodeError, DescribeDiagnosticsRequest, DescribeDiagnosticsRe
 use millstream_client::diagnostics::{
     ClientActivity, Diagnostics, LogDirForecast, RebalanceCause, Sections, SlowRequest,
 };
+use millstream_client::internal::Health;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -76,6 +77,7 @@ impl Gathering {
         }
         self.parts.sort_by_key(|part| part.shard);
         let log_dirs = forecast(context, &self.space, &self.parts);
+        let health = merge_health(context, &self.parts);
         let mut document = Diagnostics {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: context.identity.node.0,
@@ -86,12 +88,35 @@ impl Gathering {
             ..merge(self.parts)
         };
         hide_unauthorized(context, &mut document);
-        let json = serde_json::to_vec(&document).expect("the document has only strings as keys");
+        let json =
+            encode(&document, health.as_ref()).expect("the document has only strings as keys");
         self.head.reply(&DescribeDiagnosticsResponse {
             document: json.into(),
             ..Default::default()
         })
     }
+}
+
+/// The document, with `health` as a further member if it was asked for.
+fn encode(document: &Diagnostics, health: Option<&Health>) -> serde_json::Result<Vec<u8>> {
+    let Some(health) = health else {
+        return serde_json::to_vec(document);
+    };
+    let mut members = serde_json::to_value(document)?;
+    members["health"] = serde_json::to_value(health)?;
+    serde_json::to_vec(&members)
+}
+
+fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Health> {
+    let mut all = Health::default();
+    for part in parts {
+        all.add(part.health.as_ref()?);
+    }
+    let may_see = |topic: &str| context.may(Operation::Describe, ResourceType::Topic, topic);
+    all.corrupt.retain(|range| may_see(&range.topic));
+    all.repairs.retain(|repair| may_see(&repair.range.topic));
+    all.sick.retain(|replica| may_see(&replica.topic));
+    Some(all)
 }
 
 fn merge(parts: Vec<ShardDiagnostics>) -> Diagnostics {

@@ -7,11 +7,11 @@
 use super::forwarded::OriginalClient;
 use super::pending::{Event, Pending};
 use super::request::{Context, Head, Progress};
-use super::table::{self, Forwarding};
-use super::voters;
-use crate::controller::Registration;
+use super::table::Forwarding;
+use super::{table, voters};
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
+use crate::controller::{BrokerStatus, Registration};
 use crate::io::Pieces;
 use crate::mail::{
     Answer, Ask, LogAnswer, LogAsk, LogReader, Pulse, PulseSource, QuorumAsk, SnapshotPart,
@@ -19,7 +19,7 @@ use crate::mail::{
 use crate::metadata::{LogPosition, METADATA_TOPIC_NAME};
 use crate::net::{Part, Reply};
 use crate::security::Requester;
-use crate::types::{Few, LeaderEpoch, NodeId, Offset, TopicId};
+use crate::types::{Few, LeaderEpoch, NodeId, Offset, Timestamp, TopicId};
 use crate::wire::{
     ApiKey, BrokerHeartbeatRequest, BrokerRegistrationRequest, DecodeError, DescribeClusterBroker,
     DescribeClusterRequest, DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, ErrorCode,
@@ -29,6 +29,7 @@ use crate::wire::{
     FetchSnapshotTopicResponse, FetchTopicResponse, Octets, Reader, Records, RequestHeader,
 };
 use bytes::BytesMut;
+use millstream_formats::internal::{ExtendedHeartbeatRequest, ExtendedHeartbeatResponse};
 
 /// The kind of endpoints that controllers have (KIP-919).
 pub(super) const CONTROLLER_ENDPOINTS: i8 = 2;
@@ -52,12 +53,7 @@ pub(super) fn decide(
             let request = head.decode::<BrokerRegistrationRequest<'_>>(&frame)?;
             BrokerAsk::Register(Box::new(Registration::from(&request)))
         }
-        ApiKey::BROKER_HEARTBEAT => {
-            let request: BrokerHeartbeatRequest = head.decode(&frame)?;
-            let (node, epoch) = (NodeId(request.broker_id), request.broker_epoch);
-            report_pulse(context, node, PulseSource::Broker { epoch });
-            BrokerAsk::Beat(request)
-        }
+        ApiKey::BROKER_HEARTBEAT => return Ok(heartbeat(context, head, head.decode(&frame)?)),
         ApiKey::ALTER_PARTITION => BrokerAsk::AlterPartitions(head.decode(&frame)?),
         ApiKey::ALLOCATE_PRODUCER_IDS => BrokerAsk::AllocateProducerIds(head.decode(&frame)?),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => BrokerAsk::AssignReplicas(head.decode(&frame)?),
@@ -80,6 +76,71 @@ pub(super) fn report_pulse(context: &mut Context<'_>, node: NodeId, source: Puls
     context.session.pulse = Some(Box::new(pulse));
     let ask = Ask::Quorum(Box::new(QuorumAsk::Pulse(pulse)));
     context.asks.asks.push((Context::CONTROLLER, ask));
+}
+
+/// A heartbeat of Millstream's broker is two asks, which are answered in their order: its status, and Kafka's fields.
+fn heartbeat(
+    context: &mut Context<'_>,
+    head: &Head,
+    request: ExtendedHeartbeatRequest,
+) -> Progress {
+    let (head, broker, broker_epoch) = (*head, NodeId(request.broker_id), request.broker_epoch);
+    report_pulse(
+        context,
+        broker,
+        PulseSource::Broker {
+            epoch: broker_epoch,
+        },
+    );
+    let is_extended = request.clock_ms >= 0;
+    if is_extended {
+        let status = BrokerStatus {
+            broker,
+            broker_epoch,
+            clock: Timestamp(request.clock_ms),
+            logs: request.logs,
+        };
+        context
+            .asks
+            .asks
+            .push((Context::CONTROLLER, Ask::BrokerStatus(Box::new(status))));
+    }
+    let ask = BrokerAsk::Beat(BrokerHeartbeatRequest {
+        broker_id: request.broker_id,
+        broker_epoch,
+        current_metadata_offset: request.current_metadata_offset,
+        want_fence: request.want_fence,
+        want_shut_down: request.want_shut_down,
+        offline_log_dirs: request.offline_log_dirs,
+        cordoned_log_dirs: request.cordoned_log_dirs,
+    });
+    context
+        .asks
+        .asks
+        .push((Context::CONTROLLER, Ask::Admin(AdminAsk::Broker(ask))));
+    if !is_extended {
+        return wait(FromBroker::Decision(head));
+    }
+    Progress::Wait(Pending::boxed(move |_, first| {
+        Progress::Wait(Pending::boxed(move |_, second| {
+            let (
+                Answer::ClusterTime(time),
+                Answer::Admin(AdminAnswer::Broker(BrokerAnswer::Beaten(response))),
+            ) = (first, second)
+            else {
+                unreachable!("a status is answered before its heartbeat")
+            };
+            head.reply(&ExtendedHeartbeatResponse {
+                throttle_time_ms: response.throttle_time_ms,
+                error_code: response.error_code,
+                is_caught_up: response.is_caught_up,
+                is_fenced: response.is_fenced,
+                should_shut_down: response.should_shut_down,
+                is_extended: true,
+                cluster_time_ms: time.map_or(-1, |time| time.0),
+            })
+        }))
+    }))
 }
 
 fn wait(question: FromBroker) -> Progress {

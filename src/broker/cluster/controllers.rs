@@ -4,30 +4,37 @@
 //! the logs that the metadata assign to it, and is unfenced by a heartbeat. A node without the broker role only
 //! follows the log.
 
-use super::Question;
 use super::decisions::{Decisions, Wish};
 use super::directories::Directories;
 use super::in_sync::{InSyncSets, Proposal};
 use super::installer::Installer;
-use super::link::{self, Link, Request};
+use super::link::{Link, Request};
+use super::log_reports::LogReports;
 use super::membership::{LogDirs, Membership, Phase, Said};
 use super::peers::{PeerContext, PeerId, Peers};
+use super::roll_call::RollCall;
 use super::unsupported::FeatureGate;
+use super::{Question, link};
 use crate::config::BrokerConfig;
 use crate::controller::brokers::BrokerAnswer;
-use crate::controller::may_become_candidate;
+use crate::controller::{BrokerStatus, log_reports_feature, may_become_candidate};
 use crate::io::Pieces;
-use crate::mail::{Answer, Ask, InspectAsk, Inspected};
-use crate::metadata::NO_LOG_DIRECTORY;
-use crate::metadata::versions;
+use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail};
+use crate::metadata::{LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
 use crate::replica::ChangeAnswer;
 use crate::shard::Shard;
-use crate::types::{NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
-use crate::wire::{BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode};
+use crate::types::{Desk, NodeId, Now, Offset, PartitionId, ReturnTo, ShardId, Timestamp, Uuid};
+use crate::wire::{
+    BrokerHeartbeatResponse, BrokerRegistrationResponse, ErrorCode, decode_response,
+};
+use millstream_formats::internal::{ExtendedHeartbeatResponse, ReplicaLog};
 
 /// The pause after a refusal that another attempt may mend, in microseconds.
 pub(super) const AGAIN_US: u64 = 100_000;
+
+/// How far the cluster's time may drift before the shards are told again, in ms.
+const CLOCK_DRIFT_MS: u64 = 5_000;
 
 /// A broker's controllers.
 pub struct Controllers {
@@ -41,6 +48,15 @@ pub struct Controllers {
     decisions: Decisions,
     directories: Directories,
     has_reported_lost_logs: bool,
+    log_reports: LogReports,
+    pub(super) roll_call: RollCall,
+    /// Whether the active controller knows Millstream's extensions of heartbeats and assignments.
+    is_extended: bool,
+    /// The heartbeat interval without and with those, in ms.
+    intervals_ms: (u64, u64),
+    shards: u16,
+    /// The cluster's time that the shards were last told, less the monotonic clock, in ms.
+    cluster_offset_ms: Option<i64>,
     /// The error of the last heartbeat, which is logged once.
     heartbeat_error: ErrorCode,
     /// When [`Controllers::drive`] is next due, in microseconds.
@@ -58,6 +74,15 @@ impl Controllers {
     ) -> Controllers {
         Controllers {
             node: config.node_id,
+            log_reports: LogReports::default(),
+            roll_call: RollCall::default(),
+            is_extended: link.remote().is_none(),
+            intervals_ms: (
+                config.replication.heartbeat_interval_ms,
+                config.quick_heartbeat_interval_ms(),
+            ),
+            shards: config.shards,
+            cluster_offset_ms: None,
             link,
             installer,
             membership,
@@ -150,7 +175,46 @@ impl Controllers {
 
     /// A replica lies in that directory.
     pub(super) fn note_directory(&mut self, id: PartitionId, directory: Uuid) {
-        self.directories.note(id, directory);
+        let is_unknown = directory == STEP_ASIDE_DIRECTORY && !self.is_extended;
+        self.directories.note(
+            id,
+            if is_unknown {
+                LOST_DIRECTORY
+            } else {
+                directory
+            },
+        );
+    }
+
+    pub(super) fn report_log(&mut self, now: Now, log: ReplicaLog) {
+        if let Some(membership) = &mut self.membership {
+            membership.hurry(now);
+            self.log_reports.add(log);
+        }
+    }
+
+    /// Tells the shards the cluster's time, unless they can derive it from the last one.
+    pub(super) fn on_cluster_time(
+        &mut self,
+        time: Option<Timestamp>,
+        context: &mut PeerContext<'_>,
+    ) {
+        let Some(time) = time else {
+            return;
+        };
+        let offset_ms = time
+            .0
+            .saturating_sub_unsigned(context.now.monotonic_us / 1000);
+        if self
+            .cluster_offset_ms
+            .is_none_or(|told_ms| told_ms.abs_diff(offset_ms) > CLOCK_DRIFT_MS)
+        {
+            self.cluster_offset_ms = Some(offset_ms);
+            context.out.broadcast(self.shards, || Mail::Ask {
+                from: Desk::Cluster.of(ShardId(0)),
+                ask: Ask::NoteClusterTime(time),
+            });
+        }
     }
 
     /// Something is the controller's to decide.
@@ -179,9 +243,9 @@ impl Controllers {
             heartbeat.filter(|_| self.link.can_heartbeat(peers)),
             self.link.remote().and_then(|link| link.poll_timeout(peers)),
             self.decisions.poll_timeout(),
-            self.directories
-                .poll_timeout()
-                .filter(|_| self.link.can_request(peers)),
+            self.directories.poll_timeout().filter(|_| {
+                self.link.can_request(peers) && !self.log_reports.has_unacknowledged_loss()
+            }),
         ]
         .into_iter()
         .flatten()
@@ -209,7 +273,10 @@ impl Controllers {
             self.in_sync.ask(own, &mut self.link, peers, context);
             self.decisions
                 .ask_controller(own, &mut self.link, peers, context);
-            self.directories.tell(own, &mut self.link, peers, context);
+            // An assignment may elect its replica.
+            if !self.log_reports.has_unacknowledged_loss() {
+                self.directories.tell(own, &mut self.link, peers, context);
+            }
         }
         let has_unsent_state = self.heartbeat(shard, peers, context);
         self.decisions
@@ -291,7 +358,7 @@ impl Controllers {
     /// unsent.
     fn heartbeat(
         &mut self,
-        shard: &Shard,
+        shard: &mut Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) -> bool {
@@ -303,6 +370,7 @@ impl Controllers {
         if self.installer.settled().is_some()
             && self.directories.is_idle()
             && !shard.has_replica_news()
+            && !self.log_reports.has_unacknowledged_loss()
         {
             membership.opened(now);
         }
@@ -325,6 +393,9 @@ impl Controllers {
             membership.disconnected(now);
             return has_changed;
         }
+        // Nobody could lead in the place of an only broker.
+        let can_be_replaced =
+            membership.phase() == Phase::Serving && image.brokers().nth(1).is_some();
         let (question, request) = match membership.next(now, applied, log_dirs) {
             Some(Said::Register(mut request)) => {
                 request
@@ -332,12 +403,26 @@ impl Controllers {
                     .extend(crate::controller::open_files_feature(
                         shard.open_files_max(),
                     ));
+                request.features.push(log_reports_feature());
                 (Question::Registration, Request::Register(request))
             }
-            Some(Said::Beat(request)) => (
-                Question::Heartbeat(link::heartbeat_version(&request)),
-                Request::Heartbeat(request),
-            ),
+            Some(Said::Beat(mut request)) => {
+                let session_ms = shard.config().replication.session_timeout_ms;
+                request.want_fence |= can_be_replaced
+                    && self
+                        .roll_call
+                        .check(now, self.shards, session_ms, context.out);
+                let status = BrokerStatus {
+                    broker: self.node,
+                    broker_epoch: request.broker_epoch,
+                    clock: shard.steady_time(now),
+                    logs: self.log_reports.take(image, self.is_extended),
+                };
+                (
+                    Question::Heartbeat(link::heartbeat_version(&request)),
+                    Request::Heartbeat(request, Box::new(status)),
+                )
+            }
             None => return has_changed,
         };
         self.link.send(request, question, peers, context);
@@ -359,12 +444,33 @@ impl Controllers {
             Question::MetadataLog => remote.log_read(frame, peers, context),
             Question::Snapshot => remote.snapshot_read(frame, peers, context),
             Question::Decision(wish) => self.decisions.answered(wish, frame, context),
-            question => link::decode(&question, frame)
-                .map(|response| self.handle_response(question, &response, context)),
+            question => {
+                if let Question::Heartbeat(version) = question
+                    && let Ok((_, response)) = decode_response(frame.chunks(), version)
+                {
+                    self.read_extensions(&response, context);
+                }
+                link::decode(&question, frame)
+                    .map(|response| self.handle_response(question, &response, context))
+            }
         };
         if let Err(error) = decoded {
             self.failure = Some(format!("failed to decode a controller's response: {error}"));
         }
+    }
+
+    fn read_extensions(
+        &mut self,
+        response: &ExtendedHeartbeatResponse,
+        context: &mut PeerContext<'_>,
+    ) {
+        self.is_extended = response.is_extended;
+        if let Some(membership) = &mut self.membership {
+            let (usual_ms, quick_ms) = self.intervals_ms;
+            membership.set_interval_ms(if self.is_extended { quick_ms } else { usual_ms });
+        }
+        let time = (response.cluster_time_ms >= 0).then_some(Timestamp(response.cluster_time_ms));
+        self.on_cluster_time(time, context);
     }
 
     /// Handles the response of the controller in this process.
@@ -441,6 +547,12 @@ impl Controllers {
         }
         if membership.beaten(now, response) && membership.phase() == Phase::Serving {
             tracing::info!("this broker serves in its cluster");
+        }
+        if error == ErrorCode::NONE {
+            self.log_reports.acknowledged();
+            if self.log_reports.has_unsent() {
+                membership.hurry(now);
+            }
         }
     }
 

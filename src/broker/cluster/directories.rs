@@ -128,6 +128,11 @@ impl Directories {
                 self.is_asked = false;
                 self.waiting.clear();
             }
+            ErrorCode::NOT_CONTROLLER => {
+                self.lost(told, now);
+                // A replica that steps aside holds producers up until the successor hears of it.
+                self.again_us = now.monotonic_us + super::controllers::AGAIN_US;
+            }
             _ => self.lost(told, now),
         }
     }

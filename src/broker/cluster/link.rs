@@ -4,9 +4,9 @@
 use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
 use super::quorum_link::QuorumLink;
-use crate::controller::Registration;
 use crate::controller::admin::AdminAsk;
 use crate::controller::brokers::{BrokerAnswer, BrokerAsk};
+use crate::controller::{BrokerStatus, Registration};
 use crate::io::Pieces;
 use crate::mail::{Ask, Mail};
 use crate::metadata::Image;
@@ -16,6 +16,7 @@ use crate::wire::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignReplicasToDirsRequest,
     BrokerHeartbeatRequest, BrokerRegistrationRequest, DecodeError, decode_response,
 };
+use millstream_formats::internal::ExtendedHeartbeatRequest;
 use std::collections::VecDeque;
 
 /// Request versions; Apache Kafka 4.2 and later support them.
@@ -30,7 +31,7 @@ const ALLOCATE_PRODUCER_IDS: i16 = 0;
 /// A request of a broker to its controller.
 pub(super) enum Request<'a> {
     Register(BrokerRegistrationRequest<'a>),
-    Heartbeat(BrokerHeartbeatRequest),
+    Heartbeat(BrokerHeartbeatRequest, Box<BrokerStatus>),
     AlterPartition(AlterPartitionRequest),
     AssignReplicas(AssignReplicasToDirsRequest),
     AllocateProducerIds(AllocateProducerIdsRequest),
@@ -90,6 +91,7 @@ impl Link {
     ) -> Vec<Question> {
         match self {
             Link::Remote(link) => {
+                link.follow_successor(shard, peers, context);
                 link.drive(peers, context);
                 link.take_unanswered()
             }
@@ -132,21 +134,38 @@ impl Link {
             Link::Local(link) => {
                 link.in_flight.push_back(question);
                 let from = Desk::Cluster.of(ShardId(0));
-                let ask = Ask::Admin(AdminAsk::Broker(request.into()));
+                let (status, ask) = request.into_asks();
+                let asks = status
+                    .map(Ask::BrokerStatus)
+                    .into_iter()
+                    .chain([Ask::Admin(AdminAsk::Broker(ask))]);
                 return context
                     .out
                     .mail
-                    .push_back((from.shard, Mail::Ask { from, ask }));
+                    .extend(asks.map(|ask| (from.shard, Mail::Ask { from, ask })));
             }
         };
         let peer = match request {
-            Request::Register(_) | Request::Heartbeat(_) => link.heartbeat_peer(peers),
+            Request::Register(_) | Request::Heartbeat(..) => link.heartbeat_peer(peers),
             _ => link.request_peer(peers),
         };
         let peer = peer.expect("the caller has checked the connection");
         let frame = match &request {
             Request::Register(body) => peers.frame(peer, REGISTRATION, body),
-            Request::Heartbeat(body) => peers.frame(peer, heartbeat_version(body), body),
+            Request::Heartbeat(body, status) => {
+                let extended = ExtendedHeartbeatRequest {
+                    broker_id: body.broker_id,
+                    broker_epoch: body.broker_epoch,
+                    current_metadata_offset: body.current_metadata_offset,
+                    want_fence: body.want_fence,
+                    want_shut_down: body.want_shut_down,
+                    offline_log_dirs: body.offline_log_dirs.clone(),
+                    cordoned_log_dirs: body.cordoned_log_dirs.clone(),
+                    clock_ms: status.clock.0.max(0),
+                    logs: status.logs.clone(),
+                };
+                peers.frame(peer, heartbeat_version(body), &extended)
+            }
             Request::AlterPartition(body) => peers.frame(peer, ALTER_PARTITION, body),
             Request::AssignReplicas(body) => peers.frame(peer, ASSIGN_REPLICAS, body),
             Request::AllocateProducerIds(body) => peers.frame(peer, ALLOCATE_PRODUCER_IDS, body),
@@ -163,15 +182,16 @@ impl Link {
     }
 }
 
-impl From<Request<'_>> for BrokerAsk {
-    fn from(request: Request<'_>) -> BrokerAsk {
-        match request {
+impl Request<'_> {
+    fn into_asks(self) -> (Option<Box<BrokerStatus>>, BrokerAsk) {
+        let ask = match self {
             Request::Register(body) => BrokerAsk::Register(Box::new(Registration::from(&body))),
-            Request::Heartbeat(body) => BrokerAsk::Beat(body),
+            Request::Heartbeat(body, status) => return (Some(status), BrokerAsk::Beat(body)),
             Request::AlterPartition(body) => BrokerAsk::AlterPartitions(body),
             Request::AssignReplicas(body) => BrokerAsk::AssignReplicas(body),
             Request::AllocateProducerIds(body) => BrokerAsk::AllocateProducerIds(body),
-        }
+        };
+        (None, ask)
     }
 }
 

@@ -156,6 +156,17 @@ impl Membership {
         }
     }
 
+    /// Sends the next heartbeat at once.
+    pub(super) fn hurry(&mut self, now: Now) {
+        if self.phase != Phase::Registering {
+            self.due_us = self.due_us.min(now.monotonic_us);
+        }
+    }
+
+    pub(super) fn set_interval_ms(&mut self, interval_ms: u64) {
+        self.interval_us = interval_ms * 1000;
+    }
+
     /// Whether the log directories have changed since the last heartbeat.
     pub fn has_unsent(&self, log_dirs: &LogDirs) -> bool {
         self.phase == Phase::Serving && self.told != *log_dirs

@@ -24,10 +24,13 @@ mod installer;
 mod leader_requests;
 mod lineage;
 mod link;
+mod log_reports;
 mod membership;
 mod observer;
 pub(crate) mod peers;
 mod quorum_link;
+mod repairs;
+mod roll_call;
 mod stored_metadata;
 mod unsupported;
 mod voters;
@@ -54,8 +57,10 @@ use installer::Installer;
 use leader_requests::LeaderRequests;
 use link::Link;
 use membership::Membership;
+use millstream_formats::internal::ReplicaLog;
 use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
+use repairs::Repairs;
 use voters::Voters;
 use watch::Watch;
 
@@ -109,6 +114,8 @@ enum Question {
     LogStart(PartitionId, LeaderEpoch),
     /// Where it ends, as it begins there.
     LogEnd(PartitionId, Offset),
+    /// Records for a corrupt range.
+    Repair,
     /// WriteTxnMarkers or AddPartitionsToTxn.
     Leader,
     /// ApiVersions, which tells a controller of Apache Kafka from one of Millstream.
@@ -136,6 +143,7 @@ pub struct Cluster {
     controllers: Option<Box<Controllers>>,
     followers: Followers,
     leader_requests: LeaderRequests,
+    repairs: Repairs,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
     /// On shard 0 of a voter.
@@ -151,6 +159,7 @@ impl Cluster {
             controllers: None,
             followers: Followers::new(config.node_id, replication),
             leader_requests: LeaderRequests::default(),
+            repairs: Repairs::default(),
             watch: Watch::default(),
             voters: Voters::default(),
         }
@@ -250,6 +259,19 @@ impl Cluster {
         self.go_on(shard, context);
     }
 
+    /// A replica on any shard has no leader, or has lost committed records (shard 0).
+    pub(crate) fn on_replica_log(
+        &mut self,
+        log: ReplicaLog,
+        shard: &mut Shard,
+        context: &mut peers::PeerContext<'_>,
+    ) {
+        if let Some(controllers) = &mut self.controllers {
+            controllers.report_log(context.now, log);
+        }
+        self.go_on(shard, context);
+    }
+
     /// Why the broker has to end, if it does.
     pub fn failure(&self) -> Option<&str> {
         self.controllers.as_ref()?.failure()
@@ -302,6 +324,7 @@ impl Cluster {
             .chain(followers)
             .chain(self.voters.poll_timeout())
             .chain(self.watch.poll_timeout())
+            .chain(self.repairs.poll_timeout())
             .min()
     }
 
@@ -311,6 +334,7 @@ impl Cluster {
         self.peers.handle_timeout(context);
         if self.watch.poll_timeout().is_some() {
             self.watch.report(context.now, shard);
+            self.watch.probe(shard, &mut self.peers, context);
         }
         self.go_on(shard, context);
     }
@@ -357,6 +381,10 @@ impl Cluster {
             (Answer::Admin(AdminAnswer::Broker(response)), Some(controllers)) => {
                 controllers.answered_locally(&response, context)
             }
+            (Answer::ClusterTime(time), Some(controllers)) => {
+                controllers.on_cluster_time(time, context)
+            }
+            (Answer::Ping, Some(controllers)) => controllers.roll_call.answered(),
             (Answer::Charged { held_ms }, _) => self.followers.counted(context.now, held_ms, shard),
             (answer, _) => unreachable!("nobody has asked for {answer:?}"),
         }
@@ -447,6 +475,7 @@ impl Cluster {
             match news {
                 News::Connected(peer) => {
                     self.watch.connected(peer);
+                    self.repairs.connected(peer, &mut self.peers, context);
                     self.voters.connected(peer, &mut self.peers, context);
                 }
                 News::Answer {
@@ -463,6 +492,8 @@ impl Cluster {
                     self.voters.lost(peer, shard, &self.peers, context);
                     self.leader_requests
                         .on_disconnect(peer, shard, &mut self.peers, context);
+                    self.repairs
+                        .finish(peer, None, shard, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
@@ -481,6 +512,7 @@ impl Cluster {
         let epoch = own.map_or(-1, |broker| broker.epoch);
         self.followers.drive(epoch, shard, peers, context);
         self.leader_requests.drive(shard, peers, context);
+        self.repairs.drive(shard, peers, context);
     }
 
     fn take_answer(
@@ -497,6 +529,11 @@ impl Cluster {
                 return self
                     .leader_requests
                     .on_response(peer, &frame, shard, context);
+            }
+            Question::Repair => {
+                return self
+                    .repairs
+                    .finish(peer, Some(&frame), shard, peers, context);
             }
             Question::VoterVersions | Question::VoterStatus => {
                 return self

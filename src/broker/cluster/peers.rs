@@ -106,6 +106,8 @@ struct Peer {
     is_watched: bool,
     /// Nothing listened at its address when it was called last.
     refuses: bool,
+    /// How many attempts in a row have met silence, or a router that knows no such host.
+    silent_calls: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -207,6 +209,30 @@ impl Peers {
         self.add_one(address, None, self.settings, true, context)
     }
 
+    /// Adds a watched node whose connection has to be established within that time.
+    pub(super) fn probe(
+        &mut self,
+        address: Address,
+        connect_us: u64,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        self.add_one(
+            address,
+            None,
+            CallerSettings {
+                connect_us,
+                ..self.settings
+            },
+            true,
+            context,
+        )
+    }
+
+    /// How many attempts in a row to connect have had no answer from the peer's machine.
+    pub(super) fn silent_calls(&self, id: PeerId) -> u32 {
+        self.peers.get(&id).map_or(0, |peer| peer.silent_calls)
+    }
+
     fn add_one(
         &mut self,
         address: Address,
@@ -231,6 +257,7 @@ impl Peers {
             complained_of: Vec::new(),
             is_watched,
             refuses: false,
+            silent_calls: 0,
         };
         self.peers.insert(id, peer);
         self.call(id, context);
@@ -557,7 +584,7 @@ impl Peers {
             .filter(|peer| matches!(peer.stage, Stage::Calling { caller, .. } if caller == from));
         match (peer, heard) {
             (Some(peer), Heard::Connected) => {
-                peer.refuses = false;
+                (peer.refuses, peer.silent_calls) = (false, 0);
                 let credentials = peer
                     .listener
                     .as_ref()
@@ -619,6 +646,13 @@ impl Peers {
                 if peer.resolved.is_at_first() {
                     peer.refuses = matches!(&why, Hangup::Unreachable(error)
                         if error.kind() == ErrorKind::ConnectionRefused);
+                    let is_silent = matches!(&why, Hangup::Unreachable(error)
+                        if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable));
+                    peer.silent_calls = if is_silent {
+                        peer.silent_calls.saturating_add(1)
+                    } else {
+                        0
+                    };
                 }
                 if matches!(peer.stage, Stage::Calling { stands: false, .. })
                     && let Some(address) = peer.resolved.try_next()

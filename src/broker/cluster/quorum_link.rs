@@ -13,10 +13,11 @@ use super::copy_writer::CopyWriter;
 use super::observer::{Heard, Observer, WAIT_MS};
 use super::peers::{PeerContext, PeerId, Peers};
 use super::{Leader, Question, StoredMetadata};
-use crate::config::{Address, Replication};
+use crate::config::{Address, ListenerRole, Replication};
 use crate::io::{Outcome, Pieces, Token};
 use crate::job::{self, JobOutput};
 use crate::metadata::{self, Identity, Image, LogPosition, State};
+use crate::shard::Shard;
 use crate::store::MetadataWrite;
 use crate::types::{LeaderEpoch, Now, Offset};
 use crate::wire::{DecodeError, FetchResponse, FetchSnapshotResponse, decode_response};
@@ -362,6 +363,39 @@ impl QuorumLink {
         self.log_again_us = context.now.monotonic_us + pause_us;
         self.leader = None;
         self.ask_another(peers, context);
+    }
+
+    /// Follows a leader that this node's voter knows to have succeeded the current one, which may never respond again.
+    pub(super) fn follow_successor(
+        &mut self,
+        shard: &Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let (Some(current), Some(host)) = (&self.leader, shard.voter_host()) else {
+            return;
+        };
+        let (epoch, listener) = (
+            host.voter().epoch(),
+            shard.config().listener_with_role(ListenerRole::Controller),
+        );
+        if let Some(successor) = host
+            .voter()
+            .leader()
+            .filter(|it| epoch > current.epoch && it.node != current.node)
+            && let Some(address) = listener.and_then(|listener| successor.address(&listener.name))
+        {
+            self.log_again_us = 0;
+            self.follow(
+                Leader {
+                    node: successor.node,
+                    epoch,
+                    address,
+                },
+                peers,
+                context,
+            );
+        }
     }
 
     /// Turns to the leader of the quorum.

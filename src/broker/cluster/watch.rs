@@ -6,6 +6,10 @@
 //! A firewall refuses connections too, so a refusal alone proves nothing. A session ends early only if the broker has
 //! also closed the connections that carried its heartbeats and, if it is a voter, its statuses.
 //!
+//! A machine that dies closes nothing. So a broker that misses its heartbeats is probed with new connections, which the
+//! kernel of a living machine accepts however busy or paused the process is. If those get no answer either while other
+//! nodes are heard, the session ends early too.
+//!
 //! A broker that was never reached is left to its session: its address may be one that only others reach.
 
 use super::peers::{PeerContext, PeerId, Peers};
@@ -19,11 +23,20 @@ const SAME_EVENT_US: u64 = 1_000_000;
 /// How long such a process has to replace a closed connection, in microseconds.
 const RECONNECT_US: u64 = 5_000_000;
 
+/// The shortest silence after which a broker is probed, in microseconds.
+const SILENCE_US_MIN: u64 = 500_000;
+/// How long a probe waits for its connection, in microseconds.
+const PROBE_US: u64 = 300_000;
+/// So many unanswered probes in a row show a dead machine.
+const PROBES: u32 = 2;
+
 /// The other registered brokers.
 #[derive(Default)]
 pub(super) struct Watch {
     brokers: SortedMap<NodeId, Watched>,
     due_us: Option<u64>,
+    /// When [`Watch::probe`] is next due, in microseconds.
+    probe_us: Option<u64>,
 }
 
 struct Watched {
@@ -31,6 +44,8 @@ struct Watched {
     epoch: i64,
     /// The idle connection, while the broker is not fenced.
     peer: Option<PeerId>,
+    /// The connection that is attempted while the broker is silent.
+    probe: Option<PeerId>,
     evidence: Evidence,
 }
 
@@ -50,6 +65,8 @@ struct Evidence {
 struct Inbound {
     id: u64,
     heard_us: u64,
+    /// The longest recent interval between two pulses on this connection, in microseconds.
+    interval_us: Option<u64>,
     closed_us: Option<u64>,
 }
 
@@ -57,7 +74,11 @@ impl Evidence {
     fn on_pulse(&mut self, now_us: u64, pulse: Pulse) {
         let latest = &mut self.connections[usize::from(pulse.is_status())];
         if !pulse.is_closed {
+            let before = latest.filter(|it| it.id == pulse.connection);
             *latest = Some(Inbound {
+                interval_us: before.map(|it| {
+                    (now_us - it.heard_us).max(it.interval_us.map_or(0, |us| us - us / 8))
+                }),
                 id: pulse.connection,
                 heard_us: now_us,
                 closed_us: None,
@@ -65,6 +86,25 @@ impl Evidence {
         } else if let Some(latest) = latest.as_mut().filter(|it| it.id == pulse.connection) {
             latest.closed_us = Some(now_us);
         }
+    }
+
+    fn heard_us(&self) -> Option<u64> {
+        self.connections
+            .iter()
+            .flatten()
+            .map(|it| it.heard_us)
+            .max()
+    }
+
+    /// When the process will have missed two pulses, in microseconds.
+    fn silent_us(&self) -> Option<u64> {
+        let interval_us = self
+            .connections
+            .iter()
+            .flatten()
+            .filter_map(|it| it.interval_us)
+            .min()?;
+        Some(self.heard_us()? + (2 * interval_us).max(SILENCE_US_MIN))
     }
 
     /// From when on the process counts as ended, in microseconds. A connection that has been silent for a session is
@@ -90,12 +130,16 @@ impl Watch {
                 peers.remove(peer, context);
                 (watched.evidence.was_reached, watched.evidence.refused_us) = (false, None);
             }
+            if let Some(probe) = watched.probe.take_if(|_| watched.peer.is_none()) {
+                peers.remove(probe, context);
+            }
             broker.is_some()
         });
         for broker in image.brokers().filter(|it| it.id != config.node_id) {
             let watched = self.brokers.entry(broker.id).or_insert_with(|| Watched {
                 epoch: broker.epoch,
                 peer: None,
+                probe: None,
                 evidence: Evidence::default(),
             });
             if !broker.fenced && watched.peer.is_none() {
@@ -107,7 +151,55 @@ impl Watch {
 
     /// When [`Watch::report`] is next due, in microseconds.
     pub(super) fn poll_timeout(&self) -> Option<u64> {
-        self.due_us
+        self.due_us.into_iter().chain(self.probe_us).min()
+    }
+
+    /// Probes the brokers that are silent, and reports those whose machines do not answer.
+    pub(super) fn probe(
+        &mut self,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let now_us = context.now.monotonic_us;
+        if self.probe_us.take_if(|due_us| *due_us <= now_us).is_none()
+            || !shard.config().detects_dead_machines()
+        {
+            return;
+        }
+        // While nobody is heard the fault may be this node's, and unanswered probes prove nothing.
+        let mut heard = self
+            .brokers
+            .values()
+            .filter_map(|watched| watched.evidence.heard_us());
+        let hears_others = heard.any(|heard_us| now_us < heard_us + SILENCE_US_MIN);
+        for (id, watched) in self.brokers.iter_mut() {
+            let evidence = &mut watched.evidence;
+            let is_watched = evidence.was_reached && !evidence.is_reported;
+            let (peer, silent_us) = (watched.peer.filter(|_| is_watched), evidence.silent_us());
+            let silent = peer
+                .zip(silent_us)
+                .filter(|(_, silent_us)| hears_others && *silent_us <= now_us);
+            if let Some(probe) = watched.probe.take_if(|_| silent.is_none()) {
+                peers.remove(probe, context);
+            }
+            let mut due_us = silent_us.filter(|silent_us| peer.is_some() && now_us < *silent_us);
+            if let Some((peer, _)) = silent {
+                let address = peers.address(peer).clone();
+                let probe = *watched
+                    .probe
+                    .get_or_insert_with(|| peers.probe(address, PROBE_US, context));
+                if peers.silent_calls(probe) >= PROBES {
+                    tracing::warn!(
+                        "broker {id} is silent and its machine accepts no connection: taking it for dead"
+                    );
+                    evidence.is_reported = true;
+                    shard.machine_died(context.now, *id, watched.epoch, context.out);
+                }
+                due_us = Some(now_us + PROBE_US / 4);
+            }
+            self.probe_us = self.probe_us.into_iter().chain(due_us).min();
+        }
     }
 
     fn evidence_of(&mut self, peer: PeerId) -> Option<&mut Evidence> {
@@ -155,6 +247,8 @@ impl Watch {
         }
         let evidence = &mut watched.evidence;
         evidence.on_pulse(now.monotonic_us, pulse);
+        self.probe_us
+            .get_or_insert(now.monotonic_us + SILENCE_US_MIN);
         if pulse.is_closed {
             return self.report(now, shard);
         }
@@ -235,6 +329,22 @@ mod tests {
         assert_eq!(end_us(&[heard, (HEARTBEAT, 2, false), closed]), None);
         assert_eq!(end_us(&[heard, (STATUS, 3, false), closed]), None);
         assert_eq!(end_us(&[(STATUS, 3, false), (STATUS, 3, true)]), Some(5));
+    }
+
+    #[test]
+    fn broker_is_silent_after_two_of_its_usual_intervals() {
+        let mut evidence = refused(0, &[(HEARTBEAT, 1, false)]);
+        assert_eq!(evidence.silent_us(), None);
+        let pulse = Pulse {
+            node: NodeId(2),
+            source: HEARTBEAT,
+            connection: 1,
+            is_closed: false,
+        };
+        evidence.on_pulse(2_000_000, pulse);
+        assert_eq!(evidence.silent_us(), Some(6_000_000));
+        evidence.on_pulse(2_000_001, pulse);
+        assert_eq!(evidence.silent_us(), Some(5_500_001));
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod consumer_groups;
 mod describe;
 mod dynamic;
 mod group;
+mod health;
 mod java_properties;
 mod leftovers;
 mod listeners;

@@ -240,6 +240,10 @@ const MAIN: &[Property] = &[
         .doc("Millstream: how long quarantined records are kept; -1 for no limit."),
     long("millstream.quarantine.retention.bytes").default("-1").at_least(-1)
         .doc("Millstream: the maximum size of the quarantine per log directory; -1 limits it only by free space. The oldest entries are deleted first."),
+    long("millstream.scrub.interval.ms").default("604800000").at_least(-1)
+        .doc("Millstream: how often the closed segments of each log are verified; -1 for never."),
+    long("millstream.scrub.bytes.per.second").default("16777216").at_least(1024)
+        .doc("Millstream: how many bytes a second the broker reads to verify segments."),
     boolean("log.cleaner.enable").default("true")
         .doc("Whether logs are compacted."),
     int("log.cleaner.threads").default("1").at_least(0).cluster_wide().not_needed(CLEANERS)
@@ -303,6 +307,8 @@ const MAIN: &[Property] = &[
         .doc("How often a broker sends a heartbeat to the controller."),
     int("broker.session.timeout.ms").default("9000")
         .doc("How long a broker may miss heartbeats before it is fenced and its partitions fail over."),
+    long("millstream.unclean.recovery.timeout.ms").default("300000").at_least(0)
+        .doc("Millstream: how long an election by logs waits for replicas outside the last known ELR."),
     int("initial.broker.registration.timeout.ms").default("60000")
         .doc("How long a starting broker tries to register with a controller before it exits."),
     // -- producers and transactions

@@ -5,16 +5,17 @@
 //! at once, and so decides on uncommitted state.
 
 use super::admin::{AdminAnswer, AdminAsk, Alteration, MutationBuckets, TopicDeleted, TopicName};
+use super::log_election::LogElections;
 use super::shortage::Shortage;
+use super::status::Statuses;
 use super::{Cluster, Record, Sessions, settings};
 use crate::config::{self, BrokerConfig};
-use crate::controller;
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
 use crate::random::Random;
-use crate::security;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionIndex, ReturnTo, TopicId};
 use crate::wire::{ErrorCode, MetadataRecord};
+use crate::{controller, security};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -37,6 +38,8 @@ pub(crate) struct ActiveController {
     /// The other members of its quorum.
     pub(crate) other_controllers: Vec<NodeId>,
     pub(crate) shortage: Shortage,
+    pub(super) statuses: Statuses,
+    pub(super) log_elections: LogElections,
 }
 
 impl ActiveController {
@@ -63,6 +66,8 @@ impl ActiveController {
             mutation_buckets: MutationBuckets::default(),
             other_controllers: Vec::new(),
             shortage: Shortage::default(),
+            statuses: Statuses::new(),
+            log_elections: LogElections::default(),
         }
     }
 
@@ -185,7 +190,11 @@ impl ActiveController {
                 (decision.records, Then::Answer(from, answer))
             }
             AdminAsk::ElectLeaders { kind, partitions } => {
-                let decision = self.cluster().elect_leaders(kind, partitions.as_deref());
+                let decision = self.cluster().elect_leaders_by(
+                    &self.log_elections,
+                    kind,
+                    partitions.as_deref(),
+                );
                 let answer = AdminAnswer::Elected(Ok(decision.outcome));
                 (decision.records, Then::Answer(from, answer))
             }

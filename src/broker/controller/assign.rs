@@ -3,8 +3,8 @@
 
 use super::{Answer, Cluster, Draft, Rules, refused};
 use crate::metadata::{
-    Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
-    allocate_producer_ids, assign_directories, versions,
+    BrokerEvent, Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
+    STEP_ASIDE_DIRECTORY, allocate_producer_ids, assign_directories, versions,
 };
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
@@ -112,7 +112,9 @@ impl Draft {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let has_leader = partition.leader != NO_LEADER;
-        if directory == NO_LOG_DIRECTORY {
+        if directory == STEP_ASIDE_DIRECTORY {
+            self.step_aside(id, topic, index);
+        } else if directory == NO_LOG_DIRECTORY {
             self.withdraw_candidate(id, topic, index);
         } else if has_leader || !partition.has_lost_log(id) || directory == LOST_DIRECTORY {
             self.add(assign_directories(
@@ -131,5 +133,32 @@ impl Draft {
             self.add(record);
         }
         Ok(())
+    }
+
+    /// Takes a sick replica offline, unless its partition needs it: `min.insync.replicas` and half of the replicas stay in
+    /// sync. Only the controller can tell, because several replicas may fall sick at once.
+    fn step_aside(&mut self, id: NodeId, topic: TopicId, index: PartitionIndex) {
+        let Some((known, partition)) = self.image.partition(topic, index) else {
+            return;
+        };
+        let change = PartitionChange::new(&self.image, known, index, partition)
+            .after(BrokerEvent::Leaves(id));
+        let staying = change
+            .isr
+            .iter()
+            .filter(|other| change.may_lead(**other))
+            .count();
+        if staying < change.in_sync_min()
+            || 2 * staying < partition.replicas.len() - partition.adding.len()
+        {
+            return;
+        }
+        let record = change.record();
+        self.add(record);
+        self.add(assign_directories(
+            &self.image,
+            id,
+            &[(topic, index, LOST_DIRECTORY)],
+        ));
     }
 }

@@ -136,7 +136,11 @@ impl ActiveController {
                 })
             }
             BrokerAsk::Beat(beat) => {
-                let mut decision = cluster.heartbeat(sessions, now, end, beat);
+                let mut decision = self.heartbeat(now, config, beat);
+                let cluster = Cluster {
+                    image: &self.state.image,
+                    rules: &self.rules,
+                };
                 if config.is_broker() {
                     for (name, factor) in [
                         (

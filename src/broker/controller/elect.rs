@@ -1,10 +1,11 @@
 //! Elections that somebody asks for, or that are due by themselves: the preferred leader's return, and a
 //! leader for partitions that have none.
 
+use super::log_election::LogElections;
 use super::{Cluster, Draft};
 use crate::limits;
 use crate::metadata::{Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Topic};
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::{NodeId, PartitionId, PartitionIndex};
 use crate::wire::ErrorCode;
 
 /// Elections of one round of those that are due by themselves, as in Kafka: clients look for the new leaders
@@ -44,12 +45,23 @@ impl Cluster<'_> {
         kind: ElectionKind,
         asked: Option<&[(String, Vec<PartitionIndex>)]>,
     ) -> Decision<Vec<Elected>> {
+        self.elect_leaders_by(&LogElections::default(), kind, asked)
+    }
+
+    /// The same, where an unclean election chooses by the reported logs.
+    pub(super) fn elect_leaders_by(
+        &self,
+        logs: &LogElections,
+        kind: ElectionKind,
+        asked: Option<&[(String, Vec<PartitionIndex>)]>,
+    ) -> Decision<Vec<Elected>> {
         let mut draft = Draft::new(self.image);
         let elected = match asked {
             Some(asked) => {
                 let topics = asked.iter().map(|(name, indexes)| {
                     let indexes = indexes.iter();
-                    let results = indexes.map(|index| (*index, draft.elect(kind, name, *index)));
+                    let results =
+                        indexes.map(|index| (*index, draft.elect(logs, kind, name, *index)));
                     (name.clone(), results.collect())
                 });
                 topics.collect()
@@ -58,7 +70,7 @@ impl Cluster<'_> {
                 let topics = self.image.topics().map(|topic| {
                     let indexes = topic.partitions.keys();
                     let results =
-                        indexes.map(|index| (*index, draft.elect(kind, &topic.name, *index)));
+                        indexes.map(|index| (*index, draft.elect(logs, kind, &topic.name, *index)));
                     let needed = results.filter(|(_, result)| match result {
                         Ok(()) => true,
                         Err(why) => why.code != ErrorCode::ELECTION_NOT_NEEDED,
@@ -118,6 +130,7 @@ impl Draft {
     /// ELIGIBLE_LEADERS_NOT_AVAILABLE.
     pub(super) fn elect(
         &mut self,
+        logs: &LogElections,
         kind: ElectionKind,
         name: &str,
         index: PartitionIndex,
@@ -146,6 +159,16 @@ impl Draft {
         }
         let mut change = PartitionChange::new(&self.image, topic, index, partition);
         change.election = election;
+        if kind == ElectionKind::Unclean {
+            change.most_complete = logs.best_available(
+                &self.image,
+                PartitionId {
+                    topic: topic.id,
+                    index,
+                },
+                &change,
+            );
+        }
         match change.record() {
             None => refuse(otherwise),
             Some(record) => {

@@ -3,10 +3,14 @@
 //! Only the broker knows of the loss: directory ids change when intact logs move to a new disk, and stay when a log is
 //! deleted. So a starting broker assigns such a replica to [`NO_LOG_DIRECTORY`] before it creates an empty log. That
 //! assignment stays until the partition has a leader, so that the replica is the last choice of every election.
+//!
+//! Where logs cannot be compared (`log_election`), other replicas also take its place as the last known leader.
 
 use super::{Draft, Record};
-use crate::metadata::{NO_LEADER, NO_LOG_DIRECTORY, Partition, assign_directories, versions};
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::metadata::{
+    NO_LEADER, NO_LOG_DIRECTORY, Partition, assign_directories, elects_by_logs, versions,
+};
+use crate::types::{NodeId, PartitionId, PartitionIndex, TopicId};
 use crate::wire::PartitionChangeRecord;
 
 /// Whether a replica could be elected over others before it has caught up with a leader.
@@ -31,6 +35,10 @@ impl Draft {
             return;
         };
         let is_offline = partition.leader == NO_LEADER;
+        if elects_by_logs(&self.image, partition) {
+            self.revoke_eligibility(node, PartitionId { topic, index });
+            return self.mark_lost_log(node, topic, index, is_offline);
+        }
         let without = |nodes: &[NodeId]| nodes.contains(&node).then(|| others(nodes, node));
         // Without the ELR feature, an offline partition's last leader stays in the ISR.
         let was_last_leader =
@@ -59,6 +67,16 @@ impl Draft {
             ..unchanged.clone()
         };
         self.add((record != unchanged).then_some(Record::PartitionChange(record)));
+        self.mark_lost_log(node, topic, index, is_offline);
+    }
+
+    fn mark_lost_log(
+        &mut self,
+        node: NodeId,
+        topic: TopicId,
+        index: PartitionIndex,
+        is_offline: bool,
+    ) {
         if is_offline {
             self.add(assign_directories(
                 &self.image,

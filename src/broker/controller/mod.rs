@@ -27,6 +27,7 @@ mod elect;
 mod heartbeat;
 pub(crate) mod host;
 mod in_sync;
+mod log_election;
 mod lost_logs;
 mod offsets_topic;
 mod reassign;
@@ -34,15 +35,18 @@ mod register;
 mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shortage;
+mod status;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use capacity::open_files_feature;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};
+pub(crate) use log_election::partition_of;
 pub(crate) use lost_logs::may_become_candidate;
 pub use reassign::Reassignment;
 pub use register::Registration;
 pub use sessions::{Observer, Sessions};
+pub(crate) use status::{BrokerStatus, LOGS_PER_HEARTBEAT_MAX, log_reports_feature};
 
 use crate::metadata::{BrokerEvent, Decision, Image, Refusal, Resource, Topic};
 use crate::types::NodeId;

@@ -39,6 +39,7 @@ mod scan;
 mod segment;
 mod time;
 mod transactions;
+mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
 pub use checkpoint::{
@@ -71,6 +72,7 @@ pub use segment::Segment;
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
 pub use transactions::TxnMarker;
 pub(crate) use transactions::{AppendOrigin, Fenced};
+pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier};
 
 #[cfg(test)]
 mod tests;

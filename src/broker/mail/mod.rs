@@ -22,6 +22,7 @@ pub use owners::*;
 pub use parts::*;
 pub use quotas::*;
 
+use crate::controller::BrokerStatus;
 use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::group::{Call, Reply};
 use crate::io::{File, Socket};
@@ -30,9 +31,12 @@ use crate::log::Isolation;
 use crate::metadata::{Image, LogPosition};
 use crate::replica::{ChangeAnswer, IsrChange};
 use crate::txn;
-use crate::types::{Desk, Few, NodeId, Offset, PartitionId, ReturnTo, ShardId, TopicId, Uuid};
+use crate::types::{
+    Desk, Few, NodeId, Offset, PartitionId, ReturnTo, ShardId, Timestamp, TopicId, Uuid,
+};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
+use millstream_formats::internal::ReplicaLog;
 use std::any::Any;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -164,6 +168,14 @@ pub(crate) enum Ask {
     ForgetStrays(Arc<Change>),
     /// Take over a new image (from shard 0).
     Install(Arc<Change>),
+    /// Show that the shard runs (from shard 0).
+    Ping,
+    /// Report a replica that has no leader, or has lost committed records (shard 0). It is not answered.
+    ReportLog(Box<ReplicaLog>),
+    /// Take note of the median of the brokers' clocks (from shard 0). It is not answered.
+    NoteClusterTime(Timestamp),
+    /// What a broker adds to the heartbeat that follows (shard 0). Answered by [`Answer::ClusterTime`].
+    BrokerStatus(Box<BrokerStatus>),
     /// For the metadata voter on shard 0.
     Quorum(Box<QuorumAsk>),
 }
@@ -209,6 +221,10 @@ pub(crate) enum Answer {
     StraysForgotten,
     /// The image is in force on that shard.
     Installed,
+    /// The shard runs.
+    Ping,
+    /// The median of the brokers' clocks, if the controller knows enough of them.
+    ClusterTime(Option<Timestamp>),
     /// The metadata voter's response, where no other variant fits.
     Quorum(Box<QuorumAnswer>),
 }

@@ -24,6 +24,10 @@ pub const LOST_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// The directory of a replica that has lost its log. Other controllers take it for an offline directory.
 pub(crate) const NO_LOG_DIRECTORY: Uuid = Uuid(*b"millstream-nolog");
+/// What a sick replica asks to be assigned to. Unless its partition needs it, it is then in [`LOST_DIRECTORY`].
+pub(crate) const STEP_ASIDE_DIRECTORY: Uuid = Uuid(*b"millstream-aside");
+/// A feature at level 0, by which a broker declares that its heartbeats report the logs of leaderless partitions.
+pub(crate) const LOG_REPORTS: &str = "millstream.log.reports";
 /// The leader of a partition that has none.
 pub const NO_LEADER: NodeId = NodeId(-1);
 

@@ -52,12 +52,12 @@ pub(crate) use credentials::{TokenLimits, alter_credentials, remove_expired_toke
 pub use features::{FeatureUpdate, UpgradeType, update_features};
 pub(crate) use features::{check_controller_support, update_features_for};
 pub use files::{CleanShutdown, FileFault, MetaProperties, QuorumState};
-pub(crate) use image::NO_LOG_DIRECTORY;
 pub use image::{
     Acl, Broker, Controller, DelegationToken, ELR_VERSION, Endpoint, GROUP_VERSION, Image,
     LOST_DIRECTORY, LogPosition, METADATA_VERSION, NO_LEADER, Partition, ProducerIds, QuotaEntity,
     Resource, Scram, Topic, UNASSIGNED_DIRECTORY,
 };
+pub(crate) use image::{LOG_REPORTS, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY};
 pub(crate) use lifecycle::start_controller;
 pub use lifecycle::{
     Identity, PRODUCER_ID_BLOCK, abort_transaction, allocate_producer_ids, assign_directories,
@@ -69,6 +69,7 @@ pub use log::{
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,
     write_bootstrap,
 };
+pub(crate) use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
 pub use quotas::{

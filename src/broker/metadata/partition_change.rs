@@ -9,9 +9,11 @@
 //!   its broker stopped uncleanly and may have lost records that another replica has.
 //!
 //! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that a partition's only replica is
-//! always a candidate, and that there may be several last known candidates.
+//! always a candidate, and that there may be several last known candidates. Where all brokers report their logs
+//! ([`elects_by_logs`]), those are every replica that left the ELR by an unclean shutdown, and none of them is elected
+//! before the controller has compared the logs.
 
-use super::image::{Image, NO_LEADER, NO_LOG_DIRECTORY, Partition, Resource, Topic};
+use super::image::{Image, LOG_REPORTS, NO_LEADER, NO_LOG_DIRECTORY, Partition, Resource, Topic};
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -58,6 +60,8 @@ pub struct PartitionChange<'a> {
     pub recovering: bool,
     /// Which replicas may lead.
     pub election: Election,
+    /// The active replica with the most complete log, if the controller has compared them.
+    pub(crate) most_complete: Option<NodeId>,
     elr: Vec<NodeId>,
 }
 
@@ -81,6 +85,7 @@ impl<'a> PartitionChange<'a> {
             adding: before.adding.clone(),
             recovering: before.recovering,
             election: Election::Clean,
+            most_complete: None,
             elr: before.elr.clone(),
         }
     }
@@ -110,6 +115,7 @@ impl<'a> PartitionChange<'a> {
         }
         let last_known = match leader {
             _ if !keeps_elr => Vec::new(),
+            _ if elects_by_logs(self.image, before) => self.former_candidates(leader),
             NO_LEADER if before.last_known_elr.is_empty() && before.leader != NO_LEADER => {
                 vec![before.leader]
             }
@@ -150,6 +156,37 @@ impl<'a> PartitionChange<'a> {
             ..Default::default()
         };
         (record != nothing).then_some(MetadataRecord::PartitionChange(record))
+    }
+
+    /// The replicas that had every committed record until they shut down uncleanly, and the last leader. They are
+    /// forgotten when the ISR can commit again, or when an unclean election gives them up.
+    fn former_candidates(&self, leader: NodeId) -> Vec<NodeId> {
+        let before = self.before;
+        let is_given_up = self.election == Election::Unclean
+            && leader != NO_LEADER
+            && !before.isr.contains(&leader)
+            && !before.elr.contains(&leader)
+            && self.recovering;
+        if self.isr.len() >= self.in_sync_min() || is_given_up {
+            return Vec::new();
+        }
+        let last_leader = (leader == NO_LEADER).then_some(&before.leader);
+        let departed = before
+            .isr
+            .iter()
+            .chain(&before.elr)
+            .filter(|id| !self.elr.contains(id));
+        let mut former = Vec::new();
+        for id in last_leader
+            .into_iter()
+            .chain(&before.last_known_elr)
+            .chain(departed)
+        {
+            if self.replicas.contains(id) && !self.isr.contains(id) && !former.contains(id) {
+                former.push(*id);
+            }
+        }
+        former
     }
 
     /// Whether the ELR rules apply. A partition that was offline when the feature was disabled has no ISR to elect from,
@@ -202,7 +239,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// `min.insync.replicas`, or all replicas if that is less. Adding replicas count, as they do on the leader.
-    fn in_sync_min(&self) -> usize {
+    pub(crate) fn in_sync_min(&self) -> usize {
         let topic = Resource::topic(&self.topic.name);
         let name = "min.insync.replicas";
         let set = self.image.config_value(&topic, name);
@@ -245,13 +282,16 @@ impl<'a> PartitionChange<'a> {
         leader
     }
 
-    /// A leader that may lack committed records: the last one known if nobody is known to have them all,
-    /// else any, if that is allowed.
+    /// A leader that may lack committed records: the most complete one, else the last one known if nobody is known to
+    /// have them all, else any, if that is allowed.
     fn elect_uncleanly(&self) -> Option<NodeId> {
+        if let Some(leader) = self.most_complete.filter(|id| self.may_lead(*id)) {
+            return Some(leader);
+        }
         let nobody_is_whole = self.isr.is_empty() && self.elr.is_empty();
         let last_known = &self.before.last_known_elr;
         let is_candidate = |id: &NodeId| {
-            last_known.contains(id)
+            last_known.contains(id) && !elects_by_logs(self.image, self.before)
                 || self.replicas.len() == 1
                 || planted(Mutation::ElectedWithoutCandidates) && last_known.is_empty()
         };
@@ -274,7 +314,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Whether a replica's broker is active and its directory is online.
-    fn may_lead(&self, id: NodeId) -> bool {
+    pub(crate) fn may_lead(&self, id: NodeId) -> bool {
         let is_active = match self.event {
             Some(BrokerEvent::Leaves(gone) | BrokerEvent::StoppedUncleanly(gone)) if gone == id => {
                 return false;
@@ -316,6 +356,15 @@ impl<'a> PartitionChange<'a> {
         let has_any = self.image.metadata_version() >= DIRECTORIES;
         has_any.then(|| self.replicas.iter().map(directory).collect())
     }
+}
+
+/// Whether the partition's logs are compared when it has no clean candidate. That takes the ELR feature, and brokers
+/// that report their logs.
+pub(crate) fn elects_by_logs(image: &Image, partition: &Partition) -> bool {
+    let mut brokers = partition.replicas.iter().filter_map(|id| image.broker(*id));
+    partition.replicas.len() > 1
+        && image.keeps_elr()
+        && brokers.all(|broker| broker.features.iter().any(|(name, ..)| name == LOG_REPORTS))
 }
 
 /// What becomes of all partitions after something happened to a broker: one record for each that changes.

@@ -3,12 +3,14 @@
 use super::{Growth, Rejoin};
 use crate::types::ShardId;
 use millstream_client::diagnostics::Diagnostics;
+use millstream_client::internal::Health;
 
 /// One shard's diagnostics, before they are merged and filtered by ACLs.
 #[derive(Debug)]
 pub struct ShardDiagnostics {
     pub(crate) shard: ShardId,
     pub(crate) document: Diagnostics,
+    pub(crate) health: Option<Health>,
     /// Seen by connections, which need not be on their coordinator's shard.
     pub(crate) rejoins: Vec<Rejoin>,
     /// Each log's directory, its growth, and its bytes per second if they are known.

@@ -5,6 +5,7 @@ use super::logs::{Replicated, Traffic};
 use super::requests::{Authentications, Counters, ShardTraffic};
 use crate::sorted::SortedMap;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Offset, Outlook, ShardId, TopicId};
+use millstream_client::internal::Health;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
@@ -24,6 +25,11 @@ pub(crate) struct ShardReport {
     pub(crate) controller: Option<ControllerCounters>,
     /// The quorum as this node's voter sees it, on the shard that runs it.
     pub(crate) quorum: Option<QuorumHealth>,
+    pub(crate) health: Health,
+    pub(crate) scrubbed_bytes: u64,
+    /// Segments that could not be read to verify them.
+    pub(crate) scrub_errors: u64,
+    pub(crate) repairs: u64,
 }
 
 impl From<Report> for ShardReport {
@@ -36,6 +42,10 @@ impl From<Report> for ShardReport {
             quarantine: None,
             controller: None,
             quorum: None,
+            health: Health::default(),
+            scrubbed_bytes: 0,
+            scrub_errors: 0,
+            repairs: 0,
         }
     }
 }

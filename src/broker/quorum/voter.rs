@@ -400,7 +400,23 @@ impl Voter {
             peer.is_unreachable = true;
         }
         self.node.report_unreachable(member);
-        if has_ended && member == self.node.raft.leader_id {
+        if has_ended {
+            self.on_member_ended(now, member);
+        }
+    }
+
+    /// The machine of a node does not answer. Pre-votes keep a mistake from deposing a leader that others reach.
+    pub(crate) fn on_machine_died(&mut self, now: Now, node: NodeId) {
+        if let Some(leader) = self
+            .leader()
+            .filter(|leader| leader.node == node && leader.id != self.own.id)
+        {
+            self.on_member_ended(now, leader.id);
+        }
+    }
+
+    fn on_member_ended(&mut self, now: Now, member: MemberId) {
+        if member == self.node.raft.leader_id {
             // Forgetting the leader keeps term and vote, and lets this node grant pre-votes at once.
             let term = self.node.raft.term;
             self.node.raft.become_follower(term, INVALID_ID);
@@ -644,6 +660,14 @@ impl Voter {
                 let term = self.node.raft.term;
                 return self.node.raft.become_follower(term, INVALID_ID);
             }
+            if self.writer.waited_us(now) > self.election_timeout_us() / 2
+                && self.is_outpaced()
+                && self.transfer_leadership(now)
+            {
+                tracing::warn!(
+                    "handing the active controller's role over: the other voters have written what this one's disk has not"
+                );
+            }
             self.node.tick();
             self.admit(now);
             if self.voters().count() == 2 {
@@ -686,6 +710,15 @@ impl Voter {
     }
 
     /// Whether this node's settings make it a voter and the quorum does not.
+    /// Whether the other voters have committed the whole log without this leader, which is not yet handing over.
+    fn is_outpaced(&self) -> bool {
+        let raft = &self.node.raft;
+        let log = &raft.raft_log;
+        raft.lead_transferee.is_none()
+            && log.persisted < log.committed
+            && log.committed == log.last_index()
+    }
+
     fn is_unexpected_observer(&self) -> bool {
         !self.config.static_voters.is_empty()
             && members::find(self.members(), self.own.id)

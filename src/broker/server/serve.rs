@@ -233,6 +233,8 @@ pub fn chosen_buffer_bytes(bytes: Option<u32>) -> Option<u32> {
 fn kernel_config(config: &BrokerConfig, crowded: bool) -> KernelConfig {
     KernelConfig {
         append_mode: match config.append_mode {
+            // An inline write to a hanging disk would block a shard that also serves other disks.
+            config::AppendMode::Auto if config.log_dirs.len() > 1 => sys::AppendMode::Uring,
             config::AppendMode::Auto => sys::AppendMode::Auto,
             config::AppendMode::Uring => sys::AppendMode::Uring,
             config::AppendMode::Inline => sys::AppendMode::Inline,

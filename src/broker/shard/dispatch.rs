@@ -7,7 +7,7 @@ use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, CheckpointMail, Mail, Outbox, QuarantineEvent};
 use crate::shard::coordinators::list_transactions;
 use crate::shard::data::{LeaderRequest, Life, RemoteQueues, Requester, Verified};
-use crate::shard::replication::{follower_appended, follower_failed};
+use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::durable;
 use crate::types::{Now, ReturnTo};
 use crate::wire::ErrorCode;
@@ -125,6 +125,16 @@ impl Shard {
                 out,
                 |controller, env, out| controller.admin(env, now, from, ask, out),
             ),
+            // The worker routes it to the cluster; a shard that runs without one has no controller to tell.
+            Ask::ReportLog(_) => {}
+            Ask::Ping => out.answer(from, Answer::Ping),
+            Ask::NoteClusterTime(time) => {
+                self.partitions.env_mut().clock.on_cluster_time(now, time)
+            }
+            Ask::BrokerStatus(status) => {
+                let time = self.control.on_broker_status(now, *status);
+                out.answer(from, Answer::ClusterTime(time));
+            }
             Ask::Quorum(ask) => {
                 if let Some(host) = &mut self.control.voter {
                     host.handle_ask(self.partitions.env_mut(), now, from, *ask, out);
@@ -330,8 +340,11 @@ impl Shard {
                 self.appends_failed(slot, &why, out);
                 follower_failed(&mut self.partitions, slot);
                 self.replication
+                    .health
+                    .on_symptom(&mut self.partitions, now, slot, Symptom::Full);
+                self.replication
                     .handovers
-                    .appends_failed(&mut self.partitions, now, slot);
+                    .cannot_append(&mut self.partitions, now, slot);
             }
             store::Event::Offline { why, disk } => self.partition_failed(slot, &why, disk, out),
             store::Event::Segment { base, failed } => {
@@ -357,6 +370,10 @@ impl Shard {
                     .compaction_stepped(&mut self.partitions, slot, bytes, out);
             }
             store::Event::CompactionEnded { cleaned } => {
+                let partition = self.partitions.slot(slot);
+                if let Some(segment) = partition.store.uncleanable_segment() {
+                    self.upkeep.scrubber.scrub_soon(partition.id, segment);
+                }
                 self.upkeep
                     .cleaner
                     .compaction_ended(&mut self.partitions, now, slot, cleaned, out);

@@ -88,6 +88,15 @@ impl Shard {
         }
     }
 
+    /// The machine of such a broker does not answer. If it led the quorum, the election does not wait for a timeout.
+    pub(crate) fn machine_died(&mut self, now: Now, id: NodeId, epoch: i64, out: &mut Outbox) {
+        self.process_ended(id, epoch);
+        if let Some((voter, _)) = self.voter_mut() {
+            voter.on_machine_died(now, id);
+            self.advance_voter(now, out);
+        }
+    }
+
     pub(crate) fn host_voter(&mut self, host: VoterHost) {
         self.control.voter = Some(Box::new(host));
     }

@@ -46,7 +46,7 @@ use crate::log::Isolation;
 use crate::mail;
 use crate::metadata::Image;
 use crate::shard_env::ShardEnv;
-use crate::types::{Offset, PartitionId, Prefetch, ShardId};
+use crate::types::{Now, Offset, PartitionId, Prefetch, ShardId, Timestamp};
 use control::ControlPlane;
 use coordinators::Coordinators;
 use data::{Partitions, Readers};
@@ -126,6 +126,14 @@ impl Shard {
     /// The shard that owns a partition.
     pub fn owner(&self, partition: PartitionId) -> ShardId {
         self.partitions.env().owner(partition)
+    }
+
+    /// The wall clock without its jumps.
+    pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
+        let env = self.partitions.env_mut();
+        // Heartbeats ask often, so a jump is logged at once.
+        env.expiry_time(now);
+        env.clock.steady_time(now)
     }
 
     /// The shards of the replicas in [`Shard::image`].

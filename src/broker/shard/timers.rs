@@ -43,6 +43,11 @@ timers! { |shard, now, out|
         shard.control.on_controller_timeout(shard.partitions.env_mut(), now, out);
     shard.partitions.replica_timers().followers_due_us() =>
         look_after_followers(&mut shard.partitions, now, out);
+    shard.partitions.write_check_due_us() =>
+        for slot in shard.replication.health.check_writes(&mut shard.partitions, now) {
+            shard.replication.handovers.cannot_append(&mut shard.partitions, now, slot);
+        };
+    shard.replication.health.poll_timeout() => shard.replication.health.review(&mut shard.partitions, now);
     shard.partitions.replica_timers().high_watermarks_due_us() =>
         tell_high_watermarks(&mut shard.partitions, out);
     shard.coordinators.poll_timeout() =>
@@ -55,6 +60,8 @@ timers! { |shard, now, out|
         shard.on_leader_results(now, results, out);
     };
     shard.upkeep.retention.poll_timeout() => shard.upkeep.retention.retain(&mut shard.partitions, now, out);
+    shard.upkeep.scrubber.poll_timeout(&shard.readers) =>
+        shard.upkeep.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     shard.lifecycle.missing.poll_timeout() => shard.try_missing(now, out);
     shard.upkeep.moves.poll_timeout() =>
         if let Some(slot) = shard.upkeep.moves.go_on_moving(&mut shard.partitions, now, out) {

@@ -82,7 +82,9 @@ impl ShardEnv {
         let at = replicas.position(|node| *node == self.config.node_id);
         let directory = log_dir.map_or(LOST_DIRECTORY, |at| self.placement.log_dirs[at].1);
         let is_known = at.is_none_or(|at| assigned.directories.get(at) == Some(&directory));
-        if !is_alone && !is_known && image.metadata_version() >= versions::DIRECTORIES {
+        let is_aside = log_dir.is_some() && self.aside.contains(&id);
+        if !is_alone && !is_known && !is_aside && image.metadata_version() >= versions::DIRECTORIES
+        {
             self.replica_news.push(ReplicaNews::Lies { id, directory });
         }
     }

@@ -1,6 +1,7 @@
 //! What all services of a shard share: the configuration, the metadata, the state of the log directories and the
 //! progress of a shutdown, and the way to run a job.
 
+mod clock;
 mod failures;
 mod jobs;
 mod log_config;
@@ -16,7 +17,8 @@ use crate::mail::{Mail, Outbox, Owners, ReplicaNews, TopicOwners};
 use crate::metadata::Image;
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Offset, PartitionId, ShardId};
+use crate::types::{Now, Offset, PartitionId, ShardId};
+use clock::ExpiryClock;
 use jobs::Continuation;
 use std::sync::Arc;
 
@@ -37,6 +39,9 @@ pub(crate) struct ShardEnv {
     pub(crate) failed_dirs: SortedSet<usize>,
     /// What has become of partitions with several replicas.
     pub(crate) replica_news: Vec<ReplicaNews>,
+    /// Replicas that are sick, and have asked to leave their ISR.
+    pub(crate) aside: SortedSet<PartitionId>,
+    pub(crate) clock: ExpiryClock,
     /// For ids.
     pub(crate) random: Random,
     /// The broker stops: clients that need it for longer look for another one.
@@ -81,6 +86,8 @@ impl ShardEnv {
             placement,
             failed_dirs: SortedSet::new(),
             replica_news: Vec::new(),
+            aside: SortedSet::new(),
+            clock: ExpiryClock::default(),
             random: Random::new(seed),
             is_leaving: false,
             stopping: Stopping::No,
@@ -103,6 +110,22 @@ impl ShardEnv {
     /// Whether this shard closes its logs, or has.
     pub(crate) fn is_stopping(&self) -> bool {
         !matches!(self.stopping, Stopping::No)
+    }
+
+    /// `now` with the time by which records, offsets and producers expire.
+    pub(crate) fn expiry_time(&mut self, now: Now) -> Now {
+        let was_ahead = self.clock.ahead_ms() > 0;
+        let trusted = self.clock.read(now);
+        match (was_ahead, self.clock.ahead_ms() / 1000) {
+            _ if self.id != ShardId(0) => {}
+            (false, seconds @ 1..) => tracing::error!(
+                "the clock is {seconds} s ahead of the time that has passed or of the other brokers, so retention does \
+                 not follow it: correct it or, if it is right, restart this broker"
+            ),
+            (true, 0) => tracing::info!("retention follows the clock again"),
+            _ => {}
+        }
+        trusted
     }
 
     /// A number that nothing else on this shard has.

@@ -1,6 +1,6 @@
 //! A leader's appends: a batch gets its offsets and joins the write queue.
 
-use super::{Admitted, Lane, Queued, Rejected, Store};
+use super::{Admitted, Background, Lane, Queued, Rejected, Store};
 use crate::batch::{Checked, TimestampType};
 use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
@@ -28,6 +28,25 @@ impl Store {
         now: Now,
     ) -> Result<Admitted, Rejected> {
         self.append_from(AppendOrigin::Coordinator, checked, pieces, epoch, now)
+    }
+
+    /// The number of the operation in flight that producers or the leader wait for.
+    pub(crate) fn awaited_write(&self) -> Option<u32> {
+        if !matches!(self.lane, Lane::Idle | Lane::Suspended) {
+            return Some(self.lane_operation);
+        }
+        let mut awaited = self
+            .background
+            .iter()
+            .filter(|_| self.log.wants_flush().is_some());
+        awaited.find_map(|(number, operation)| {
+            matches!(operation, Background::Flushing { .. }).then_some(*number)
+        })
+    }
+
+    /// Whether the last append has failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing
     }
 
     /// A copy of the append in flight, if the write of `written` bytes of `pieces` has completed it.

@@ -224,6 +224,9 @@ impl Store {
             }
             fault @ (CompactionFault::Segment { .. } | CompactionFault::TooLarge(_)) => {
                 tracing::error!(%directory, "it is not compacted until the next start: {fault}");
+                if let CompactionFault::Segment { base, .. } = fault {
+                    self.uncleanable_segment = Some(base);
+                }
                 true
             }
         };
@@ -249,6 +252,7 @@ impl Store {
         if let Err(error) = &result {
             let directory = self.directory.display();
             tracing::error!(%directory, "it is not compacted until the next start: {error}");
+            self.uncleanable_segment = None;
         }
         self.cleaning = match bars || result.is_err() {
             true => Cleaning::Barred,
@@ -266,6 +270,7 @@ impl Store {
     ) {
         let base = replacement.segment.base;
         self.log.replace(replacement);
+        self.forget_corruptions(&replacement.replaced);
         self.generation = self.generation.wrapping_add(1);
         for base in &replacement.replaced {
             self.sealed.remove(base);

@@ -33,6 +33,7 @@ pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
 pub(crate) mod full_disk;
+pub(crate) mod integrity;
 pub(crate) mod jobs;
 mod lazy_files;
 mod load;
@@ -360,6 +361,8 @@ pub struct Store {
     removed: Vec<Offset>,
     cleaning: Cleaning,
     has_unreadable_batch: bool,
+    /// The segment whose repair lets compaction go on.
+    uncleanable_segment: Option<Offset>,
     transit: Option<Transit>,
     /// Counts swaps of segments.
     generation: u32,
@@ -368,6 +371,8 @@ pub struct Store {
     is_shut: bool,
     has_read_fault: bool,
     replica: replica::ReplicaState,
+    /// Nothing while no corruption is known.
+    integrity: Option<Box<integrity::Integrity>>,
 }
 
 impl Store {
@@ -393,6 +398,7 @@ impl Store {
             touched: log.lacks_derived_files(),
             owes_epochs: log.lacks_derived_files(),
             has_read_fault: false,
+            integrity: None,
             slot,
             directory,
             log,
@@ -420,6 +426,7 @@ impl Store {
             cleaning: Cleaning::Idle,
             transit: None,
             has_unreadable_batch: false,
+            uncleanable_segment: None,
             generation: 0,
             offline: false,
             is_shut: false,
@@ -612,6 +619,14 @@ impl Store {
 
     /// Finds what a fetch may read.
     pub(crate) fn locate(&mut self, want: &Want, out: &mut Operations) -> Found {
+        if self.integrity.is_none() {
+            return self.locate_anywhere(want, out);
+        }
+        let found = self.locate_anywhere(want, out);
+        self.avoid_corruption(want, found)
+    }
+
+    fn locate_anywhere(&mut self, want: &Want, out: &mut Operations) -> Found {
         match self.log.locate(want.offset, want.isolation) {
             Located::At {
                 segment,
@@ -632,7 +647,7 @@ impl Store {
                 Some(held) => {
                     let index = held.index.clone();
                     self.log.index_loaded(segment, index);
-                    self.locate(want, out)
+                    self.locate_anywhere(want, out)
                 }
                 None => self.open(segment, out),
             },
@@ -695,10 +710,11 @@ impl Store {
             return self.locate(want, out);
         }
         let segment = scan.segment;
-        match self
+        let found = match self
             .log
             .scan_headers(segment, bytes, scan.from, scan.to, want.offset)
         {
+            ScanStep::Found { last, .. } if last >= self.log.next_offset() => Found::Corrupt,
             ScanStep::Found { last, .. } if last >= self.log.bound(want.isolation) => Found::End,
             ScanStep::Found { position, size, .. } => {
                 self.slice(segment, position, size, want, out)
@@ -716,6 +732,11 @@ impl Store {
             },
             ScanStep::Corrupt { .. } if self.log.index_lies(segment) => self.locate(want, out),
             ScanStep::Corrupt { .. } => Found::Corrupt,
+        };
+        if self.integrity.is_some() {
+            self.avoid_corruption(want, found)
+        } else {
+            found
         }
     }
 

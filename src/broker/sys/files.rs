@@ -50,6 +50,13 @@ impl Disk for Files {
         })
     }
 
+    fn read_uncached_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
+        match super::direct::read_at(file, position, into) {
+            Some(result) => result,
+            None => self.read_at(file, position, into),
+        }
+    }
+
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
         // SAFETY: the pointer and length are those of `bytes`; `file` keeps the descriptor open.
         retry(|| unsafe {

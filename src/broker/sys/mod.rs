@@ -28,6 +28,7 @@ mod contention;
 pub mod cpu;
 pub(crate) mod cpu_claims;
 mod crowd;
+mod direct;
 mod error;
 mod files;
 mod inflight;

@@ -11,7 +11,7 @@ use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, Outcome, To, client_of};
+use millstream_client::internal::{AdminClient, Health, Outcome, To, client_of};
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
@@ -178,12 +178,25 @@ impl Collector<'_> {
                     reason,
                 );
             }
+            let health = last.and_then(|_| self.health(node));
             let broker = self.seen.brokers.entry(node).or_default();
+            broker.health = health.unwrap_or_default();
             broker.page_cache_bytes = options
                 .page_cache_bytes
                 .or(last.and_then(|last| last.memory_bytes));
             broker.diagnostics = both;
         }
+    }
+
+    fn health(&mut self, node: i32) -> Option<Health> {
+        let (client, to) = self.client(Some(node));
+        client.health(to).unwrap_or_else(|error| {
+            self.skip(
+                &[Check::UnavailableReplicas],
+                format!("broker {node}: {error}"),
+            );
+            None
+        })
     }
 
     fn diagnostics(&mut self, node: i32, sections: Sections) -> Option<Diagnostics> {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod groups;
+mod health;
 mod lag;
 mod replication;
 #[cfg(test)]
@@ -29,6 +30,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     topics::oversized_records,
     replication::weak_settings,
     replication::unavailable_replicas,
+    health::sick_brokers,
     clients::unreachable_brokers,
     clients::stranded,
     transactions::blocking,

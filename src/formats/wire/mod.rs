@@ -117,6 +117,7 @@ mod elect_leaders;
 mod end_txn;
 mod envelope;
 mod expire_delegation_token;
+pub(crate) mod extended_heartbeat;
 mod fetch;
 mod fetch_snapshot;
 mod find_coordinator;

@@ -135,11 +135,17 @@ pub(super) fn begin(
     }
     let replica = request.replica_id.max(request.replica_state.replica_id);
     let access = match replica {
+        // A broker that repairs its log reads as a consumer does, with the rights of a follower.
+        ..0 if request.replica_state.replica_id == -2
+            && context.may_on_cluster(Operation::ClusterAction) =>
+        {
+            Access::All
+        }
         ..0 => Access::PerTopic,
         _ if context.authorize_cluster(Operation::ClusterAction).is_ok() => Access::All,
         _ => Access::Denied,
     };
-    let follower = (access == Access::All).then_some(Follower {
+    let follower = (replica >= 0 && access == Access::All).then_some(Follower {
         id: NodeId(replica),
         broker_epoch: request.replica_state.replica_epoch,
         has_told: false,

@@ -3,6 +3,7 @@
 use super::Text;
 use crate::console::Said;
 use crate::metrics::{ControllerCounters, QuarantineReport, ShardReport};
+use millstream_client::internal::Health;
 
 /// The distinctive part of a counter's name, its help text, and its value on one shard.
 type Counter = (&'static str, &'static str, fn(&ShardReport) -> u64);
@@ -76,6 +77,7 @@ pub(in crate::console) fn text(said: &[Said]) -> String {
         expired.sum::<u64>(),
     );
     uncleanable(&mut text, shards);
+    health(&mut text, shards);
     if let Some(report) = shards.iter().find_map(|shard| shard.quarantine) {
         quarantine(&mut text, &report);
     }
@@ -109,6 +111,61 @@ fn uncleanable(text: &mut Text, shards: &[&ShardReport]) {
     for (topic, index) in partitions() {
         let index = index.to_string();
         text.sample(UNCLEANABLE, &[("topic", topic), ("partition", &index)], 1);
+    }
+}
+
+fn health(text: &mut Text, shards: &[&ShardReport]) {
+    let mut all = Health::default();
+    for shard in shards {
+        all.add(&shard.health);
+    }
+    let sum = |value: fn(&ShardReport) -> u64| shards.iter().map(|shard| value(shard)).sum::<u64>();
+    text.counter(
+        "millstream_scrubbed_bytes_total",
+        "Bytes of segments verified in the background.",
+        sum(|shard| shard.scrubbed_bytes),
+    );
+    text.counter(
+        "millstream_scrub_errors_total",
+        "Segments that could not be read to verify them.",
+        sum(|shard| shard.scrub_errors),
+    );
+    text.counter(
+        "millstream_repairs_total",
+        "Corrupt ranges copied from another replica.",
+        sum(|shard| shard.repairs),
+    );
+    text.gauge(
+        "millstream_corrupt_ranges",
+        "Ranges of corrupt records that are not repaired.",
+        all.corrupt.len(),
+    );
+    text.gauge(
+        "millstream_unscrubbed_logs",
+        "Logs with closed segments of which no complete scrub is known.",
+        all.unscrubbed_logs,
+    );
+    text.gauge(
+        "millstream_oldest_scrub_timestamp_seconds",
+        "The oldest end of any log's last complete scrub; 0 before the first.",
+        all.oldest_scrub_at_ms.unwrap_or(0) / 1000,
+    );
+    text.gauge(
+        "millstream_clock_ahead_seconds",
+        "How far the clock is ahead of the time that retention goes by.",
+        all.clock_ahead_ms / 1000,
+    );
+    const SICK: &str = "millstream_sick_replicas";
+    text.family(SICK, "gauge", "Replicas whose disk is stalled or full.");
+    for state in ["stalled", "full"] {
+        text.sample(
+            SICK,
+            &[("state", state)],
+            all.sick
+                .iter()
+                .filter(|replica| replica.state == state)
+                .count(),
+        );
     }
 }
 

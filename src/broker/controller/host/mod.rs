@@ -30,7 +30,7 @@ use crate::sorted::SortedSet;
 use crate::store::exhaustion::is_for_want_of_room;
 use crate::store::jobs::{self, Flush};
 use crate::store::{Event, Store};
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId, ReturnTo, Timestamp, Uuid};
 use crate::wire::ErrorCode;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -564,6 +564,15 @@ impl Controller {
             unclean_elections: self.unclean_elections,
             write_errors: self.write_errors,
         }
+    }
+
+    /// Takes the status that precedes a heartbeat, and returns the cluster's time.
+    pub(crate) fn on_status(
+        &mut self,
+        now: Now,
+        status: controller::BrokerStatus,
+    ) -> Option<Timestamp> {
+        self.active.on_status(now, status)
     }
 }
 

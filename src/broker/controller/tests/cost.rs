@@ -60,6 +60,8 @@ fn elections() {
     let decision = world.cluster().reassign(&moves, false);
     world.apply(decision);
     assert_one_copy(&world, |draft, index| {
-        draft.elect(ElectionKind::Preferred, "t", index).unwrap();
+        draft
+            .elect(&Default::default(), ElectionKind::Preferred, "t", index)
+            .unwrap();
     });
 }

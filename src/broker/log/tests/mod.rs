@@ -9,6 +9,7 @@ mod markers;
 mod recover;
 mod retention;
 mod transactions;
+mod verify;
 
 use super::*;
 use crate::batch::{Builder, Header};

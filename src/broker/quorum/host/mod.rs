@@ -4,9 +4,9 @@
 mod leadership;
 
 use crate::config::BrokerConfig;
-use crate::controller::Rules;
 use crate::controller::active::refused;
 use crate::controller::host::{ControllerFigures, Published, Reserve, SpaceCheck};
+use crate::controller::{BrokerStatus, Rules};
 use crate::log::{self, FileKind};
 use crate::mail::{Answer, Outbox, QuorumAnswer, QuorumAsk, QuorumView, ReplicaNews};
 use crate::metadata::{self, Acl, Image, QuorumState, State};
@@ -489,6 +489,11 @@ impl VoterHost {
             self.phase = Phase::Closing;
         }
         self.advance(env, now, out);
+    }
+
+    /// Takes the status that precedes a heartbeat, and returns the cluster's time.
+    pub(crate) fn on_status(&mut self, now: Now, status: BrokerStatus) -> Option<Timestamp> {
+        self.leadership.as_mut()?.active.on_status(now, status)
     }
 }
 

@@ -117,6 +117,7 @@ impl Worker {
         let mut part = Box::new(ShardDiagnostics {
             shard: self.shard.id(),
             document: Diagnostics::default(),
+            health: None,
             rejoins: Vec::new(),
             growths: Vec::new(),
         });

@@ -150,6 +150,7 @@ impl Worker {
             } => self.with_cluster(now, out, |cluster, shard, context| {
                 cluster.set_offline(partition, is_missing, shard, context);
             }),
+
             Mail::Moved { ticket } => self.woken.push_back(ticket),
             mail => self.shard.on_mail(now, mail, out),
         }
@@ -161,6 +162,7 @@ impl Worker {
         let is_for_cluster = match &ask {
             Ask::ChangeInSyncSet { .. }
             | Ask::NoteDirectory { .. }
+            | Ask::ReportLog(_)
             | Ask::Inspect(InspectAsk::CommittedMetadata | InspectAsk::Diagnostics(..))
             | Ask::Admin(AdminAsk::ProducerId | AdminAsk::Forward { .. }) => true,
             Ask::Quorum(ask) => matches!(**ask, QuorumAsk::Pulse(_)),
@@ -189,6 +191,7 @@ impl Worker {
             Ask::NoteDirectory { id, directory } => {
                 cluster.on_directory(id, directory, shard, context)
             }
+            Ask::ReportLog(log) => cluster.on_replica_log(*log, shard, context),
             Ask::Quorum(ask) if let QuorumAsk::Pulse(pulse) = *ask => {
                 cluster.on_pulse(context.now, pulse, shard)
             }

@@ -15,12 +15,13 @@ pub(super) use quarantine::Sweeper;
 pub use stop::LOCK;
 
 use crate::config::BrokerConfig;
+use crate::controller::BrokerStatus;
 use crate::controller::host::{Controller, ControllerFigures};
 use crate::mail::{ControlMessage, Outbox};
 use crate::metadata::State;
 use crate::quorum::host::VoterHost;
 use crate::shard_env::ShardEnv;
-use crate::types::Now;
+use crate::types::{Now, Timestamp};
 use stop::StopReports;
 
 pub(super) struct ControlPlane {
@@ -161,6 +162,14 @@ impl ControlPlane {
             None => self.with_controller(env, out, |controller, env, out| {
                 controller.handle_timeout(env, now, out)
             }),
+        }
+    }
+
+    /// Passes a broker's status to the active controller, if this node is that. Returns the cluster's time.
+    pub(super) fn on_broker_status(&mut self, now: Now, status: BrokerStatus) -> Option<Timestamp> {
+        match &mut self.voter {
+            Some(host) => host.on_status(now, status),
+            None => self.controller.as_mut()?.on_status(now, status),
         }
     }
 }

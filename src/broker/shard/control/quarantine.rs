@@ -79,6 +79,7 @@ impl Sweeper {
     }
 
     pub(crate) fn sweep_if_due(&mut self, env: &mut ShardEnv, now: Now, out: &mut Outbox) {
+        let now = env.expiry_time(now);
         let due = self.due_us.take_if(|due_us| now.monotonic_us >= *due_us);
         if due.is_none() || env.is_stopping() {
             return;

@@ -51,6 +51,8 @@ pub(crate) struct Partition {
     pub(crate) life: Life,
     /// A task has its files to itself: its log is being opened anew.
     pub(crate) is_being_opened: bool,
+    /// A job overwrites a corrupt part of its files.
+    pub(crate) is_being_repaired: bool,
 }
 
 /// Where a partition is in its life on this shard.
@@ -73,7 +75,10 @@ pub(crate) enum Life {
 impl Partition {
     /// Whether nothing of it is queued or in flight.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.store.is_quiet() && self.converting.is_empty() && !self.is_being_opened
+        self.store.is_quiet()
+            && self.converting.is_empty()
+            && !self.is_being_opened
+            && !self.is_being_repaired
     }
 
     /// A partition that this broker serves alone.
@@ -105,7 +110,13 @@ impl Partition {
             groups: None,
             life: Life::Serving,
             is_being_opened: false,
+            is_being_repaired: false,
         }
+    }
+
+    /// Whether a job may overwrite a part of its files now.
+    pub(crate) fn may_be_repaired(&self) -> bool {
+        self.life == Life::Serving && !self.is_being_repaired && self.store.is_repairable()
     }
 
     /// Whether nothing is on its way into its log.
@@ -169,6 +180,8 @@ pub(crate) enum Turn {
     Lead(Box<metadata::Partition>),
     /// To follow that broker, which listens there.
     Follow(NodeId, Option<Address>),
+    /// To tell the controller where its log ends, because nobody leads.
+    Report,
 }
 
 /// What a truncation is waiting for.

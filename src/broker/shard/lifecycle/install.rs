@@ -11,6 +11,7 @@ use super::strays::{AfterQuarantine, Inventory};
 use crate::config::TopicConfig;
 use crate::mail::{Answer, Change, Outbox, QuarantineEvent, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNED_DIRECTORY};
+use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
 use crate::shard::data::{Leadership, Life, Partition};
@@ -393,6 +394,19 @@ impl Shard {
             replicas,
         });
         correct_checkpoints(&mut self.partitions, id, partition.remembered, out);
+        let (slot, adopted) = self.partitions.find(id).expect("just adopted");
+        let Remembered {
+            high_watermark,
+            recovery_point,
+            ..
+        } = partition.remembered;
+        let has_lost_records = adopted.store.log().log_end() < high_watermark.max(recovery_point)
+            && !planted(Mutation::LostLogElected);
+        if replicas > 1
+            && (has_lost_records || assigned.is_some_and(|(_, it)| it.leader == NO_LEADER))
+        {
+            self.report_log(slot, epoch, has_lost_records.then_some(high_watermark), out);
+        }
         self.begin_role(now, id, image, out);
     }
 
@@ -547,7 +561,11 @@ impl Shard {
         self.readers.forget(slot);
         self.upkeep.cleaner.forget_store(partition.id);
         self.upkeep.moves.forget_store(partition.id);
+        self.upkeep.scrubber.forget(partition.id);
         self.replication.handovers.forget(partition.id);
+        self.replication
+            .health
+            .forget(&mut self.partitions, partition.id);
         partition
     }
 

@@ -1,7 +1,7 @@
 //! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
 
 use crate::io::Pieces;
-use crate::log::Misplaced;
+use crate::log::{Corruption, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
 use crate::replica::{EpochEnd, Marks, Position};
@@ -9,7 +9,8 @@ use crate::shard::Shard;
 use crate::shard::data::{Leadership, Partitions};
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::FetchFault;
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
+use bytes::Bytes;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
 /// disk where `flush.messages` demands that: the next fetch confirms these records.
@@ -168,6 +169,32 @@ impl Shard {
     pub(crate) fn durable_log_start(&self, id: PartitionId) -> Option<Offset> {
         let partition = self.partitions.by_id(id)?;
         Some(partition.store.durable_log_start())
+    }
+
+    /// The partitions that have come to need a repair since the last call.
+    pub(crate) fn take_wanted_repairs(&mut self) -> Vec<PartitionId> {
+        self.partitions.take_wanted_repairs()
+    }
+
+    pub(crate) fn corruptions(&self, id: PartitionId) -> Vec<Corruption> {
+        self.partitions
+            .by_id(id)
+            .iter()
+            .flat_map(|partition| partition.store.corruptions())
+            .cloned()
+            .collect()
+    }
+
+    /// Another replica has sent these records for a corrupt range.
+    pub(crate) fn repair(
+        &mut self,
+        now: Now,
+        range: (PartitionId, Corruption),
+        source: NodeId,
+        records: Bytes,
+        out: &mut Outbox,
+    ) {
+        self.partitions.repair(now, range, source, records, out);
     }
 }
 

@@ -1,4 +1,5 @@
-//! A leader whose appends fail asks the controller to let another replica lead.
+//! A leader that cannot append, and that its ISR cannot spare (`health`), still lets another in-sync replica lead: that
+//! one can serve `acks=1`.
 
 use crate::shard::data::Partitions;
 use crate::sorted::SortedMap;
@@ -23,10 +24,11 @@ struct Handover {
 }
 
 impl Handovers {
-    pub(crate) fn appends_failed(&mut self, partitions: &mut Partitions, now: Now, slot: u32) {
-        let partition = partitions.slot(slot);
+    pub(crate) fn cannot_append(&mut self, partitions: &mut Partitions, now: Now, slot: u32) {
+        let (partition, env) = partitions.slot_with_env(slot);
         let high_watermark = partition.store.log().high_watermark();
         if partition.leadership.leads()
+            && !env.aside.contains(&partition.id)
             && self.admit(
                 partition.id,
                 partition.epoch,

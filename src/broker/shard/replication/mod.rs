@@ -3,20 +3,24 @@
 mod cut;
 mod following;
 mod handovers;
+mod health;
 mod isr;
 mod recopy;
 mod roles;
 mod silence;
 
 pub(crate) use following::{follower_appended, follower_failed, follower_moved};
+pub(crate) use health::Symptom;
 pub(crate) use isr::{look_after_followers, meet_brokers};
 pub use roles::address_of;
 
 use handovers::Handovers;
+use health::Health;
 use recopy::Recopies;
 
 #[derive(Default)]
 pub(super) struct ReplicaState {
     pub(super) handovers: Handovers,
+    pub(super) health: Health,
     pub(super) recopies: Recopies,
 }

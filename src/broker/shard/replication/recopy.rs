@@ -8,9 +8,10 @@ use crate::log::Cut;
 use crate::mail::Outbox;
 use crate::replica::Marks;
 use crate::shard::Shard;
+use crate::shard::data::Partition;
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{OutdatedLog, Swap};
-use crate::types::{Now, PartitionId};
+use crate::types::{Now, Offset, PartitionId};
 use crate::wire::ErrorCode;
 
 #[derive(Clone, Default)]
@@ -33,6 +34,14 @@ impl Recopies {
         if let Some(Swap::Restore(outdated)) = self.swaps.remove(&id) {
             self.outdated.insert(id, outdated);
         }
+    }
+
+    /// The end of the outdated log, if the replica would lead with it.
+    pub(super) fn fallback_end(&self, partition: &Partition) -> Option<Offset> {
+        let (outdated, store) = (self.outdated.get(&partition.id)?, &partition.store);
+        outdated
+            .is_fallback_for(store.directory(), store.log())
+            .then(|| outdated.end())
     }
 
     pub(crate) fn take_swap(&mut self, id: PartitionId) -> Option<Swap> {

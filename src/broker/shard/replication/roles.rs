@@ -7,12 +7,13 @@
 use super::following::position;
 use super::isr::{leadership_config, take_followers};
 use crate::config::Address;
-use crate::mail::{Outbox, ReplicaNews};
+use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
 use crate::shard::Shard;
 use crate::shard::data::{Leadership, Life, Turn};
-use crate::types::{LeaderEpoch, NodeId, Now, PartitionId};
+use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
+use millstream_formats::internal::ReplicaLog;
 
 impl Shard {
     /// Takes the role that the metadata give this broker.
@@ -50,7 +51,7 @@ impl Shard {
             return;
         }
         let turn = match assigned.leader {
-            NO_LEADER => None,
+            NO_LEADER => (assigned.replicas.len() > 1).then_some(Turn::Report),
             leader if leader == me => Some(Turn::Lead(Box::new(assigned.clone()))),
             leader => {
                 let address = address_of(
@@ -144,7 +145,8 @@ impl Shard {
         let (id, epoch) = (partition.id, partition.epoch);
         match partition.turn.take().expect("just seen") {
             // Nothing can be appended until the next start.
-            Turn::Follow(..) if partition.store.is_offline() => {}
+            Turn::Follow(..) | Turn::Report if partition.store.is_offline() => {}
+            Turn::Report => self.report_log(slot, epoch, None, out),
             Turn::Follow(leader, address) => {
                 let position = position(partition.store.log());
                 self.partitions
@@ -174,6 +176,40 @@ impl Shard {
                 self.partitions.commit(now, slot, out);
             }
         }
+    }
+
+    /// Tells the controller where a log ends in that leader epoch. `lost_end` is where its checkpoints say that it should.
+    pub(crate) fn report_log(
+        &mut self,
+        slot: u32,
+        epoch: LeaderEpoch,
+        lost_end: Option<Offset>,
+        out: &mut Outbox,
+    ) {
+        let partition = self.partitions.slot(slot);
+        let (id, log) = (partition.id, partition.store.log());
+        // An incomplete copy would lead with the log that it is to replace.
+        let (last_epoch, log_end) = match self.replication.recopies.fallback_end(partition) {
+            Some(end) => {
+                let last = Offset(end.min(log.log_end()).0 - 1);
+                (log.epochs().epoch_of(last).unwrap_or(LeaderEpoch(0)), end)
+            }
+            None => (log.last_fetched_epoch(), log.log_end()),
+        };
+        let report = ReplicaLog {
+            topic_id: id.topic,
+            partition: id.index.0,
+            leader_epoch: epoch.0,
+            last_epoch: last_epoch.0,
+            log_end: log_end.0,
+            committed_end: lost_end.unwrap_or(log.high_watermark()).0,
+            has_lost_records: lost_end.is_some(),
+        };
+        let (from, ask) = (
+            Desk::Cluster.of(self.id()),
+            Ask::ReportLog(Box::new(report)),
+        );
+        out.mail.push_back((ShardId(0), Mail::Ask { from, ask }));
     }
 
     /// What has become of partitions that other brokers have, since this was last asked.

@@ -5,6 +5,7 @@ use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
 use crate::types::Now;
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
+use millstream_client::internal::HEALTH_SECTION;
 
 impl Shard {
     /// Adds its partitions and the rebalances of its groups. Returns the number of its partitions.
@@ -59,6 +60,9 @@ impl Shard {
             document
                 .oversized
                 .extend_from_slice(&partitions.metrics().oversized.entries);
+        }
+        if sections.contains(HEALTH_SECTION) {
+            part.health = Some(self.health());
         }
         if sections.contains(Sections::LOG_DIRS) {
             let logs = self.log_reports(now).into_iter();

@@ -65,6 +65,10 @@ impl Shard {
                 is_up: host.voter().is_up(),
                 voters: host.voter().voters().count(),
             }),
+            health: self.health(),
+            scrubbed_bytes: self.upkeep.scrubber.bytes,
+            scrub_errors: self.upkeep.scrubber.errors,
+            repairs: self.partitions.repairs().count,
             ..core.into()
         }
     }

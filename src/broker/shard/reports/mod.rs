@@ -1,5 +1,6 @@
 //! What a shard tells of itself: metrics, diagnostics, and the answers to requests that change nothing.
 
 mod diagnostics;
+mod health;
 mod inspect;
 mod metrics;

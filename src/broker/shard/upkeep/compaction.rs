@@ -78,6 +78,7 @@ impl Cleaner {
         now: Now,
         out: &mut Outbox,
     ) {
+        let now = partitions.env_mut().expiry_time(now);
         match self.of {
             Some(id) => self.go_on_compacting(partitions, now, id, out),
             None => self.begin_compaction(partitions, is_to_move, now, out),
@@ -255,6 +256,7 @@ fn may_be_compacted(partition: &Partition) -> bool {
     partition.life == Life::Serving
         && partition.config.cleanup_policy.compact
         && !partition.store.is_offline()
+        && !partition.is_being_repaired
 }
 
 fn is_loading(partition: &Partition) -> bool {

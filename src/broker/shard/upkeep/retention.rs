@@ -73,6 +73,7 @@ impl Retention {
 
     /// Does what is due of retention.
     pub(crate) fn retain(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        let now = partitions.env_mut().expiry_time(now);
         if partitions.env().is_stopping() {
             return *self = Retention {
                 due_us: Some(u64::MAX),

@@ -23,7 +23,7 @@ use crate::io::{Disk, OpenMode, Space};
 use crate::limits;
 use crate::log::{self, FileKind};
 use crate::sorted::SortedSet;
-use crate::types::Timestamp;
+use crate::types::{Offset, Timestamp};
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
@@ -81,6 +81,32 @@ fn remove_last_index(disk: &dyn Disk, entry: &Path) -> Result<()> {
     let mut files = disk.list(entry)?.into_iter();
     let last = files.rfind(|file| file.name.ends_with(".index"));
     last.map_or(Ok(()), |file| disk.unlink(&entry.join(file.name)))
+}
+
+/// Saves corrupt bytes that are about to be overwritten. The repair goes on if that fails.
+pub(super) fn save_corrupt(
+    disk: &dyn Disk,
+    directory: &Path,
+    offset: Offset,
+    bytes: &[u8],
+    now: Timestamp,
+) {
+    let entry = create_entry(directory, Reason::Damaged, now, |entry| {
+        disk.create_directory(entry)
+    });
+    let saved = entry.and_then(|entry| {
+        files::write_whole(
+            disk,
+            &entry.join(log::file_name(offset, FileKind::Log)),
+            bytes,
+        )
+    });
+    if let Err(error) = saved {
+        tracing::warn!(
+            "failed to quarantine the corrupt bytes of {}: {error}",
+            directory.display()
+        );
+    }
 }
 
 fn warn(directory: &Path, entry: &Path, reason: Reason) {

@@ -80,6 +80,10 @@ impl OutdatedLog {
             && self.entry.parent() == directory.parent()
     }
 
+    pub(crate) fn end(&self) -> Offset {
+        self.end
+    }
+
     pub(crate) fn high_watermark(&self) -> Offset {
         self.high_watermark
     }

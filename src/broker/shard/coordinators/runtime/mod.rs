@@ -7,6 +7,7 @@
 
 mod load;
 
+use super::group_coordinator;
 use super::groups::TopicNews;
 use super::transactions::{MarkerWrite, Prepared};
 use super::txn_offsets::UnverifiedCommit;
@@ -475,6 +476,12 @@ impl Coordinators {
             while let Some(late) = runtime.replies.pop_front_if(is_late) {
                 runtime.fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
             }
+            // Transactions time out by the clock that has stamped them.
+            let now = if group_coordinator(partitions, slot).is_some() {
+                partitions.env_mut().expiry_time(now)
+            } else {
+                now
+            };
             self.run_any(partitions, now, slot, out, |machine, context| {
                 machine.handle_timeout(context)
             });

@@ -5,6 +5,7 @@ mod flush;
 mod markers;
 mod produce;
 mod rejections;
+mod repair;
 mod roster;
 mod verification;
 mod wake;
@@ -16,6 +17,7 @@ use super::partition::Partition;
 use super::readers::{Subscriptions, Watches};
 use super::replica_timers::ReplicaTimers;
 use super::responses::Responses;
+use super::slot_set::SlotSet;
 use crate::io::{File, Outcome};
 use crate::job::JobOutput;
 use crate::mail::Outbox;
@@ -29,6 +31,9 @@ use roster::Roster;
 use std::io;
 use verification::Verifications;
 
+/// How often pending writes are checked, in microseconds.
+pub(crate) const WRITE_CHECK_US: u64 = 200_000;
+
 pub(crate) struct Partitions {
     env: ShardEnv,
     roster: Roster,
@@ -36,6 +41,9 @@ pub(crate) struct Partitions {
     free_slots: Vec<u32>,
     /// Partitions whose store has something to begin at the end of the round.
     to_drive: Vec<u32>,
+    /// Partitions that have written since the last check of pending writes, and when the next one is due.
+    writers: SlotSet,
+    write_check_us: Option<u64>,
     /// Bytes that were given to stores since that was last begun.
     gathered_bytes: u64,
     /// Partitions by when `flush.ms` has them flushed.
@@ -50,6 +58,7 @@ pub(crate) struct Partitions {
     watches: Watches,
     subscriptions: Subscriptions,
     replica_timers: ReplicaTimers,
+    repairs: repair::Repairs,
     metrics: Logs,
     prefetch: Prefetch,
 }
@@ -62,6 +71,8 @@ impl Partitions {
             slots: Vec::new(),
             free_slots: Vec::new(),
             to_drive: Vec::new(),
+            writers: SlotSet::default(),
+            write_check_us: None,
             gathered_bytes: 0,
             flushes: SortedSet::new(),
             late_acks: SortedSet::new(),
@@ -72,6 +83,7 @@ impl Partitions {
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),
             replica_timers: ReplicaTimers::default(),
+            repairs: Default::default(),
             metrics: Logs::default(),
             prefetch: |_, _| {},
         }
@@ -209,8 +221,27 @@ impl Partitions {
             if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
                 partition.is_to_drive = false;
                 partition.store.start_appends(now, &mut out.operations);
+                self.writers.insert(slot);
+                self.write_check_us
+                    .get_or_insert(now.monotonic_us + WRITE_CHECK_US);
             }
         }
+    }
+
+    pub(crate) fn write_check_due_us(&self) -> Option<u64> {
+        self.write_check_us
+    }
+
+    /// Has the next check of pending writes include that slot.
+    pub(crate) fn note_writer(&mut self, now: Now, slot: u32) {
+        self.writers.insert(slot);
+        self.write_check_us
+            .get_or_insert(now.monotonic_us + WRITE_CHECK_US);
+    }
+
+    pub(crate) fn take_writers(&mut self) -> Vec<u32> {
+        self.write_check_us = None;
+        self.writers.take()
     }
 
     pub(crate) fn note_drive(&mut self, slot: u32) {
@@ -223,6 +254,7 @@ impl Partitions {
 
     /// Forgets producers that have been silent for too long.
     pub(crate) fn expire_producers(&mut self, now: Now) {
+        let now = self.env.expiry_time(now);
         self.expire_us = now.monotonic_us + self.env.config.producer_id_expiration_check_ms * 1000;
         self.verifications.expire(
             now,

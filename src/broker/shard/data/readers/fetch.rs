@@ -21,8 +21,7 @@ use std::io;
 /// A part of a fetch that waits for the disk.
 pub(crate) struct LookUp {
     to: To,
-    want: Want,
-
+    pub(super) want: Want,
     /// Batches without records, passed over on the way here.
     emptied: Option<Slice>,
 }
@@ -163,7 +162,20 @@ impl Readers {
                     },
                 );
             }
-            Found::Slice(slice) => read_slice(partition, &lookup.want, slice),
+            Found::Slice(slice)
+                if lookup.is_of_follower()
+                    && lookup.want.offset < partition.store.log().high_watermark() =>
+            {
+                return self.verify_slice(partitions, slot, lookup, slice, out);
+            }
+            Found::Slice(slice) => {
+                if slice.segment < partition.store.log().active_segment().base
+                    && !lookup.is_of_follower()
+                {
+                    self.suspect(partition.id, lookup.want.offset);
+                }
+                read_slice(partition, &lookup.want, slice)
+            }
             // Nothing follows them: with these a client gets to the end of the log.
             Found::End => match lookup.emptied.take() {
                 Some(slice) => read_slice(partition, &lookup.want, slice),
@@ -172,9 +184,12 @@ impl Readers {
             // As Kafka, which tells nothing of a partition with an error.
             Found::OutOfRange => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
             Found::Corrupt => {
-                let directory = partition.store.directory().display();
-                let offset = lookup.want.offset.0;
-                tracing::error!(%directory, offset, "there is no batch where one should be");
+                if !partition.store.is_corrupt_at(&lookup.want) {
+                    let directory = partition.store.directory().display();
+                    let offset = lookup.want.offset.0;
+                    tracing::error!(%directory, offset, "there is no batch where one should be");
+                    self.suspect(partition.id, lookup.want.offset);
+                }
                 partition.traffic.fetches_failed += 1;
                 read_state(partition, lookup.want.isolation, ErrorCode::CORRUPT_MESSAGE)
             }
@@ -205,6 +220,34 @@ impl Readers {
         self.read_done(partitions, &lookup, result, out);
     }
 
+    /// The partition's slot, if a slice still holds after a job. Otherwise the read is refused or begins again.
+    pub(super) fn if_unchanged(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        lookup: LookUp,
+        slice: &Slice,
+        out: &mut Outbox,
+    ) -> Option<(u32, LookUp)> {
+        // A follower of an earlier epoch must not be sent a former leader's records and high watermark.
+        let serving = if lookup.is_of_follower() {
+            partitions.leading(id)
+        } else {
+            partitions.serving(id)
+        };
+        match serving {
+            Err(error) => self.read_done(partitions, &lookup, ReadResult::refused(error), out),
+            Ok((slot, partition))
+                if is_deleted(partition, &lookup)
+                    || slice.generation != partition.store.generation() =>
+            {
+                self.look_up(partitions, slot, lookup, out);
+            }
+            Ok((slot, _)) => return Some((slot, lookup)),
+        }
+        None
+    }
+
     fn sifted(
         &mut self,
         partitions: &mut Partitions,
@@ -214,18 +257,14 @@ impl Readers {
     ) {
         let Sifting {
             id,
-            mut lookup,
+            lookup,
             mut slice,
         } = sifting;
-        let (slot, partition) = match partitions.serving(id) {
-            Ok(serving) => serving,
-            Err(error) => {
-                return self.read_done(partitions, &lookup, ReadResult::refused(error), out);
-            }
+        let Some((slot, mut lookup)) = self.if_unchanged(partitions, id, lookup, &slice, out)
+        else {
+            return;
         };
-        if is_deleted(partition, &lookup) || slice.generation != partition.store.generation() {
-            return self.look_up(partitions, slot, lookup, out);
-        }
+        let partition = partitions.slot(slot);
         match sifted {
             Ok(Sifted::Batches {
                 position,
@@ -304,7 +343,7 @@ impl Readers {
         }
     }
 
-    fn storage_failed(
+    pub(super) fn storage_failed(
         &mut self,
         partitions: &mut Partitions,
         slot: u32,

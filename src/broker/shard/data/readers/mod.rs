@@ -6,6 +6,7 @@ mod followers;
 mod offsets;
 mod results;
 mod subscriptions;
+mod suspects;
 mod times;
 mod watches;
 
@@ -19,6 +20,7 @@ use crate::sorted::SortedMap;
 use crate::store::Scan;
 use crate::types::{Offset, PartitionId, Timestamp};
 use bytes::BytesMut;
+use std::collections::VecDeque;
 
 /// The read of a coordinator that loads its state, with its partition and the number of the load.
 type InternalRead = ((PartitionId, u64), ReadResult);
@@ -36,6 +38,7 @@ pub(crate) struct Readers {
     header_buffers: Vec<BytesMut>,
     /// Completed reads for coordinators.
     internal_reads: Vec<InternalRead>,
+    suspects: VecDeque<suspects::Suspect>,
 }
 
 impl Readers {

@@ -1,0 +1,181 @@
+//! Fetches corrupt ranges from the other replicas in turn, leader or follower, one range at a time.
+//!
+//! The fetch has Kafka's replica id for debugging, which any replica answers up to its high watermark.
+
+use super::Question;
+use super::peers::{PeerContext, PeerId, Peers};
+use crate::batch::HEADER_BYTES;
+use crate::io::Pieces;
+use crate::log::Corruption;
+use crate::shard::{Shard, address_of};
+use crate::sorted::SortedMap;
+use crate::types::{Few, NodeId, Offset, PartitionId};
+use crate::wire::{
+    FetchPartition, FetchReplicaState, FetchRequest, FetchResponse, FetchTopic, Records,
+    decode_response,
+};
+use bytes::Bytes;
+
+const FETCH: i16 = 17;
+const DEBUGGING_REPLICA_ID: i32 = -2;
+/// The most bytes of one fetch, except for a larger first batch.
+const FETCH_BYTES_MAX: u64 = 8 << 20;
+/// The first and the longest pause between two attempts for a partition, in microseconds.
+const PAUSE_US: (u64, u64) = (100_000, 30_000_000);
+
+#[derive(Default)]
+pub(super) struct Repairs {
+    /// When each partition is tried next, in microseconds, and how many attempts have been made since its last change.
+    schedule: SortedMap<PartitionId, (u64, usize)>,
+    attempt: Option<Attempt>,
+}
+
+struct Attempt {
+    range: (PartitionId, Corruption),
+    /// The first corrupt offset that is not deleted.
+    offset: Offset,
+    source: NodeId,
+    peer: PeerId,
+}
+
+impl Repairs {
+    pub(super) fn poll_timeout(&self) -> Option<u64> {
+        self.schedule
+            .values()
+            .map(|(due_us, _)| *due_us)
+            .min()
+            .filter(|_| self.attempt.is_none())
+    }
+
+    /// Begins the next attempt that is due.
+    pub(super) fn drive(
+        &mut self,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        for id in shard.take_wanted_repairs() {
+            self.schedule.insert(id, (0, 0));
+        }
+        let now_us = context.now.monotonic_us;
+        while self.attempt.is_none()
+            && let Some((&id, &(_, attempts))) = self
+                .schedule
+                .iter()
+                .find(|(_, (due_us, _))| *due_us <= now_us)
+        {
+            let log_start = shard
+                .position_here(id)
+                .map_or(Offset(0), |position| position.log_start);
+            let (corruptions, image, config) =
+                (shard.corruptions(id), shard.image(), shard.config());
+            let assigned = image.partition(id.topic, id.index);
+            let replicas = assigned
+                .iter()
+                .flat_map(|(_, partition)| &partition.replicas);
+            let sources: Vec<NodeId> = replicas
+                .copied()
+                .filter(|node| *node != config.node_id)
+                .collect();
+            if corruptions.is_empty() {
+                self.schedule.remove(&id);
+                continue;
+            }
+            // Every source is tried for every range before the pause grows.
+            let round = attempts / (corruptions.len() * sources.len()).max(1);
+            let pause_us = (PAUSE_US.0 << round.min(16)).min(PAUSE_US.1);
+            self.schedule.insert(id, (now_us + pause_us, attempts + 1));
+            let source = sources.get(attempts % sources.len().max(1)).copied();
+            if let Some(source) =
+                source.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced))
+                && let Some(address) = address_of(image, source, &config.inter_broker_listener)
+            {
+                let corruption = corruptions[attempts / sources.len() % corruptions.len()].clone();
+                self.attempt = Some(Attempt {
+                    offset: corruption.offsets.start.max(log_start),
+                    range: (id, corruption),
+                    source,
+                    peer: peers.add(address, context),
+                });
+            }
+        }
+    }
+
+    pub(super) fn connected(
+        &mut self,
+        peer: PeerId,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let attempt = self
+            .attempt
+            .as_ref()
+            .filter(|attempt| attempt.peer == peer && peers.is_connected(peer));
+        let Some(Attempt {
+            range: (id, corruption),
+            offset,
+            ..
+        }) = attempt
+        else {
+            return;
+        };
+        // The header behind the range shows whether the source has more of its offsets.
+        let bytes_max = (corruption.bytes.end - corruption.bytes.start + HEADER_BYTES as u64)
+            .min(FETCH_BYTES_MAX) as i32;
+        let partition = FetchPartition {
+            partition: id.index.0,
+            fetch_offset: offset.0,
+            partition_max_bytes: bytes_max,
+            ..Default::default()
+        };
+        let topic = FetchTopic {
+            topic_id: id.topic,
+            partitions: Few::from_buf([partition]),
+            ..Default::default()
+        };
+        let request = FetchRequest {
+            replica_state: FetchReplicaState {
+                replica_id: DEBUGGING_REPLICA_ID,
+                replica_epoch: -1,
+            },
+            max_bytes: bytes_max,
+            topics: Few::from_buf([topic]),
+            ..Default::default()
+        };
+        peers.ask(peer, FETCH, &request, Question::Repair, context);
+    }
+
+    /// Ends the attempt on that connection, with its response if there is one.
+    pub(super) fn finish(
+        &mut self,
+        peer: PeerId,
+        frame: Option<&Pieces>,
+        shard: &mut Shard,
+        peers: &mut Peers,
+        context: &mut PeerContext<'_>,
+    ) {
+        let Some(attempt) = self.attempt.take_if(|attempt| attempt.peer == peer) else {
+            return;
+        };
+        peers.remove(peer, context);
+        if let Some(records) = frame.and_then(records_of) {
+            shard.repair(
+                context.now,
+                attempt.range,
+                attempt.source,
+                records,
+                context.out,
+            );
+        }
+    }
+}
+
+fn records_of(frame: &Pieces) -> Option<Bytes> {
+    let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH).ok()?;
+    match response.responses.first()?.partitions.first()?.records {
+        Records::Range { start, length } => {
+            Some(Bytes::from(frame.to_vec()).slice(start..start + length))
+        }
+        _ => None,
+    }
+}

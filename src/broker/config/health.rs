@@ -1,0 +1,38 @@
+//! The settings of elections by logs, of failure detection and of the scrubber.
+
+use super::BrokerConfig;
+
+/// The default heartbeat interval under a controller that detects dead machines, in ms.
+const QUICK_HEARTBEAT_MS: u64 = 250;
+
+impl BrokerConfig {
+    /// How long an election by logs waits for replicas that need not have every committed record.
+    pub(crate) fn unclean_recovery_timeout_ms(&self) -> u64 {
+        self.number("millstream.unclean.recovery.timeout.ms")
+    }
+
+    /// The heartbeat interval under a controller of Millstream.
+    pub(crate) fn quick_heartbeat_interval_ms(&self) -> u64 {
+        if self.is_set("broker.heartbeat.interval.ms") {
+            self.replication.heartbeat_interval_ms
+        } else {
+            QUICK_HEARTBEAT_MS
+        }
+    }
+
+    /// Whether a broker whose machine is unreachable is fenced before its session ends.
+    pub(crate) fn detects_dead_machines(&self) -> bool {
+        !self.is_set("broker.session.timeout.ms")
+    }
+
+    /// The time between two scrubs of a log; `None` if logs are not scrubbed.
+    pub(crate) fn scrub_interval_ms(&self) -> Option<u64> {
+        self.number::<i64>("millstream.scrub.interval.ms")
+            .try_into()
+            .ok()
+    }
+
+    pub(crate) fn scrub_bytes_per_second(&self) -> u64 {
+        self.number("millstream.scrub.bytes.per.second")
+    }
+}

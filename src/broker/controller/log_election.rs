@@ -1,0 +1,282 @@
+//! Elects the replica with the most complete log when a partition has no clean candidate (KIP-966's unclean recovery).
+//!
+//! Brokers report the logs of their leaderless partitions with every heartbeat, so a new controller needs no memory of
+//! earlier reports. A report holds for one process of its broker and one leader epoch: without a leader no log changes.
+//!
+//! | Replica without a report | Is waited for |
+//! |---|---|
+//! | In the last known ELR | Until it reports. If its log is offline and another member has reported: until the timeout |
+//! | Any other, on a running broker | Until the timeout, unless its log is offline |
+//! | Any other | Until the timeout, if committed records are known to be missing from every reported log |
+
+use super::{Draft, Record, Sessions};
+use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
+use crate::mutation::bug::Bug;
+use crate::sorted::SortedMap;
+use crate::types::{NodeId, Now, PartitionId, PartitionIndex};
+use millstream_formats::internal::ReplicaLog;
+
+/// How often the reports of partitions that have a leader again are dropped, in microseconds.
+const PRUNE_US: u64 = 10_000_000;
+
+/// The reports of all leaderless partitions.
+#[derive(Default)]
+pub(crate) struct LogElections {
+    partitions: SortedMap<PartitionId, Reports>,
+    prune_us: u64,
+}
+
+#[derive(Default)]
+struct Reports {
+    leader_epoch: i32,
+    /// Each with the broker epoch of its sender.
+    logs: SortedMap<NodeId, (i64, ReplicaLog)>,
+    /// Since when only the timeout has been holding the election back, in microseconds.
+    waiting_since_us: Option<u64>,
+    /// The replicas that the controller's log has named as awaited.
+    awaited: Vec<NodeId>,
+}
+
+/// How long an election waits for a replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Wait {
+    No,
+    UntilTimeout,
+    UntilReport,
+}
+
+pub(crate) fn partition_of(log: &ReplicaLog) -> PartitionId {
+    PartitionId {
+        topic: log.topic_id,
+        index: PartitionIndex(log.partition),
+    }
+}
+
+/// A later epoch beats a longer log, whose records beyond that epoch's start were never committed.
+fn completeness(log: &ReplicaLog) -> (i32, i64) {
+    if Bug::LogsNotCompared.is_planted() {
+        return (0, i64::MAX);
+    }
+    (log.last_epoch, log.log_end)
+}
+
+impl Reports {
+    fn of(&self, image: &Image, node: NodeId) -> Option<&ReplicaLog> {
+        let (broker_epoch, log) = self.logs.get(&node)?;
+        (image.broker(node)?.epoch == *broker_epoch).then_some(log)
+    }
+
+    /// In the order of the replicas.
+    ///
+    /// No record can have the epoch of a partition without a leader. Such an epoch is corrupt, and counts as the latest
+    /// of the other logs.
+    fn current(&self, image: &Image, partition: &Partition) -> Vec<(NodeId, ReplicaLog)> {
+        let replicas = partition.replicas.iter();
+        let mut logs: Vec<(NodeId, ReplicaLog)> = replicas
+            .filter_map(|node| Some((*node, self.of(image, *node)?.clone())))
+            .collect();
+        let latest = logs
+            .iter()
+            .map(|(_, log)| log.last_epoch)
+            .filter(|epoch| *epoch < self.leader_epoch)
+            .max();
+        for (_, log) in logs
+            .iter_mut()
+            .filter(|(_, log)| log.last_epoch >= self.leader_epoch)
+        {
+            log.last_epoch = latest.unwrap_or(-1);
+        }
+        logs
+    }
+
+    /// How long a replica is waited for that has not reported, or that has the most complete log but cannot lead.
+    fn wait_for(
+        &self,
+        image: &Image,
+        partition: &Partition,
+        node: NodeId,
+        is_running: bool,
+        has_loss: bool,
+    ) -> Wait {
+        let Some(broker) = image.broker(node) else {
+            return Wait::No;
+        };
+        let is_offline = broker.is_active()
+            && !partition.has_lost_log(node)
+            && partition
+                .directory_of(node)
+                .is_some_and(|directory| !broker.has_online(directory));
+        let former = &partition.last_known_elr;
+        if former.contains(&node) {
+            let has_substitute = former
+                .iter()
+                .any(|other| *other != node && self.of(image, *other).is_some());
+            if is_offline && has_substitute {
+                Wait::UntilTimeout
+            } else {
+                Wait::UntilReport
+            }
+        } else if has_loss || is_running && !is_offline {
+            Wait::UntilTimeout
+        } else {
+            Wait::No
+        }
+    }
+}
+
+impl LogElections {
+    /// Stores the reports that concern replicas of leaderless partitions.
+    pub(super) fn add(
+        &mut self,
+        image: &Image,
+        node: NodeId,
+        broker_epoch: i64,
+        logs: &[ReplicaLog],
+    ) {
+        for log in logs {
+            let id = partition_of(log);
+            if leaderless(image, id, log.leader_epoch).is_some_and(|it| it.replicas.contains(&node))
+            {
+                let reports = self.partitions.entry(id).or_default();
+                if reports.leader_epoch != log.leader_epoch {
+                    *reports = Reports {
+                        leader_epoch: log.leader_epoch,
+                        ..Reports::default()
+                    };
+                }
+                reports.logs.insert(node, (broker_epoch, log.clone()));
+            }
+        }
+    }
+
+    pub(super) fn prune(&mut self, image: &Image, now: Now) {
+        if self.prune_us <= now.monotonic_us {
+            self.prune_us = now.monotonic_us + PRUNE_US;
+            self.partitions
+                .retain(|id, reports| leaderless(image, *id, reports.leader_epoch).is_some());
+        }
+    }
+
+    /// The choice of an unclean election that an operator asks for: the most complete replica that can lead now.
+    pub(super) fn best_available(
+        &self,
+        image: &Image,
+        id: PartitionId,
+        change: &PartitionChange<'_>,
+    ) -> Option<NodeId> {
+        let reports = self.partitions.get(&id)?;
+        let logs = reports.current(image, leaderless(image, id, reports.leader_epoch)?);
+        let available = logs
+            .into_iter()
+            .rev()
+            .filter(|(node, _)| change.may_lead(*node));
+        available
+            .max_by_key(|(_, log)| completeness(log))
+            .map(|(node, _)| node)
+    }
+
+    /// The record that elects the most complete replica, once no other can be more complete.
+    pub(super) fn elect(
+        &mut self,
+        image: &Image,
+        sessions: &Sessions,
+        id: PartitionId,
+        now: Now,
+        timeout_ms: u64,
+    ) -> Option<Record> {
+        let reports = self.partitions.get_mut(&id)?;
+        let partition = leaderless(image, id, reports.leader_epoch)?;
+        let former = &partition.last_known_elr;
+        if !partition.isr.is_empty()
+            || !partition.elr.is_empty()
+            || former.is_empty()
+            || !elects_by_logs(image, partition)
+        {
+            return None;
+        }
+        let topic = image.topic_by_id(id.topic)?;
+        let mut change = PartitionChange::new(image, topic, id.index, partition);
+        let logs = reports.current(image, partition);
+        let available = logs.iter().rev().filter(|(node, _)| change.may_lead(*node));
+        let (leader, best) = available
+            .map(|(node, log)| (*node, completeness(log)))
+            .max_by_key(|(_, it)| *it)?;
+        let has_loss = logs
+            .iter()
+            .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
+            || former.iter().all(|node| partition.has_lost_log(*node));
+        let may_have_more = |node: &&NodeId| {
+            logs.iter()
+                .all(|(other, log)| other != *node || completeness(log) > best)
+        };
+        let ends: Vec<String> = logs
+            .iter()
+            .map(|(node, log)| {
+                format!(
+                    "broker {node} at offset {} of epoch {}",
+                    log.log_end, log.last_epoch
+                )
+            })
+            .collect();
+        let waits: Vec<(NodeId, Wait)> = partition
+            .replicas
+            .iter()
+            .filter(may_have_more)
+            .map(|node| {
+                let is_running = image
+                    .broker(*node)
+                    .is_some_and(|broker| sessions.is_live(*node, broker.epoch, now));
+                (
+                    *node,
+                    reports.wait_for(image, partition, *node, is_running, has_loss),
+                )
+            })
+            .filter(|(_, wait)| *wait != Wait::No)
+            .collect();
+        let is_waiting = match waits.iter().map(|(_, wait)| *wait).max() {
+            Some(Wait::UntilReport) => true,
+            Some(_) => {
+                let since_us = *reports.waiting_since_us.get_or_insert(now.monotonic_us);
+                now.monotonic_us < since_us.saturating_add(timeout_ms.saturating_mul(1000))
+            }
+            None => false,
+        };
+        let (name, index) = (&topic.name, id.index);
+        if is_waiting {
+            let awaited: Vec<NodeId> = waits.iter().map(|(node, _)| *node).collect();
+            if awaited != reports.awaited {
+                let brokers: Vec<i32> = awaited.iter().map(|node| node.0).collect();
+                tracing::info!(
+                    "{name}-{index} has no clean candidate: waiting for the logs of brokers {brokers:?}"
+                );
+                reports.awaited = awaited;
+            }
+            return None;
+        }
+
+        let ends = ends.join(", ");
+        tracing::info!(
+            "electing broker {leader} for {name}-{index}, because its log is the most complete: {ends}"
+        );
+        change.most_complete = Some(leader);
+        change.record()
+    }
+}
+
+fn leaderless(image: &Image, id: PartitionId, leader_epoch: i32) -> Option<&Partition> {
+    let (_, partition) = image.partition(id.topic, id.index)?;
+    (partition.leader == NO_LEADER && partition.leader_epoch.0 == leader_epoch).then_some(partition)
+}
+
+impl Draft {
+    /// An eligible replica that has lost committed records is no better than one that has shut down uncleanly.
+    pub(super) fn revoke_eligibility(&mut self, node: NodeId, id: PartitionId) {
+        if let Some((topic, partition)) = self.image.partition(id.topic, id.index)
+            && partition.elr.contains(&node)
+        {
+            let change = PartitionChange::new(&self.image, topic, id.index, partition);
+            let record = change.after(BrokerEvent::StoppedUncleanly(node)).record();
+            self.add(record);
+        }
+    }
+}

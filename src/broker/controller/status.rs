@@ -1,0 +1,133 @@
+//! What Millstream's brokers add to their heartbeats: the logs of leaderless partitions, and their clocks.
+//!
+//! A status reaches the controller just before its heartbeat, whose decision then includes what follows from it.
+
+use super::active::ActiveController;
+use super::log_election::partition_of;
+use super::{Answer, Cluster, Draft};
+use crate::config::BrokerConfig;
+use crate::metadata::{Broker, LOG_REPORTS};
+use crate::sorted::SortedMap;
+use crate::types::{NodeId, Now, Offset, Timestamp};
+use crate::wire::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisteredFeature};
+use millstream_formats::internal::ReplicaLog;
+
+/// The most logs in one heartbeat. Each leads to at most two records.
+pub(crate) const LOGS_PER_HEARTBEAT_MAX: usize = 2000;
+
+#[derive(Debug)]
+pub(crate) struct BrokerStatus {
+    pub(crate) broker: NodeId,
+    pub(crate) broker_epoch: i64,
+    /// The broker's time, without the jumps of its clock.
+    pub(crate) clock: Timestamp,
+    pub(crate) logs: Vec<ReplicaLog>,
+}
+
+/// The latest status of each registered broker, with the time of its arrival in microseconds.
+pub(super) type Statuses = SortedMap<NodeId, (BrokerStatus, u64)>;
+
+/// The feature by which a broker declares that it sends statuses.
+pub(crate) fn log_reports_feature<'a>() -> RegisteredFeature<'a> {
+    RegisteredFeature {
+        name: LOG_REPORTS.into(),
+        min_supported_version: 0,
+        max_supported_version: 0,
+    }
+}
+
+impl ActiveController {
+    /// Stores a status, and returns the cluster's time.
+    pub(crate) fn on_status(&mut self, now: Now, mut status: BrokerStatus) -> Option<Timestamp> {
+        let image = &self.state.image;
+        image
+            .broker(status.broker)
+            .filter(|broker| broker.epoch == status.broker_epoch)?;
+        status.logs.truncate(LOGS_PER_HEARTBEAT_MAX);
+        self.statuses
+            .insert(status.broker, (status, now.monotonic_us));
+        self.statuses.retain(|id, _| image.broker(*id).is_some());
+        self.cluster_time(now)
+    }
+
+    /// The lower median of the brokers' clocks, once those of a majority are known. A fenced broker's counts too, so that
+    /// a starting broker cannot confirm its own wrong clock while the others restart.
+    fn cluster_time(&self, now: Now) -> Option<Timestamp> {
+        let has_clock =
+            |broker: &Broker| broker.features.iter().any(|(name, ..)| name == LOG_REPORTS);
+        let brokers = self
+            .state
+            .image
+            .brokers()
+            .filter(|broker| has_clock(broker))
+            .count();
+        let mut clocks: Vec<i64> = self
+            .statuses
+            .values()
+            .map(|(status, at_us)| {
+                status
+                    .clock
+                    .0
+                    .saturating_add_unsigned(now.monotonic_us.saturating_sub(*at_us) / 1000)
+            })
+            .collect();
+        clocks.sort_unstable();
+        (2 * clocks.len() > brokers).then(|| Timestamp(clocks[(clocks.len() - 1) / 2]))
+    }
+
+    /// Decides a heartbeat. Replicas that have lost records leave the ELR before their broker is unfenced, and logs are
+    /// compared after that.
+    pub(super) fn heartbeat(
+        &mut self,
+        now: Now,
+        config: &BrokerConfig,
+        request: &BrokerHeartbeatRequest,
+    ) -> Answer<BrokerHeartbeatResponse> {
+        let (image, end, node) = (
+            &self.state.image,
+            self.state.position.end,
+            NodeId(request.broker_id),
+        );
+        self.log_elections.prune(image, now);
+        let status = self
+            .statuses
+            .get_mut(&node)
+            .filter(|(status, _)| status.broker_epoch == request.broker_epoch);
+        let logs = status
+            .map(|(status, _)| std::mem::take(&mut status.logs))
+            .unwrap_or_default();
+        if logs.is_empty() {
+            let cluster = Cluster {
+                image,
+                rules: &self.rules,
+            };
+            return cluster.heartbeat(&mut self.sessions, now, end, request);
+        }
+        let mut draft = Draft::new(image);
+        for log in logs.iter().filter(|log| log.has_lost_records) {
+            draft.revoke_eligibility(node, partition_of(log));
+        }
+        let end = Offset(end.0 + draft.records.len() as i64);
+        let decision = draft
+            .cluster(&self.rules)
+            .heartbeat(&mut self.sessions, now, end, request);
+        if decision.outcome.is_err() {
+            return decision;
+        }
+        draft.add(decision.records);
+        self.log_elections
+            .add(&draft.image, node, request.broker_epoch, &logs);
+        let timeout_ms = config.unclean_recovery_timeout_ms();
+        for log in &logs {
+            let record = self.log_elections.elect(
+                &draft.image,
+                &self.sessions,
+                partition_of(log),
+                now,
+                timeout_ms,
+            );
+            draft.add(record);
+        }
+        draft.decide(decision.outcome)
+    }
+}

@@ -1,0 +1,174 @@
+//! Elections by logs, and replicas that step aside.
+
+use super::*;
+use crate::controller::log_election::LogElections;
+use crate::controller::partition_of;
+use crate::metadata::{LOG_REPORTS, STEP_ASIDE_DIRECTORY};
+use crate::types::PartitionId;
+use crate::wire::{AssignReplicasToDirsRequest, PartitionChangeRecord};
+use millstream_formats::internal::ReplicaLog;
+
+const TIMEOUT_MS: u64 = 300_000;
+
+impl World {
+    /// Three brokers that report their logs, and a partition on them with `min.insync.replicas=2`.
+    fn reporting() -> World {
+        let mut world = World::empty();
+        for id in 1..=3 {
+            world.restart(id, 0);
+        }
+        world.configure("min.insync.replicas", "2");
+        world.create("t", &[&[1, 2, 3]]);
+        // Leader epoch 1.
+        let topic_id = world.image.topic("t").unwrap().id;
+        let record = PartitionChangeRecord {
+            topic_id,
+            partition_id: 0,
+            leader: 1,
+            ..Default::default()
+        };
+        world
+            .image
+            .replay(&MetadataRecord::PartitionChange(record))
+            .unwrap();
+        world
+    }
+
+    /// After an unclean shutdown.
+    fn restart(&mut self, id: i32, run: u8) {
+        self.sessions.end(NodeId(id));
+        let mut asked = registration(id, run);
+        asked.broker.features.push((LOG_REPORTS.into(), 0, 0));
+        self.register(&asked).unwrap();
+        self.beat(id, |_| {}).unwrap();
+    }
+
+    /// Returns the leader after a report of the last epoch, the log end offset and the high watermark.
+    fn report(
+        &mut self,
+        elections: &mut LogElections,
+        id: i32,
+        (last_epoch, log_end, committed_end): (i32, i64, i64),
+    ) -> i32 {
+        let log = ReplicaLog {
+            topic_id: self.image.topic("t").unwrap().id,
+            leader_epoch: self.partition().leader_epoch.0,
+            last_epoch,
+            log_end,
+            committed_end,
+            ..Default::default()
+        };
+        elections.add(
+            &self.image,
+            NodeId(id),
+            self.epoch(id),
+            std::slice::from_ref(&log),
+        );
+        let record = elections.elect(
+            &self.image,
+            &self.sessions,
+            partition_of(&log),
+            self.now,
+            TIMEOUT_MS,
+        );
+        self.apply(Decision {
+            records: Vec::from_iter(record),
+            outcome: (),
+        });
+        self.partition().leader.0
+    }
+
+    fn step_aside(&mut self, id: i32) {
+        let partition = PartitionId {
+            topic: self.image.topic("t").unwrap().id,
+            index: PartitionIndex(0),
+        };
+        let request = AssignReplicasToDirsRequest {
+            broker_id: id,
+            broker_epoch: self.epoch(id),
+            directories: crate::controller::brokers::by_directory([(
+                partition,
+                STEP_ASIDE_DIRECTORY,
+            )]),
+        };
+        let decision = self.cluster().assign_replicas(&request);
+        self.apply(decision).unwrap();
+    }
+}
+
+/// Broker 3 has been fenced, and then 1 and 2 have crashed and returned.
+fn without_clean_candidate() -> (World, LogElections) {
+    let mut world = World::reporting();
+    world.lose(&[3]);
+    world.restart(2, 1);
+    world.restart(1, 1);
+    assert_eq!(world.standing(), (-1, vec![], vec![]));
+    assert_eq!(world.partition().last_known_elr, nodes(&[1, 2]));
+    (world, LogElections::default())
+}
+
+#[test]
+fn the_most_complete_log_leads_once_the_last_known_elr_has_reported() {
+    let (mut world, mut elections) = without_clean_candidate();
+    assert_eq!(world.report(&mut elections, 1, (0, 10, 10)), -1);
+    world.now.monotonic_us += 2 * TIMEOUT_MS * 1000;
+    assert_eq!(world.report(&mut elections, 1, (0, 10, 10)), -1);
+    assert_eq!(world.report(&mut elections, 2, (0, 200, 190)), 2);
+}
+
+#[test]
+fn a_later_epoch_beats_a_longer_log_and_a_running_replica_is_awaited() {
+    let (mut world, mut elections) = without_clean_candidate();
+    world.restart(3, 1);
+    world.report(&mut elections, 1, (0, 200, 50));
+    assert_eq!(world.report(&mut elections, 2, (0, 200, 50)), -1);
+    assert_eq!(world.report(&mut elections, 3, (1, 60, 50)), 3);
+}
+
+#[test]
+fn a_known_loss_waits_for_an_absent_replica_until_the_timeout() {
+    let (mut world, mut elections) = without_clean_candidate();
+    world.report(&mut elections, 1, (0, 10, 200));
+    assert_eq!(world.report(&mut elections, 2, (0, 20, 200)), -1);
+    world.now.monotonic_us += TIMEOUT_MS * 1000;
+    assert_eq!(world.report(&mut elections, 2, (0, 20, 200)), 2);
+}
+
+#[test]
+fn a_report_ends_with_the_process_that_made_it() {
+    let (mut world, mut elections) = without_clean_candidate();
+    world.report(&mut elections, 1, (0, 200, 10));
+    world.restart(1, 2);
+    assert_eq!(world.report(&mut elections, 2, (0, 100, 10)), -1);
+    assert_eq!(world.report(&mut elections, 1, (0, 50, 10)), 2);
+}
+
+#[test]
+fn of_three_sick_replicas_only_the_first_steps_aside_and_it_is_not_elected_again() {
+    let mut world = World::reporting();
+    for id in 1..=3 {
+        world.step_aside(id);
+        assert_eq!(world.standing(), (2, vec![2, 3], vec![]));
+    }
+    world.sync(&[1, 2, 3]);
+    assert_eq!(world.cluster().balance_leaders().records, []);
+}
+
+#[test]
+fn an_impossible_epoch_does_not_win() {
+    let (mut world, mut elections) = without_clean_candidate();
+    world.report(&mut elections, 1, (69, 10, 10));
+    assert_eq!(world.report(&mut elections, 2, (0, 200, 10)), 2);
+}
+
+#[test]
+fn a_complete_replica_that_dies_after_its_report_is_waited_for_until_the_timeout() {
+    let (mut world, mut elections) = without_clean_candidate();
+    world.restart(3, 1);
+    world.report(&mut elections, 3, (0, 200, 10));
+    world.lose(&[3]);
+    world.report(&mut elections, 1, (0, 10, 10));
+    assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), -1);
+    world.now.monotonic_us += TIMEOUT_MS * 1000;
+    assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), 2);
+}

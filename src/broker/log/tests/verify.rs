@@ -1,0 +1,108 @@
+//! Verification of segments, and what may overwrite a corrupt range.
+
+use super::*;
+use crate::log::{Corruption, Flaw};
+
+const BATCHES: usize = 12;
+
+/// A log of batches with two records each, whose epoch changes in the middle; its bytes, and the size of a batch.
+fn written() -> (Log, Vec<u8>, usize) {
+    let mut store = Store::new(LogConfig {
+        index_interval_bytes: 100,
+        ..config()
+    });
+    for number in 0..BATCHES {
+        let epoch = LeaderEpoch(if number < BATCHES / 2 { 3 } else { 4 });
+        store.append_as(&batch(2, 5, NOW.0), epoch).unwrap();
+    }
+    let bytes = store.disk.files[&(Offset(0), FileKind::Log)].clone();
+    (store.log, bytes, batch(2, 5, NOW.0).len())
+}
+
+fn corruptions(log: &Log, bytes: &[u8]) -> Vec<Corruption> {
+    let mut verifier = log.verifier(Offset(0));
+    verifier.index = Some(log.active_index());
+    let mut found = Vec::new();
+    while !verifier.has_passed(log.log_end()) {
+        found.extend(verifier.step(&Bytes(bytes), 200).unwrap());
+    }
+    found
+}
+
+#[test]
+fn every_flipped_bit_is_found_in_its_batch_and_repaired_by_an_intact_copy() {
+    let (log, intact, size) = written();
+    assert_eq!(corruptions(&log, &intact), []);
+    for bit in 0..8 * intact.len() {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let [corruption] = &corruptions(&log, &bytes)[..] else {
+            panic!("bit {bit}: {:?}", corruptions(&log, &bytes));
+        };
+        let (start, end) = (
+            corruption.bytes.start as usize,
+            corruption.bytes.end as usize,
+        );
+        assert!(
+            start == bit / 8 / size * size && end <= start + 2 * size,
+            "bit {bit}: {corruption:?}"
+        );
+        let offset = |position: usize| Offset(2 * (position / size) as i64);
+        assert_eq!(corruption.offsets, offset(start)..offset(end), "bit {bit}");
+        let usable =
+            |records: &[u8]| corruption.usable_part(&records[start..], log.epochs(), false);
+        assert_eq!(
+            usable(&intact),
+            Some((end - start, offset(end))),
+            "bit {bit}"
+        );
+        assert_eq!(usable(&bytes), None, "bit {bit}");
+    }
+}
+
+#[test]
+fn gaps_are_not_corrupt() {
+    let mut store = Store::new(config());
+    for base in [0, 7, 9, 100] {
+        store
+            .append_fetched(&placed(&batch(2, 5, NOW.0), Offset(base), EPOCH))
+            .unwrap();
+    }
+    assert_eq!(
+        corruptions(&store.log, &store.disk.files[&(Offset(0), FileKind::Log)]),
+        []
+    );
+}
+
+#[test]
+fn only_an_uncompacted_range_is_repaired_in_parts() {
+    let (log, intact, size) = written();
+    let corruption = Corruption {
+        segment: Offset(0),
+        bytes: 0..4 * size as u64,
+        offsets: Offset(0)..Offset(8),
+        flaw: Flaw::Length,
+    };
+    let usable =
+        |is_compacted| corruption.usable_part(&intact[..2 * size + 70], log.epochs(), is_compacted);
+    assert_eq!(
+        [false, true].map(usable),
+        [Some((2 * size, Offset(4))), None]
+    );
+}
+
+#[test]
+fn a_batch_that_was_compacted_away_does_not_replace_one_of_its_size() {
+    let (log, uncompacted, size) = written();
+    // Of the offsets 0 to 5, this replica has only the last batch.
+    let corruption = Corruption {
+        segment: Offset(0),
+        bytes: 0..size as u64,
+        offsets: Offset(0)..Offset(6),
+        flaw: Flaw::Crc,
+    };
+    let usable = |records: &[u8]| corruption.usable_part(records, log.epochs(), true);
+    assert_eq!(usable(&uncompacted), None);
+    assert_eq!(usable(&uncompacted[..size]), None);
+    assert_eq!(usable(&uncompacted[2 * size..]), Some((size, Offset(6))));
+}

@@ -1,0 +1,418 @@
+//! Verifies a segment in steps, and finds the bounds of what is corrupt.
+//!
+//! No CRC covers a batch's length, base offset or leader epoch. A wrong length fails the CRC. A wrong base offset or epoch
+//! is found by contradicting its neighbours, because gaps between offsets are normal in a log that was ever compacted.
+
+use super::index::Indexes;
+use super::scan::{Source, Walk};
+use super::{Epochs, Log, OffsetEntry, OffsetIndex};
+use crate::batch::Header;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+
+/// The most index entries that are tried in search of an intact batch beside a corrupt one.
+const RESYNC_ENTRIES_MAX: usize = 4096;
+/// Bytes read at once during that search.
+const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Flaw {
+    Length,
+    Crc,
+    Offsets,
+    /// The records themselves are intact.
+    Epoch,
+}
+
+impl Flaw {
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Flaw::Length => "a batch header is unreadable",
+            Flaw::Crc => "a batch fails its CRC",
+            Flaw::Offsets => "a batch has wrong offsets",
+            Flaw::Epoch => "a batch has a wrong leader epoch",
+        }
+    }
+}
+
+/// Corrupt bytes of a segment, which begin and end at batch boundaries.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Corruption {
+    pub(crate) segment: Offset,
+    pub(crate) bytes: Range<u64>,
+    /// The offsets between the intact batches on both sides.
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) flaw: Flaw,
+}
+
+/// A place between two batches.
+#[derive(Clone, Copy, Debug)]
+struct Cursor {
+    position: u64,
+    /// No later batch has a lower offset.
+    next: Offset,
+    /// The epoch of the batch before, if that was read.
+    epoch: Option<LeaderEpoch>,
+}
+
+/// A pass over one segment, or a part of it.
+#[derive(Debug)]
+pub(crate) struct Verifier {
+    offsets: Range<Offset>,
+    size: u64,
+    epochs: Epochs,
+    /// The offset index; `None` until it is loaded.
+    pub(crate) index: Option<Bytes>,
+    cursor: Cursor,
+    /// The first index entry that the cursor has not passed.
+    entry: usize,
+    index_interval_bytes: u64,
+    /// The index that the batches so far give, and the position of its last entry. Only a pass from the start has one.
+    rebuilt: Option<(Indexes, u64)>,
+    is_index_wrong: bool,
+}
+
+/// The intact batches at the start of a range of bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct IntactPrefix {
+    pub(crate) length: u64,
+    /// Whether the first of them holds the wanted offset. If not, its predecessor may have a wrong base offset.
+    pub(crate) has_offset: bool,
+}
+
+impl Log {
+    /// A verifier at the start of the segment that holds the offset.
+    pub(crate) fn verifier(&self, offset: Offset) -> Verifier {
+        let active = self.active_segment();
+        let after = self
+            .sealed
+            .partition_point(|segment| segment.base <= offset)
+            .max(1);
+        let (segment, end) = match self.sealed.get(after - 1).filter(|_| offset < active.base) {
+            Some(segment) => (
+                *segment,
+                self.sealed.get(after).map_or(active.base, |next| next.base),
+            ),
+            None => (active, self.log_end),
+        };
+        Verifier {
+            offsets: segment.base..end,
+            size: segment.size,
+            epochs: self.epochs.clone(),
+            index: None,
+            cursor: Cursor {
+                position: 0,
+                next: segment.base,
+                epoch: None,
+            },
+            entry: 0,
+            index_interval_bytes: self.config.index_interval_bytes,
+            rebuilt: Some(Default::default()),
+            is_index_wrong: false,
+        }
+    }
+
+    /// The offset index of the active segment, which has no file yet.
+    pub(crate) fn active_index(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.active.indexes.offsets)
+    }
+
+    /// Drops what was learned from a segment's bytes and index before they were repaired.
+    pub(crate) fn forget_positions(&mut self, segment: Offset) {
+        self.indexes.remove(segment);
+        if segment == self.active.tail.base {
+            self.active.proven = Default::default();
+        }
+    }
+}
+
+impl Verifier {
+    pub(crate) fn offsets(&self) -> Range<Offset> {
+        self.offsets.clone()
+    }
+
+    pub(crate) fn position(&self) -> u64 {
+        self.cursor.position
+    }
+
+    /// Whether the batches up to that offset have been verified.
+    pub(crate) fn has_passed(&self, offset: Offset) -> bool {
+        self.cursor.next > offset || self.cursor.position >= self.size
+    }
+
+    /// The index that replaces a wrong one, after a complete pass without corruption.
+    pub(crate) fn correct_index(&mut self) -> Option<Vec<u8>> {
+        let (indexes, _) = self
+            .rebuilt
+            .take_if(|_| self.is_index_wrong && self.cursor.position >= self.size)?;
+        Some(indexes.offsets)
+    }
+
+    fn entries(&self) -> OffsetIndex<'_> {
+        OffsetIndex::new(
+            self.offsets.start,
+            self.index.as_deref().unwrap_or_default(),
+        )
+    }
+
+    /// Moves to an intact batch that lies before the one with that offset, and before its predecessor.
+    pub(crate) fn seek(&mut self, log: &dyn Source, offset: Offset) -> io::Result<()> {
+        let mut walk = Walk::in_chunks(log, self.size.min(log.length()), RESYNC_CHUNK_BYTES);
+        let before = self.entries().count_up_to(offset).saturating_sub(1);
+        for entry in (0..before).rev().take(RESYNC_ENTRIES_MAX) {
+            if let Some(cursor) = self.cursor_at_entry(&mut walk, entry, self.offsets.start)? {
+                (self.cursor, self.entry, self.rebuilt) = (cursor, entry, None);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Verifies about so many further bytes. Stops behind the first corruption.
+    pub(crate) fn step(
+        &mut self,
+        log: &dyn Source,
+        bytes_max: u64,
+    ) -> io::Result<Option<Corruption>> {
+        let until = self
+            .size
+            .min(self.cursor.position.saturating_add(bytes_max));
+        let chunk_bytes = (bytes_max as usize).clamp(RESYNC_CHUNK_BYTES, 1 << 20);
+        let mut walk = Walk::in_chunks(log, self.size.min(log.length()), chunk_bytes);
+        if self.cursor.position == 0 {
+            self.is_index_wrong = !self.entries().fits(self.size);
+        }
+        while self.cursor.position < until {
+            match self.check(&mut walk, self.cursor)? {
+                Ok(header) => self.advance(&header),
+                Err(flaw) => return self.skip(log, flaw).map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Verifies the batches in `bytes`, of which the first is to hold `offset`. The last may be cut off.
+    pub(crate) fn intact_prefix(
+        &self,
+        log: &dyn Source,
+        bytes: Range<u64>,
+        offset: Offset,
+    ) -> io::Result<IntactPrefix> {
+        let chunk_bytes = ((bytes.end - bytes.start) as usize + RESYNC_CHUNK_BYTES).min(2 << 20);
+        let mut walk = Walk::in_chunks(log, self.size.min(log.length()), chunk_bytes);
+        let mut cursor = Cursor {
+            position: bytes.start,
+            next: self.offsets.start,
+            epoch: None,
+        };
+        let first = walk.header(bytes.start)?;
+        let has_offset =
+            first.is_some_and(|first| first.is_legacy() || first.base_offset <= offset);
+        // The position may come from memory, and the batch there have changed its offsets since.
+        let is_displaced = first.is_some_and(|first| first.last_offset() < offset);
+        while !is_displaced
+            && cursor.position < bytes.end
+            && let Ok(header) = self.check(&mut walk, cursor)?
+            && cursor.position + header.size() as u64 <= bytes.end
+        {
+            cursor = cursor.after(&header);
+        }
+        Ok(IntactPrefix {
+            length: cursor.position - bytes.start,
+            has_offset,
+        })
+    }
+
+    fn check(&self, walk: &mut Walk<'_>, at: Cursor) -> io::Result<Result<Header, Flaw>> {
+        let Some(header) = walk.header(at.position)? else {
+            return Ok(Err(Flaw::Length));
+        };
+        if !walk.crc_holds(at.position, &header)? {
+            return Ok(Err(Flaw::Crc));
+        }
+        // Old brokers have written messages whose offsets do not follow each other.
+        if header.is_legacy() {
+            return Ok(Ok(header));
+        }
+        if header.base_offset < at.next || header.last_offset() >= self.offsets.end {
+            return Ok(Err(Flaw::Offsets));
+        }
+        let has_gap = header.base_offset > at.next;
+        let known_epoch = self
+            .epochs
+            .epoch_of(header.base_offset)
+            .filter(|epoch| *epoch != header.leader_epoch);
+        if !has_gap && known_epoch.is_none() {
+            return Ok(Ok(header));
+        }
+        let following = walk
+            .header(at.position + header.size() as u64)?
+            .filter(|it| !it.is_legacy());
+        if has_gap && following.is_some_and(|it| it.base_offset <= header.last_offset()) {
+            return Ok(Err(Flaw::Offsets));
+        }
+        // The epoch cache may be what is wrong, so it decides nothing without a neighbour or against one.
+        let neighbours = [at.epoch, following.map(|it| it.leader_epoch)];
+        if let Some(known) = known_epoch
+            .filter(|_| neighbours != [None; 2] && !neighbours.contains(&Some(header.leader_epoch)))
+        {
+            let [lowest, highest] = neighbours.map(|epoch| epoch.unwrap_or(known));
+            // -1 is the epoch of batches that were converted from an older format.
+            if header.leader_epoch != LeaderEpoch::UNKNOWN
+                && !(lowest..=highest).contains(&header.leader_epoch)
+            {
+                return Ok(Err(Flaw::Epoch));
+            }
+        }
+        Ok(Ok(header))
+    }
+
+    /// Passes an intact batch. A look-up must miss nothing if it starts at an index entry there.
+    fn advance(&mut self, header: &Header) {
+        let Cursor { position, next, .. } = self.cursor;
+        while let Some(entry) = self
+            .entries()
+            .get(self.entry)
+            .filter(|entry| entry.position <= position)
+        {
+            self.is_index_wrong |=
+                entry.position < position || entry.offset < next && !header.is_legacy();
+            self.entry += 1;
+        }
+        let is_far = header.last_offset().0.abs_diff(self.offsets.start.0) > i32::MAX as u64;
+        self.rebuilt.take_if(|_| header.is_legacy() || is_far);
+        if let Some((indexes, last_position)) = &mut self.rebuilt
+            && position - *last_position > self.index_interval_bytes
+        {
+            *last_position = position;
+            indexes.add_offset(
+                self.offsets.start,
+                OffsetEntry {
+                    offset: header.last_offset(),
+                    position,
+                },
+            );
+        }
+        self.cursor = self.cursor.after(header);
+    }
+
+    /// Moves from a corrupt batch to the next intact one: that behind it if its length is right, else one of the index.
+    fn skip(&mut self, log: &dyn Source, flaw: Flaw) -> io::Result<Corruption> {
+        let mut walk = Walk::in_chunks(log, self.size.min(log.length()), RESYNC_CHUNK_BYTES);
+        let from = self.cursor;
+        let mut resumed = None;
+        if let Some(header) = walk.header(from.position)? {
+            resumed = self.cursor_at(&mut walk, from.position + header.size() as u64, from.next)?;
+        }
+        let mut entries = (self.entry..self.entries().len()).take(RESYNC_ENTRIES_MAX);
+        while resumed.is_none()
+            && let Some(entry) = entries.next()
+        {
+            resumed = self
+                .cursor_at_entry(&mut walk, entry, from.next)?
+                .filter(|it| it.position > from.position);
+        }
+        self.cursor = resumed.unwrap_or(Cursor {
+            position: self.size,
+            next: self.offsets.end,
+            epoch: None,
+        });
+        self.rebuilt = None;
+        Ok(Corruption {
+            segment: self.offsets.start,
+            bytes: from.position..self.cursor.position,
+            offsets: from.next..self.cursor.next,
+            flaw,
+        })
+    }
+
+    /// The cursor before an index entry's batch, if that is intact and agrees with the entry.
+    fn cursor_at_entry(
+        &self,
+        walk: &mut Walk<'_>,
+        entry: usize,
+        lowest: Offset,
+    ) -> io::Result<Option<Cursor>> {
+        let Some(entry) = self.entries().get(entry) else {
+            return Ok(None);
+        };
+        let cursor = self.cursor_at(walk, entry.position, lowest)?;
+        Ok(cursor.filter(|cursor| cursor.next <= entry.offset))
+    }
+
+    fn cursor_at(
+        &self,
+        walk: &mut Walk<'_>,
+        position: u64,
+        lowest: Offset,
+    ) -> io::Result<Option<Cursor>> {
+        let at = Cursor {
+            position,
+            next: lowest,
+            epoch: None,
+        };
+        let header = self.check(walk, at)?.ok();
+        Ok(header.map(|header| Cursor {
+            next: header.base_offset,
+            ..at
+        }))
+    }
+}
+
+impl Cursor {
+    fn after(self, header: &Header) -> Cursor {
+        Cursor {
+            position: self.position + header.size() as u64,
+            next: self.next.max(header.next_offset()),
+            epoch: Some(header.leader_epoch),
+        }
+    }
+}
+
+impl Corruption {
+    /// How much of another replica's records, fetched from the first corrupt offset, may overwrite the corrupt bytes, and
+    /// the offset behind that.
+    ///
+    /// Replicas have the same bytes unless they were compacted differently, so the batches must fill the range exactly,
+    /// and be all that the other replica has of its offsets. Only if the response ends first do gapless batches replace a part of it.
+    pub(crate) fn usable_part(
+        &self,
+        records: &[u8],
+        epochs: &Epochs,
+        is_compacted: bool,
+    ) -> Option<(usize, Offset)> {
+        let room = (self.bytes.end - self.bytes.start) as usize;
+        let (mut length, mut next, mut is_gapless) = (0, self.offsets.start, !is_compacted);
+        while length < room
+            && let Some(header) = Header::find(&records[length..])
+            && let Some(batch) = records[length..].get(..header.size())
+        {
+            let (mut crc, covered) = header.crc_of_kind();
+            crc.update(&batch[covered..]);
+            let has_other_epoch = !header.is_legacy()
+                && epochs
+                    .epoch_of(header.base_offset)
+                    .is_some_and(|epoch| epoch != header.leader_epoch);
+            if crc.value() != header.crc
+                || header.base_offset < next
+                || header.last_offset() >= self.offsets.end
+                || has_other_epoch
+            {
+                return None;
+            }
+            is_gapless &= header.base_offset == next;
+            (length, next) = (length + batch.len(), header.next_offset());
+        }
+        let following = Header::find(&records[length..]);
+        let is_whole = length == room
+            && (next == self.offsets.end
+                || following.is_some_and(|it| it.base_offset >= self.offsets.end));
+        let is_part = (1..room).contains(&length)
+            && is_gapless
+            && next < self.offsets.end
+            && following.is_none_or(|it| length + it.size() <= room);
+        (is_whole || is_part).then_some((length, next))
+    }
+}

@@ -1,0 +1,172 @@
+//! Keeps corrupt batches from replicas, and names the reads that the scrubber is to check.
+//!
+//! Records go from the file to the socket unread. A follower that catches up gets only verified batches, because it could
+//! not tell a wrong base offset from a gap. Consumers check CRCs themselves, so a sample of what they read from closed
+//! segments is verified afterwards.
+
+use super::Readers;
+use super::fetch::LookUp;
+use super::results::read_slice;
+use crate::log::IntactPrefix;
+use crate::mail::{Outbox, ReadResult};
+use crate::shard::data::partitions::Partitions;
+use crate::store::Slice;
+use crate::store::integrity::{Verified, VerifyOffset, VerifySlice};
+use crate::types::{Offset, PartitionId};
+use crate::wire::ErrorCode;
+use std::io;
+
+/// The newest reads that wait to be checked.
+const SUSPECTS_MAX: usize = 8;
+
+/// A read that may have met corruption.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Suspect {
+    pub(crate) id: PartitionId,
+    pub(crate) offset: Offset,
+}
+
+impl Readers {
+    pub(crate) fn has_suspects(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    pub(crate) fn pop_suspect(&mut self) -> Option<Suspect> {
+        self.suspects.pop_front()
+    }
+
+    pub(super) fn suspect(&mut self, id: PartitionId, offset: Offset) {
+        let suspect = Suspect { id, offset };
+        if self.suspects.back() != Some(&suspect) {
+            if self.suspects.len() == SUSPECTS_MAX {
+                self.suspects.pop_front();
+            }
+            self.suspects.push_back(suspect);
+        }
+    }
+
+    /// Answers a follower with the intact batches at the start of a slice.
+    #[cold]
+    pub(super) fn verify_slice(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: LookUp,
+        slice: Slice,
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, range) = (partition.id, &slice.range);
+        let job = VerifySlice {
+            verifier: Box::new(partition.store.log().verifier(slice.segment)),
+            file: range.file.clone(),
+            bytes: range.position..range.position + range.length,
+            offset: lookup.want.offset,
+        };
+        env.submit(
+            job,
+            out,
+            move |readers: &mut Readers, partitions, _, prefix, out| {
+                readers.slice_verified(partitions, id, lookup, slice, prefix, out);
+            },
+        );
+    }
+
+    fn slice_verified(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        lookup: LookUp,
+        mut slice: Slice,
+        prefix: io::Result<IntactPrefix>,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, lookup)) = self.if_unchanged(partitions, id, lookup, &slice, out) else {
+            return;
+        };
+        let prefix = match prefix {
+            Ok(prefix) => prefix,
+            Err(error) => return self.verification_failed(partitions, slot, &lookup, &error, out),
+        };
+        let (partition, env) = partitions.slot_with_env(slot);
+        slice.range.length = prefix.length;
+        // A compaction that is swapping segments has made the gap itself.
+        if prefix.length > 0 && (prefix.has_offset || !partition.store.is_verifiable()) {
+            let result = read_slice(partition, &lookup.want, slice);
+            return self.read_done(partitions, &lookup, result, out);
+        }
+        let offset = lookup.want.offset;
+        let job = VerifyOffset {
+            verification: partition.store.verify_from(offset),
+            offset,
+        };
+        env.submit(
+            job,
+            out,
+            move |readers: &mut Readers, partitions, _, verified, out| {
+                readers.offset_verified(partitions, id, lookup, slice, verified, out);
+            },
+        );
+    }
+
+    /// The slice has no intact batch, or begins behind a gap.
+    fn offset_verified(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        lookup: LookUp,
+        mut slice: Slice,
+        verified: Verified,
+        out: &mut Outbox,
+    ) {
+        let Some((slot, lookup)) = self.if_unchanged(partitions, id, lookup, &slice, out) else {
+            return;
+        };
+        let is_current = partitions
+            .slot(slot)
+            .store
+            .is_subject_of(&verified.verification);
+        let is_intact = match verified.found {
+            Ok(Some(corruption)) if is_current => {
+                partitions.add_corruption(slot, corruption);
+                false
+            }
+            Err(error) if is_current => {
+                return self.verification_failed(partitions, slot, &lookup, &error, out);
+            }
+            // With its predecessor in view, the first batch has turned out to be intact.
+            Ok(None)
+                if is_current
+                    && slice.range.length == 0
+                    && verified.verification.verifier.offsets().start == slice.segment =>
+            {
+                slice.range.length = slice.first_batch;
+                true
+            }
+            _ => slice.range.length > 0,
+        };
+        if !is_intact {
+            // Behind a gap, the corruption may begin in the next segment.
+            self.suspect(id, slice.segment.max(lookup.want.offset));
+        }
+        let result = if is_intact {
+            read_slice(partitions.slot(slot), &lookup.want, slice)
+        } else {
+            ReadResult::refused(ErrorCode::CORRUPT_MESSAGE)
+        };
+        self.read_done(partitions, &lookup, result, out);
+    }
+
+    fn verification_failed(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: &LookUp,
+        error: &io::Error,
+        out: &mut Outbox,
+    ) {
+        let id = partitions.slot(slot).id;
+        partitions.read_failed(id, error, out);
+        self.storage_failed(partitions, slot, lookup, &error.to_string(), out);
+    }
+}

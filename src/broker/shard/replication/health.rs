@@ -1,0 +1,245 @@
+//! A replica whose disk is stalled or full steps aside: it gives up its leadership and leaves the ISR, instead of holding
+//! producers up for `replica.lag.time.max.ms`.
+//!
+//! It asks to be assigned to no directory, so that no election chooses it and no leader waits for it. It goes on
+//! following, and names its directory again after a pause without symptoms, which doubles with each relapse. A replica
+//! that its partition cannot spare stays, or returns at once.
+
+use crate::mail::ReplicaNews;
+use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
+use crate::shard::data::{Partitions, WRITE_CHECK_US};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::{Now, PartitionId};
+
+/// A directory is stalled when a write has been pending, and no other has completed, at this many checks in a row.
+/// Unlike a duration, a count does not grow while the process is paused.
+const DIRECTORY_CHECKS: u32 = 5;
+/// A replica is stalled when one write has been pending at this many checks, whatever the others do.
+const REPLICA_CHECKS: u32 = 25;
+/// The first and the longest pause before a replica returns, in microseconds.
+const PAUSE_US: (u64, u64) = (5_000_000, 320_000_000);
+/// A replica that falls sick this soon after its return has relapsed, in microseconds.
+const RELAPSE_US: u64 = 600_000_000;
+/// A request to step aside that has had no effect is repeated after this time, in microseconds.
+const REPEAT_US: u64 = 1_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Symptom {
+    /// Writes do not complete.
+    Stalled,
+    /// Appends fail, as a rule for lack of space.
+    Full,
+}
+
+struct Sickness {
+    symptom: Symptom,
+    pause_us: u64,
+    /// When the replica counts as well again.
+    until_us: u64,
+    /// Before this time it does not ask to step aside.
+    ask_us: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Health {
+    /// By slot: the write that was pending at the last check, and at how many checks it has been.
+    pending: SortedMap<u32, (u32, u32)>,
+    /// By log directory: at how many checks in a row writes were pending and none had completed.
+    stuck: SortedMap<usize, u32>,
+    sick: SortedMap<PartitionId, Sickness>,
+    /// Replicas that have been sick: their last pause, and when it ended.
+    recovered: SortedMap<PartitionId, (u64, u64)>,
+    due_us: Option<u64>,
+}
+
+impl Health {
+    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+        self.due_us
+    }
+
+    pub(crate) fn sick(&self) -> impl Iterator<Item = (PartitionId, Symptom)> {
+        self.sick
+            .iter()
+            .map(|(id, sickness)| (*id, sickness.symptom))
+    }
+
+    pub(crate) fn forget(&mut self, partitions: &mut Partitions, id: PartitionId) {
+        self.sick.remove(&id);
+        self.recovered.remove(&id);
+        partitions.env_mut().aside.remove(&id);
+    }
+
+    /// Looks for writes that do not complete. Returns the slots of the replicas that have been stalled for long.
+    pub(crate) fn check_writes(&mut self, partitions: &mut Partitions, now: Now) -> Vec<u32> {
+        let before = std::mem::take(&mut self.pending);
+        let (mut waiting, mut moving) = (SortedSet::new(), SortedSet::new());
+        for slot in partitions.take_writers() {
+            let Some(partition) = partitions.get(slot) else {
+                continue;
+            };
+            let (log_dir, write) = (partition.log_dir, partition.store.awaited_write());
+            let earlier = before.get(&slot);
+            if write.is_none() || earlier.is_some_and(|(earlier, _)| Some(*earlier) != write) {
+                moving.insert(log_dir);
+            }
+            if let Some(write) = write {
+                let checks = earlier
+                    .filter(|(earlier, _)| *earlier == write)
+                    .map_or(0, |(_, checks)| checks + 1);
+                self.pending.insert(slot, (write, checks));
+                waiting.insert(log_dir);
+                partitions.note_writer(now, slot);
+            }
+        }
+        let stalled = self.update_directories(partitions, &waiting, &moving);
+        let is_overdue = |(_, (_, checks)): &(&u32, &(u32, u32))| *checks >= REPLICA_CHECKS;
+        let overdue: Vec<u32> = self
+            .pending
+            .iter()
+            .filter(is_overdue)
+            .map(|(slot, _)| *slot)
+            .collect();
+        let mut slots = overdue.clone();
+        if !stalled.is_empty() {
+            let affected = partitions
+                .listed()
+                .filter(|(_, partition)| stalled.contains(&partition.log_dir));
+            slots.extend(affected.map(|(slot, _)| slot));
+        }
+        for slot in slots {
+            self.on_symptom(partitions, now, slot, Symptom::Stalled);
+        }
+        overdue
+    }
+
+    /// Returns the stalled log directories.
+    fn update_directories(
+        &mut self,
+        partitions: &Partitions,
+        waiting: &SortedSet<usize>,
+        moving: &SortedSet<usize>,
+    ) -> Vec<usize> {
+        let (env, mut stalled) = (partitions.env(), Vec::new());
+        for (log_dir, (path, _)) in env.placement.log_dirs.iter().enumerate() {
+            let path = path.display();
+            if waiting.contains(&log_dir) && !moving.contains(&log_dir) {
+                let checks = self.stuck.entry(log_dir).or_default();
+                *checks = checks.saturating_add(1);
+                if *checks == DIRECTORY_CHECKS {
+                    tracing::warn!(
+                        "log directory {path} is stalled: no write of shard {} completes, so its replicas step aside where others are in sync",
+                        env.id
+                    );
+                }
+                if *checks >= DIRECTORY_CHECKS {
+                    stalled.push(log_dir);
+                }
+            } else if self
+                .stuck
+                .remove(&log_dir)
+                .is_some_and(|checks| checks >= DIRECTORY_CHECKS)
+            {
+                tracing::info!(
+                    "log directory {path} completes the writes of shard {} again",
+                    env.id
+                );
+            }
+        }
+        stalled
+    }
+
+    pub(crate) fn on_symptom(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        symptom: Symptom,
+    ) {
+        let (id, now_us) = (partitions.slot(slot).id, now.monotonic_us);
+        let sickness = self.sick.entry(id).or_insert_with(|| {
+            let pause_us = match self.recovered.remove(&id) {
+                Some((pause_us, ended_us)) if now_us < ended_us + RELAPSE_US => {
+                    (2 * pause_us).min(PAUSE_US.1)
+                }
+                _ => PAUSE_US.0,
+            };
+            Sickness {
+                symptom,
+                pause_us,
+                until_us: 0,
+                ask_us: 0,
+            }
+        });
+        sickness.symptom = symptom;
+        sickness.until_us = now_us + sickness.pause_us;
+        sickness.update_assignment(partitions, now, id);
+        self.due_us.get_or_insert(now_us + WRITE_CHECK_US);
+    }
+
+    /// Lets the replicas return that are well or needed.
+    pub(crate) fn review(&mut self, partitions: &mut Partitions, now: Now) {
+        let now_us = now.monotonic_us;
+        self.sick.retain(|id, sickness| {
+            let has_room = sickness.symptom == Symptom::Full
+                && partitions
+                    .by_id(*id)
+                    .is_some_and(|it| !it.store.is_failing());
+            if has_room {
+                sickness.until_us = sickness.until_us.min(now_us + PAUSE_US.0);
+            }
+            if now_us < sickness.until_us {
+                sickness.update_assignment(partitions, now, *id);
+                return true;
+            }
+            self.recovered.insert(*id, (sickness.pause_us, now_us));
+            step_back_in(partitions, *id);
+            false
+        });
+        self.due_us = (!self.sick.is_empty()).then_some(now_us + WRITE_CHECK_US);
+    }
+}
+
+impl Sickness {
+    /// Steps aside if the other replicas can do without this one, and back in if they cannot.
+    fn update_assignment(&mut self, partitions: &mut Partitions, now: Now, id: PartitionId) {
+        let Some(insync_min) = partitions
+            .by_id(id)
+            .map(|partition| partition.config.insync_replicas_min as usize)
+        else {
+            return;
+        };
+        let env = partitions.env_mut();
+        let (image, me) = (env.newest_image.clone(), env.config.node_id);
+        let Some((_, assigned)) = image.partition(id.topic, id.index) else {
+            return;
+        };
+        let others = assigned.isr.iter().filter(|node| **node != me).count();
+        let is_dispensable = assigned.leader != NO_LEADER
+            && others >= insync_min.max(1)
+            && 2 * others >= assigned.replicas.len() - assigned.adding.len()
+            && image.metadata_version() >= versions::DIRECTORIES;
+        if !is_dispensable {
+            return step_back_in(partitions, id);
+        }
+        env.aside.insert(id);
+        if assigned.directory_of(me) != Some(LOST_DIRECTORY) && self.ask_us <= now.monotonic_us {
+            self.ask_us = now.monotonic_us + REPEAT_US;
+            env.replica_news.push(ReplicaNews::Lies {
+                id,
+                directory: STEP_ASIDE_DIRECTORY,
+            });
+        }
+    }
+}
+
+fn step_back_in(partitions: &mut Partitions, id: PartitionId) {
+    let online = partitions
+        .by_id(id)
+        .filter(|partition| !partition.store.is_offline());
+    let log_dir = online.map(|partition| partition.log_dir);
+    let env = partitions.env_mut();
+    if env.aside.remove(&id) && log_dir.is_some() {
+        let image = env.newest_image.clone();
+        env.note_directory(id, log_dir, &image);
+    }
+}

@@ -1,0 +1,59 @@
+//! A shard's corrupt, repaired and sick replicas, for the metrics and the diagnostics.
+
+use crate::shard::Shard;
+use crate::shard::replication::Symptom;
+use millstream_client::internal::{Health, OffsetRange, SickReplica};
+
+/// The most corrupt ranges that a shard lists.
+const RANGES_MAX: usize = 1000;
+
+impl Shard {
+    pub(super) fn health(&self) -> Health {
+        let mut health = Health {
+            repairs: self.partitions.repairs().recent.iter().cloned().collect(),
+            clock_ahead_ms: self.partitions.env().clock.ahead_ms(),
+            ..Health::default()
+        };
+        for (_, partition) in self.partitions.listed() {
+            let room = RANGES_MAX - health.corrupt.len();
+            health
+                .corrupt
+                .extend(
+                    partition
+                        .store
+                        .corruptions()
+                        .take(room)
+                        .map(|corruption| OffsetRange {
+                            topic: partition.topic.to_string(),
+                            partition: partition.id.index.0,
+                            first: corruption.offsets.start.0,
+                            last: corruption.offsets.end.0 - 1,
+                        }),
+                );
+            let log = partition.store.log();
+            if log.log_start() < log.active_segment().base {
+                let completed_ms = self.upkeep.scrubber.completed(partition.id).map(|at| at.0);
+                health.unscrubbed_logs += u64::from(completed_ms.is_none());
+                health.oldest_scrub_at_ms = health
+                    .oldest_scrub_at_ms
+                    .into_iter()
+                    .chain(completed_ms)
+                    .min();
+            }
+        }
+        for (id, symptom) in self.replication.health.sick() {
+            let state = match symptom {
+                Symptom::Stalled => "stalled",
+                Symptom::Full => "full",
+            };
+            health
+                .sick
+                .extend(self.partitions.by_id(id).map(|partition| SickReplica {
+                    topic: partition.topic.to_string(),
+                    partition: id.index.0,
+                    state: state.to_owned(),
+                }));
+        }
+        health
+    }
+}

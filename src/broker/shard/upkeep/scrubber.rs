@@ -1,0 +1,359 @@
+//! Verifies closed segments in the background, one step at a time and within `millstream.scrub.bytes.per.second`.
+//!
+//! A log is scrubbed from its first segment to its last closed one, `millstream.scrub.interval.ms` after its last scrub.
+//! Reads that may have met corruption are checked in turn with those steps.
+
+use crate::job::jobs;
+use crate::mail::{Outbox, data_shards};
+use crate::shard::data::{Partitions, Readers};
+use crate::sorted::SortedMap;
+use crate::store::files;
+use crate::store::integrity::{RewriteIndex, Verification, Verified, VerifyStep};
+use crate::types::{Few, Now, Offset, PartitionId, Timestamp};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+/// In a partition's directory: when its last scrub ended, and the offset that the current one has reached.
+const PROGRESS_FILE: &str = "millstream.scrub";
+/// A smaller log has no such file, and is scrubbed again after each start.
+const PROGRESS_BYTES_MIN: u64 = 64 << 20;
+/// The longest time before the first search for logs that are due, and between two searches, in ms.
+const SEARCH_MS: u64 = 600_000;
+/// Slots that one turn looks at.
+const SLOTS_PER_TURN: u32 = 256;
+/// What a step costs of the budget at least, for its seeks.
+const STEP_BYTES_MIN: u64 = 64 << 10;
+
+/// How far the scrubbing of one log has come.
+#[derive(Clone, Copy, Default, Debug)]
+struct Progress {
+    /// When the last scrub that read every segment ended.
+    completed: Option<Timestamp>,
+    /// Where the current scrub continues.
+    next: Option<Offset>,
+    /// When the last scrub ended, whatever it found.
+    ended: Option<Timestamp>,
+    /// The current scrub has failed to read a segment.
+    is_incomplete: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Scrubber {
+    progress: SortedMap<PartitionId, Progress>,
+    /// The segment that is being scrubbed, between two steps.
+    current: Option<(PartitionId, Box<Verification>)>,
+    /// The slot that is being scrubbed, or at which the search continues.
+    slot: u32,
+    /// When that is due, in microseconds.
+    search_us: u64,
+    has_started: bool,
+    /// When the budget allows the next step, in microseconds. `u64::MAX` while a job runs.
+    budget_us: u64,
+    /// The last step was for a suspect read.
+    has_checked_suspect: bool,
+    pub(crate) bytes: u64,
+    pub(crate) errors: u64,
+}
+
+jobs! {
+    /// An unreadable file counts as none.
+    ReadProgress(disk, path: PathBuf) in Bulk -> Option<(i64, i64)> {
+        let text = files::read_if_there(disk, &path).ok()??;
+        let (completed, next) = str::from_utf8(&text).ok()?.strip_suffix('\n')?.split_once(' ')?;
+        completed.parse().ok().zip(next.parse().ok())
+    }
+
+    /// Not synced: a lost file only repeats work.
+    WriteProgress(disk, path: PathBuf, text: String) in Bulk -> std::io::Result<()> {
+        files::note(disk, &path, text.as_bytes())
+    }
+}
+
+impl Scrubber {
+    pub(crate) fn poll_timeout(&self, readers: &Readers) -> Option<u64> {
+        Some(if readers.has_suspects() {
+            self.budget_us
+        } else {
+            self.budget_us.max(self.search_us)
+        })
+    }
+
+    /// When the log's last complete scrub ended.
+    pub(crate) fn completed(&self, id: PartitionId) -> Option<Timestamp> {
+        self.progress.get(&id)?.completed
+    }
+
+    /// Has a scrub of the log reach that segment without waiting for its interval.
+    pub(crate) fn scrub_soon(&mut self, id: PartitionId, segment: Offset) {
+        let progress = self.progress.entry(id).or_default();
+        (progress.ended, progress.next) = (None, progress.next.map(|next| next.min(segment)));
+        (self.has_started, self.search_us) = (true, 0);
+    }
+
+    pub(crate) fn forget(&mut self, id: PartitionId) {
+        self.progress.remove(&id);
+    }
+
+    pub(crate) fn handle_timeout(
+        &mut self,
+        partitions: &mut Partitions,
+        readers: &mut Readers,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        if partitions.env().is_stopping() {
+            self.budget_us = u64::MAX;
+            return;
+        }
+        let is_scrub_due = self.search_us <= now.monotonic_us;
+        if !(is_scrub_due && std::mem::take(&mut self.has_checked_suspect))
+            && let Some(suspect) = readers.pop_suspect()
+        {
+            self.has_checked_suspect = true;
+            let store = partitions
+                .by_id(suspect.id)
+                .map(|partition| &partition.store);
+            if let Some(store) = store.filter(|store| store.is_verifiable()) {
+                let verification = store.verify_from(suspect.offset);
+                self.step(partitions, suspect.id, verification, false, out);
+            }
+        } else if let Some((id, verification)) = self.current.take() {
+            self.step(partitions, id, verification, true, out);
+        } else if is_scrub_due {
+            self.search(partitions, now, out);
+        }
+    }
+
+    /// Begins the next segment that is due.
+    fn search(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+        let Some(interval_ms) = partitions.env().config.scrub_interval_ms() else {
+            self.search_us = u64::MAX;
+            return;
+        };
+        let has_started = std::mem::replace(&mut self.has_started, true);
+        for _ in 0..SLOTS_PER_TURN {
+            if !has_started || self.slot >= partitions.slot_count() {
+                (self.slot, self.search_us) = (
+                    0,
+                    now.monotonic_us + interval_ms.clamp(100, SEARCH_MS) * 1000,
+                );
+                return;
+            }
+            if self.visit(partitions, now, interval_ms, out) {
+                return;
+            }
+            self.slot += 1;
+        }
+        self.search_us = now.monotonic_us + 1000;
+    }
+
+    /// Returns whether a job for the current slot has begun.
+    fn visit(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        interval_ms: u64,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(partition) = partitions
+            .get(self.slot)
+            .filter(|partition| partition.store.is_verifiable())
+        else {
+            return false;
+        };
+        let (id, store) = (partition.id, &partition.store);
+        let (log_start, is_large) = (
+            store.log().log_start(),
+            store.log().size() >= PROGRESS_BYTES_MIN,
+        );
+        if store.scrub_segment(log_start).is_none() {
+            return false;
+        }
+        if is_large && !self.progress.contains_key(&id) {
+            let job = ReadProgress {
+                path: store.directory().join(PROGRESS_FILE),
+            };
+            self.budget_us = u64::MAX;
+            partitions.env_mut().submit(
+                job,
+                out,
+                move |scrubber: &mut Scrubber, _, now, stored, _| {
+                    let (completed_ms, next) = stored.unwrap_or((-1, -1));
+                    let completed = (0..=now.wall.0)
+                        .contains(&completed_ms)
+                        .then_some(Timestamp(completed_ms));
+                    let next = (next >= 0).then_some(Offset(next));
+                    scrubber.progress.insert(
+                        id,
+                        Progress {
+                            completed,
+                            next,
+                            ended: completed,
+                            is_incomplete: false,
+                        },
+                    );
+                    scrubber.budget_us = 0;
+                },
+            );
+            return true;
+        }
+        let progress = self.progress.entry(id).or_default();
+        if progress.next.is_none()
+            && progress
+                .ended
+                .is_some_and(|ended| ended.0.abs_diff(now.wall.0) < interval_ms)
+        {
+            return false;
+        }
+        let next = *progress.next.get_or_insert(log_start);
+        if let Some(verification) = store.scrub_segment(next.max(log_start)) {
+            self.step(partitions, id, verification, true, out);
+            return true;
+        }
+        let completed = if progress.is_incomplete {
+            progress.completed
+        } else {
+            Some(now.wall)
+        };
+        *progress = Progress {
+            completed,
+            ended: Some(now.wall),
+            ..Progress::default()
+        };
+        self.save(partitions, id, out);
+        false
+    }
+
+    /// Nothing is saved beyond a corruption, so that the next start finds that again.
+    fn save(&self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
+        let (Some(partition), Some(progress)) = (partitions.by_id(id), self.progress.get(&id))
+        else {
+            return;
+        };
+        let store = &partition.store;
+        if store.log().size() < PROGRESS_BYTES_MIN
+            || progress.is_incomplete
+            || store.corruptions().next().is_some()
+        {
+            return;
+        }
+        let (completed_ms, next) = (
+            progress.completed.map_or(-1, |at| at.0),
+            progress.next.map_or(-1, |next| next.0),
+        );
+        let job = WriteProgress {
+            path: store.directory().join(PROGRESS_FILE),
+            text: format!("{completed_ms} {next}\n"),
+        };
+        partitions
+            .env_mut()
+            .submit_cleanup(job, "the next start repeats a scrub", out);
+    }
+
+    fn step(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        verification: Box<Verification>,
+        is_scrub: bool,
+        out: &mut Outbox,
+    ) {
+        self.budget_us = u64::MAX;
+        partitions.env_mut().submit(
+            VerifyStep { verification },
+            out,
+            move |scrubber: &mut Scrubber, partitions, now, verified, out| {
+                scrubber.stepped(partitions, now, id, verified, is_scrub, out);
+            },
+        );
+    }
+
+    fn stepped(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        verified: Verified,
+        is_scrub: bool,
+        out: &mut Outbox,
+    ) {
+        let Verified {
+            mut verification,
+            bytes,
+            found,
+        } = verified;
+        let env = partitions.env();
+        let rate =
+            (env.config.scrub_bytes_per_second() / data_shards(env.shards).len() as u64).max(1);
+        self.budget_us = now.monotonic_us + bytes.max(STEP_BYTES_MIN) * 1_000_000 / rate;
+        self.bytes += bytes;
+        // A segment that has been replaced is scrubbed from its start.
+        let Some((slot, partition)) = partitions
+            .find(id)
+            .filter(|(_, it)| it.store.is_subject_of(&verification))
+        else {
+            return;
+        };
+        let offsets = verification.verifier.offsets();
+        match found {
+            Ok(Some(corruption)) => partitions.add_corruption(slot, corruption),
+            Ok(None) => {}
+            // One unreadable sector of cold data does not take a log directory offline.
+            Err(error) => {
+                if error.kind() != ErrorKind::NotFound || is_scrub {
+                    self.errors += 1;
+                    let directory = partition.store.directory().display();
+                    tracing::error!(%directory, "failed to verify segment {}: {error}", offsets.start);
+                }
+                if let Some(progress) = self.progress.get_mut(&id).filter(|_| is_scrub) {
+                    (progress.next, progress.is_incomplete) = (Some(offsets.end), true);
+                }
+                return;
+            }
+        }
+        if !is_scrub || partitions.env().is_stopping() {
+            return;
+        }
+        if !verification.verifier.has_passed(offsets.end) {
+            self.current = Some((id, verification));
+            return;
+        }
+        if let Some(index) = verification.verifier.correct_index() {
+            rewrite_index(partitions, slot, offsets.start, index, out);
+        }
+        if let Some(progress) = self.progress.get_mut(&id) {
+            progress.next = Some(offsets.end);
+        }
+        self.save(partitions, id, out);
+    }
+}
+
+fn rewrite_index(
+    partitions: &mut Partitions,
+    slot: u32,
+    segment: Offset,
+    index: Vec<u8>,
+    out: &mut Outbox,
+) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    if !partition.may_be_repaired() {
+        return;
+    }
+    partition.is_being_repaired = true;
+    let job = RewriteIndex {
+        directory: partition.store.directory().to_owned(),
+        segment,
+        index,
+    };
+    env.submit(job, out, move |partitions: &mut Partitions, settled: &mut Few<u32>, _, result, _| {
+        settled.push(slot);
+        let partition = partitions.slot(slot);
+        partition.is_being_repaired = false;
+        partition.store.index_repaired(segment);
+        let directory = partition.store.directory().display();
+        match result {
+            Ok(()) => tracing::warn!(%directory, "rebuilt the corrupt offset index of segment {segment}"),
+            Err(error) => tracing::error!(%directory, "failed to rebuild the corrupt offset index of segment {segment}: {error}"),
+        }
+    });
+}

@@ -1,0 +1,112 @@
+//! The time by which records, offsets and producers expire: the wall clock, unless that has jumped or is ahead of the
+//! cluster's.
+//!
+//! Each clock is kept as its offset from the monotonic clock, in ms.
+
+use crate::types::{Now, Timestamp};
+
+/// Clocks that differ by no more than this agree, in ms.
+const TOLERANCE_MS: u64 = 60_000;
+
+#[derive(Default)]
+pub(crate) struct ExpiryClock {
+    /// The wall clock without its jumps.
+    steady_ms: Option<i64>,
+    /// The median of the brokers' steady clocks.
+    cluster_ms: Option<i64>,
+    /// How far the wall clock was ahead when it was last read; 0 while it is trusted.
+    ahead_ms: u64,
+}
+
+fn offset_ms(time: Timestamp, now: Now) -> i64 {
+    time.0.saturating_sub_unsigned(now.monotonic_us / 1000)
+}
+
+fn time_at(offset_ms: i64, now: Now) -> Timestamp {
+    Timestamp(offset_ms.saturating_add_unsigned(now.monotonic_us / 1000))
+}
+
+impl ExpiryClock {
+    pub(crate) fn on_cluster_time(&mut self, now: Now, time: Timestamp) {
+        self.cluster_ms = Some(offset_ms(time, now));
+    }
+
+    /// The wall clock without its jumps. A jump to the time of the cluster is a correction, and is accepted.
+    pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
+        let wall_ms = offset_ms(now.wall, now);
+        let agrees = |other_ms: i64| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS;
+        match self.steady_ms {
+            Some(steady_ms) if !agrees(steady_ms) && !self.cluster_ms.is_some_and(agrees) => {
+                time_at(steady_ms, now)
+            }
+            _ => {
+                self.steady_ms = Some(wall_ms);
+                now.wall
+            }
+        }
+    }
+
+    /// `now` with the time by which things expire.
+    pub(super) fn read(&mut self, now: Now) -> Now {
+        let steady = self.steady_time(now).min(now.wall);
+        let cluster = self.cluster_ms.map(|cluster_ms| time_at(cluster_ms, now));
+        let wall = cluster
+            .filter(|cluster| cluster.0.saturating_add_unsigned(TOLERANCE_MS) < steady.0)
+            .unwrap_or(steady);
+        self.ahead_ms = now.wall.0.abs_diff(wall.0);
+        Now { wall, ..now }
+    }
+
+    pub(crate) fn ahead_ms(&self) -> u64 {
+        self.ahead_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: i64 = 86_400_000;
+
+    /// `second` seconds after the start, on a clock that is `error_ms` ahead.
+    fn at(second: i64, error_ms: i64) -> Now {
+        Now {
+            monotonic_us: second as u64 * 1_000_000,
+            wall: Timestamp(1000 * DAY_MS + second * 1000 + error_ms),
+        }
+    }
+
+    #[test]
+    fn jump_ahead_is_left_out_until_the_clock_returns() {
+        let mut clock = ExpiryClock::default();
+        assert_eq!(clock.read(at(0, 0)), at(0, 0));
+        assert_eq!(clock.read(at(5, 8 * DAY_MS)), at(5, 0));
+        assert_eq!(clock.read(at(9, 8 * DAY_MS)), at(9, 0));
+        assert_eq!(clock.ahead_ms(), 8 * DAY_MS as u64);
+        assert_eq!(clock.read(at(10, 300)), at(10, 300));
+        assert_eq!(clock.ahead_ms(), 0);
+    }
+
+    #[test]
+    fn return_from_a_jump_back_is_no_jump_ahead() {
+        let mut clock = ExpiryClock::default();
+        for (second, error_ms) in [(0, 0), (1, -DAY_MS), (2, 0)] {
+            assert_eq!(clock.read(at(second, error_ms)), at(second, error_ms));
+        }
+    }
+
+    #[test]
+    fn clock_that_starts_ahead_yields_to_the_cluster() {
+        let mut clock = ExpiryClock::default();
+        clock.on_cluster_time(at(1, DAY_MS), at(1, 0).wall);
+        assert_eq!(clock.read(at(30, DAY_MS)), at(30, 0));
+    }
+
+    #[test]
+    fn jump_to_the_time_of_the_cluster_is_a_correction() {
+        let mut clock = ExpiryClock::default();
+        clock.read(at(0, -DAY_MS));
+        clock.on_cluster_time(at(1, -DAY_MS), at(1, 0).wall);
+        assert_eq!(clock.read(at(2, 0)), at(2, 0));
+    }
+}

@@ -1,0 +1,325 @@
+//! The corrupt ranges of a log: how reads avoid them, and the jobs that find and repair them.
+//!
+//! A range is repaired in place. That is safe against a crash, because only corrupt bytes change, and it leaves indexes and
+//! readers valid.
+
+use super::cleaning::Cleaning;
+use super::files::{self, FileSource};
+use super::{Found, Scan, Store, Want, quarantine};
+use crate::io::{Disk, File, OpenMode};
+use crate::job::jobs;
+use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Source, Verifier};
+use crate::types::{Offset, Timestamp};
+use bytes::Bytes;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// A log remembers so many corrupt ranges. Further ones are found again when these are repaired.
+const CORRUPTIONS_MAX: usize = 256;
+/// Bytes of one step of a verification.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// What is known of a log's integrity.
+#[derive(Default)]
+pub(super) struct Integrity {
+    corruptions: Vec<Corruption>,
+}
+
+/// A verifier between two of its steps.
+#[derive(Debug)]
+pub(crate) struct Verification {
+    pub(crate) verifier: Verifier,
+    directory: PathBuf,
+    generation: u32,
+    /// The offset before which it is to begin, until it has.
+    from: Option<Offset>,
+    /// A scrub reads the device. A check of what was just served reads the page cache.
+    is_scrub: bool,
+}
+
+/// What a step has read and found.
+#[derive(Debug)]
+pub(crate) struct Verified {
+    pub(crate) verification: Box<Verification>,
+    pub(crate) bytes: u64,
+    pub(crate) found: io::Result<Option<Corruption>>,
+}
+
+impl Store {
+    /// In the order in which they were found.
+    pub(crate) fn corruptions(&self) -> impl Iterator<Item = &Corruption> {
+        let all = self.integrity.iter().flat_map(|it| &it.corruptions);
+        all.filter(|corruption| corruption.offsets.end > self.log.log_start())
+    }
+
+    /// Returns whether the range is new.
+    pub(crate) fn add_corruption(&mut self, new: Corruption) -> bool {
+        let mut corruptions: Vec<Corruption> = self.corruptions().cloned().collect();
+        let overlaps = |old: &Corruption| {
+            old.segment == new.segment
+                && old.bytes.start < new.bytes.end
+                && new.bytes.start < old.bytes.end
+        };
+        if corruptions.iter().any(overlaps)
+            || corruptions.len() >= CORRUPTIONS_MAX
+            || new.offsets.end <= self.log.log_start()
+        {
+            return false;
+        }
+        // A look-up that has met the range has discarded the segment's index.
+        self.log.forget_positions(new.segment);
+        corruptions.push(new);
+        self.integrity = Some(Box::new(Integrity { corruptions }));
+        true
+    }
+
+    /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
+    pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
+        self.log.forget_positions(repaired.segment);
+        let Some(integrity) = &mut self.integrity else {
+            return;
+        };
+        for corruption in integrity
+            .corruptions
+            .iter_mut()
+            .filter(|it| *it == repaired)
+        {
+            (corruption.bytes.start, corruption.offsets.start) =
+                (corruption.bytes.start + length, next);
+        }
+        integrity
+            .corruptions
+            .retain(|corruption| !corruption.bytes.is_empty());
+        self.integrity
+            .take_if(|integrity| integrity.corruptions.is_empty());
+        if matches!(self.cleaning, Cleaning::Barred)
+            && self
+                .uncleanable_segment
+                .take_if(|base| *base == repaired.segment)
+                .is_some()
+        {
+            self.cleaning = Cleaning::Idle;
+        }
+    }
+
+    /// Compaction has rewritten these segments.
+    pub(super) fn forget_corruptions(&mut self, segments: &[Offset]) {
+        if let Some(integrity) = &mut self.integrity {
+            integrity
+                .corruptions
+                .retain(|corruption| !segments.contains(&corruption.segment));
+        }
+    }
+
+    /// The segment at which compaction has stopped, because it could not make sense of it.
+    pub(crate) fn uncleanable_segment(&self) -> Option<Offset> {
+        self.uncleanable_segment
+    }
+
+    pub(crate) fn index_repaired(&mut self, segment: Offset) {
+        self.log.forget_positions(segment);
+    }
+
+    /// Consumers do not depend on leader epochs, but replicas do.
+    fn obstacles(&self, isolation: Isolation) -> impl Iterator<Item = &Corruption> {
+        self.corruptions()
+            .filter(move |it| it.flaw != Flaw::Epoch || isolation == Isolation::Replica)
+    }
+
+    /// Whether a read is known to begin in a corrupt range.
+    pub(crate) fn is_corrupt_at(&self, want: &Want) -> bool {
+        self.obstacles(want.isolation)
+            .any(|it| it.offsets.contains(&want.offset))
+    }
+
+    /// Ends a slice before the next corrupt range, and begins a scan behind the last.
+    #[cold]
+    pub(super) fn avoid_corruption(&self, want: &Want, found: Found) -> Found {
+        if self.is_corrupt_at(want) && want.offset >= self.log.log_start() {
+            return Found::Corrupt;
+        }
+        let of = |segment: Offset| {
+            self.obstacles(want.isolation)
+                .filter(move |it| it.segment == segment)
+        };
+        match found {
+            Found::Slice(mut slice) => {
+                let position = slice.range.position;
+                let next = of(slice.segment)
+                    .filter(|it| it.bytes.end > position)
+                    .map(|it| it.bytes.start)
+                    .min();
+                slice.range.length = slice
+                    .range
+                    .length
+                    .min(next.map_or(u64::MAX, |start| start.saturating_sub(position)));
+                if slice.range.length == 0 {
+                    Found::Corrupt
+                } else {
+                    Found::Slice(slice)
+                }
+            }
+            Found::ReadHeaders(scan) => {
+                let passed = of(scan.segment)
+                    .filter(|it| it.offsets.end <= want.offset)
+                    .map(|it| it.bytes.end)
+                    .max();
+                Found::ReadHeaders(Scan {
+                    from: scan.from.max(passed.unwrap_or(0)),
+                    ..scan
+                })
+            }
+            found => found,
+        }
+    }
+
+    /// Whether the names of its segments stand for the files that the log describes.
+    pub(crate) fn is_verifiable(&self) -> bool {
+        !self.is_shut && self.transit.is_none()
+    }
+
+    /// Whether no compaction can replace a segment.
+    pub(crate) fn is_repairable(&self) -> bool {
+        self.is_verifiable() && matches!(self.cleaning, Cleaning::Idle | Cleaning::Barred)
+    }
+
+    /// Whether a verification still describes this log.
+    pub(crate) fn is_subject_of(&self, verification: &Verification) -> bool {
+        self.is_verifiable()
+            && (verification.generation, &verification.directory)
+                == (self.generation, &self.directory)
+            && verification.verifier.offsets().end > self.log.log_start()
+    }
+
+    /// A scrub of the segment that holds the offset, if that is sealed.
+    pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
+        let mut verification = self.verify_from(offset);
+        (verification.from, verification.is_scrub) = (None, true);
+        let end = verification.verifier.offsets().end;
+        let is_sealed = offset < self.log.active_segment().base && end < self.first_unsealed_end();
+        (is_sealed && verification.verifier.offsets().start < self.log.active_segment().base)
+            .then_some(verification)
+    }
+
+    /// A verification that begins shortly before the offset.
+    pub(crate) fn verify_from(&self, offset: Offset) -> Box<Verification> {
+        let mut verifier = self.log.verifier(offset);
+        if verifier.offsets().start == self.log.active_segment().base {
+            verifier.index = Some(self.log.active_index());
+        }
+        Box::new(Verification {
+            verifier,
+            directory: self.directory.clone(),
+            generation: self.generation,
+            from: Some(offset),
+            is_scrub: false,
+        })
+    }
+}
+
+struct Uncached<'a> {
+    disk: &'a dyn Disk,
+    file: File,
+    length: u64,
+}
+
+impl Source for Uncached<'_> {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.disk.read_uncached_at(&self.file, position, into)
+    }
+}
+
+fn path_of(directory: &Path, segment: Offset, kind: FileKind) -> PathBuf {
+    directory.join(log::file_name(segment, kind))
+}
+
+impl Verification {
+    /// Verifies one step's bytes, or fewer if that passes `until`. Returns their number too.
+    fn step(
+        &mut self,
+        disk: &dyn Disk,
+        until: Option<Offset>,
+    ) -> io::Result<(u64, Option<Corruption>)> {
+        let (verifier, segment) = (&mut self.verifier, self.directory.clone());
+        let base = verifier.offsets().start;
+        let file = disk.open(&path_of(&segment, base, FileKind::Log), OpenMode::Read)?;
+        if verifier.index.is_none() {
+            let index = files::read_if_there(disk, &path_of(&segment, base, FileKind::Index))?;
+            verifier.index = Some(index.unwrap_or_default().into());
+        }
+        let cached = FileSource::new(disk, file.clone())?;
+        let uncached = Uncached {
+            disk,
+            file,
+            length: cached.length(),
+        };
+        let source: &dyn Source = if self.is_scrub { &uncached } else { &cached };
+        if let Some(offset) = self.from.take() {
+            verifier.seek(source, offset)?;
+        }
+        let start = verifier.position();
+        let Some(until) = until else {
+            let found = verifier.step(source, STEP_BYTES)?;
+            return Ok((verifier.position() - start, found));
+        };
+        while !verifier.has_passed(until) {
+            if let Some(found) = verifier
+                .step(source, STEP_BYTES / 16)?
+                .filter(|found| found.offsets.end > until)
+            {
+                return Ok((verifier.position() - start, Some(found)));
+            }
+        }
+        Ok((verifier.position() - start, None))
+    }
+
+    fn run(mut self: Box<Self>, disk: &dyn Disk, until: Option<Offset>) -> Verified {
+        let (bytes, found) = match self.step(disk, until) {
+            Ok((bytes, found)) => (bytes, Ok(found)),
+            Err(error) => (0, Err(error)),
+        };
+        Verified {
+            verification: self,
+            bytes,
+            found,
+        }
+    }
+}
+
+jobs! {
+    /// The next step of a verification.
+    VerifyStep(disk, verification: Box<Verification>) in Bulk -> Verified { verification.run(disk, None) }
+
+    /// Finds the corruption that has that offset, or that has displaced it.
+    VerifyOffset(disk, verification: Box<Verification>, offset: Offset) in Disk -> Verified {
+        verification.run(disk, Some(offset))
+    }
+
+    /// Verifies what a follower is about to be sent.
+    VerifySlice(disk, verifier: Box<Verifier>, file: File, bytes: Range<u64>, offset: Offset) in Disk -> io::Result<IntactPrefix> {
+        verifier.intact_prefix(&FileSource::new(disk, file)?, bytes, offset)
+    }
+
+    /// Overwrites the start of a corrupt range, whose bytes go to quarantine.
+    Overwrite(disk, directory: PathBuf, corruption: Corruption, batches: Bytes, now: Timestamp) in Bulk -> io::Result<()> {
+        let file = disk.open(&path_of(&directory, corruption.segment, FileKind::Log), OpenMode::Write)?;
+        let (position, modified_ms) = (corruption.bytes.start, disk.info(&file)?.modified_ms);
+        let mut corrupt = vec![0; batches.len()];
+        let count = disk.read_at(&file, position, &mut corrupt)?;
+        quarantine::save_corrupt(disk, &directory, corruption.offsets.start, &corrupt[..count], now);
+        files::write_all_at(disk, &file, position, &batches)?;
+        // Retention may go by this time.
+        disk.set_modified(&file, modified_ms)?;
+        disk.sync(&file)
+    }
+
+    /// Replaces a sealed segment's offset index.
+    RewriteIndex(disk, directory: PathBuf, segment: Offset, index: Vec<u8>) in Bulk -> io::Result<()> {
+        files::replace(disk, &path_of(&directory, segment, FileKind::Index), &index)
+    }
+}

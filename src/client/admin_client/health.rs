@@ -1,0 +1,109 @@
+//! The health of a Millstream broker's replicas: the member `health` of its diagnostics.
+
+use super::{AdminClient, To};
+use crate::Result;
+use crate::diagnostics::Sections;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The section of DescribeDiagnostics that holds a [`Health`].
+pub const HEALTH_SECTION: Sections = Sections(1 << 7);
+
+/// What one broker knows to be wrong with its replicas and its clock.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// Corrupt records that are not repaired yet.
+    pub corrupt: Vec<OffsetRange>,
+    /// The newest repairs since the broker's start.
+    pub repairs: Vec<Repair>,
+    /// Replicas whose disk is stalled or full.
+    pub sick: Vec<SickReplica>,
+    /// Logs with closed segments of which no complete scrub is known.
+    pub unscrubbed_logs: u64,
+    /// The oldest end of any other log's last complete scrub.
+    pub oldest_scrub_at_ms: Option<i64>,
+    /// How far the clock is ahead of the time that retention goes by.
+    pub clock_ahead_ms: u64,
+}
+
+/// Records of one partition.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OffsetRange {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The first offset.
+    pub first: i64,
+    /// The last offset.
+    pub last: i64,
+}
+
+/// Corrupt records that were replaced.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Repair {
+    /// Which.
+    pub range: OffsetRange,
+    /// The broker that had them intact.
+    pub source: i32,
+    /// When.
+    pub at_ms: i64,
+}
+
+/// A replica that cannot write.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SickReplica {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// `stalled` or `full`.
+    pub state: String,
+}
+
+impl fmt::Display for OffsetRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "offsets {} to {} of {}-{}",
+            self.first, self.last, self.topic, self.partition
+        )
+    }
+}
+
+impl Health {
+    /// Adds the part of another shard.
+    pub fn add(&mut self, other: &Health) {
+        self.corrupt.extend_from_slice(&other.corrupt);
+        self.repairs.extend_from_slice(&other.repairs);
+        self.sick.extend_from_slice(&other.sick);
+        self.unscrubbed_logs += other.unscrubbed_logs;
+        self.oldest_scrub_at_ms = self
+            .oldest_scrub_at_ms
+            .into_iter()
+            .chain(other.oldest_scrub_at_ms)
+            .min();
+        self.clock_ahead_ms = self.clock_ahead_ms.max(other.clock_ahead_ms);
+    }
+}
+
+impl AdminClient {
+    /// The health of a broker that serves diagnostics; `None` from an earlier release.
+    ///
+    /// # Errors
+    /// The request has failed, or needs Describe on the cluster.
+    pub fn health(&mut self, to: To) -> Result<Option<Health>> {
+        #[derive(Deserialize)]
+        struct Document {
+            health: Option<Health>,
+        }
+        let document: Document = self.with_connection(to, |connection| {
+            connection.describe_diagnostics(HEALTH_SECTION, None)
+        })?;
+        Ok(document.health)
+    }
+}

@@ -1,0 +1,67 @@
+//! BrokerHeartbeat with Millstream's tagged fields, which other controllers and brokers skip.
+
+use super::ErrorCode;
+use super::message::*;
+use crate::types::Uuid;
+
+message! {
+    /// BrokerHeartbeatRequest, with the broker's clock and logs.
+    ExtendedHeartbeatRequest key 63 versions [0-2] flexible [0+] {
+        /// The broker.
+        broker_id:                i32                [0+];
+        /// The epoch of its registration.
+        broker_epoch:             i64                [0+]  = -1;
+        /// The offset of the last metadata record that it has applied.
+        current_metadata_offset:  i64                [0+];
+        /// Whether it wants to be fenced.
+        want_fence:               bool               [0+];
+        /// Whether it wants to stop.
+        want_shut_down:           bool               [0+];
+        /// Its log directories that failed.
+        offline_log_dirs:         Vec<Uuid>          [1+]  tag 0;
+        /// Its log directories that take no new partitions.
+        cordoned_log_dirs:        Option<Vec<Uuid>>  [2+]  tag 1;
+        /// Its time in ms, without the jumps of its clock; -1 from a broker that sends none of these fields.
+        clock_ms:                 i64                [0+]  tag 19795 = -1;
+        /// Its replicas that have no leader, or have lost committed records.
+        logs:                     Vec<ReplicaLog>    [0+]  tag 19796;
+    }
+
+    /// Where a replica's log ends.
+    struct ReplicaLog {
+        /// The topic.
+        topic_id:          Uuid  [0+];
+        /// The partition.
+        partition:         i32   [0+];
+        /// The partition's leader epoch, in which the log does not change.
+        leader_epoch:      i32   [0+];
+        /// The leader epoch of the last record, or -1.
+        last_epoch:        i32   [0+];
+        /// The log end offset.
+        log_end:           i64   [0+];
+        /// The highest high watermark that the replica remembers. It exceeds the log end offset after a loss.
+        committed_end:     i64   [0+];
+        /// The log is shorter than its checkpoints say, so the replica must leave the ELR.
+        has_lost_records:  bool  [0+];
+    }
+}
+
+message! {
+    /// BrokerHeartbeatResponse, with the cluster's time.
+    ExtendedHeartbeatResponse key 63 versions [0-2] flexible [0+] {
+        /// How long the quota holds the broker back.
+        throttle_time_ms:  i32        [0+];
+        /// Error of the request.
+        error_code:        ErrorCode  [0+];
+        /// Whether the broker has about all metadata.
+        is_caught_up:      bool       [0+];
+        /// Whether it is fenced.
+        is_fenced:         bool       [0+]  = true;
+        /// Whether it may stop now.
+        should_shut_down:  bool       [0+];
+        /// The controller reads the request's extensions.
+        is_extended:       bool       [0+]  tag 19795;
+        /// The median of the brokers' clocks in ms, or -1 while too few are known.
+        cluster_time_ms:   i64        [0+]  tag 19796 = -1;
+    }
+}

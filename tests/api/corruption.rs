@@ -1,0 +1,138 @@
+//! Bytes of closed segments change on disk.
+
+use crate::broker::{Broker, Directory, Topic};
+use crate::changed_disks::wait_for_isr;
+use crate::command_line::run_at;
+use crate::members::until;
+use crate::records::batch;
+use crate::three::Three;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+const SEGMENT_BYTES: &str = "log.segment.bytes=1048576";
+const BATCHES: usize = 150;
+
+/// Closes the first segment, and returns the size of each batch.
+fn fill(broker: &Broker, topic: &Topic) -> u64 {
+    let (mut client, value) = (broker.client(), "x".repeat(10_000));
+    for _ in 0..BATCHES {
+        client.append(topic, 0, batch(&[&value]));
+    }
+    batch(&[&value]).len() as u64
+}
+
+fn first_segment(broker: &Broker, topic: &Topic) -> PathBuf {
+    broker.partition(topic, 0).join("00000000000000000000.log")
+}
+
+fn flip(path: &Path, position: u64, mask: u8) {
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(path)
+        .unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, position).unwrap();
+    file.write_all_at(&[byte[0] ^ mask], position).unwrap();
+}
+
+#[test]
+fn the_scrubber_repairs_each_replica_from_another_and_quarantines_the_bytes() {
+    let three = Three::start(&[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let intact = three.log(2, &topic);
+    until(|| three.log(3, &topic) == intact, |is_equal| *is_equal);
+    // A record and a length on the leader, a base offset and an epoch on the follower.
+    for (id, position) in [
+        (2, 3 * size + 500),
+        (2, 9 * size + 10),
+        (3, 20 * size + 7),
+        (3, 30 * size + 14),
+    ] {
+        flip(&first_segment(three.broker(id), &topic), position, 2);
+    }
+    for (id, range) in [
+        (2, "offsets 3 to 3 of t-0 from broker 3"),
+        (3, "offsets 30 to 30 of t-0 from broker 2"),
+    ] {
+        until(|| three.log(id, &topic) == intact, |is_equal| *is_equal);
+        until(
+            || three.broker(id).said(),
+            |log| log.contains(&format!("repaired {range}")),
+        );
+        let directory = three.broker(id).partition(&topic, 0);
+        let names = fs::read_dir(directory.parent().unwrap())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name());
+        assert_eq!(
+            names
+                .filter(|name| name.to_string_lossy().ends_with("-damaged-stray"))
+                .count(),
+            2
+        );
+    }
+}
+
+#[test]
+fn a_new_replica_gets_every_record_although_the_leaders_offsets_are_corrupt() {
+    let three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let intact = three.log(2, &topic);
+    // The last batch of the segment seems to lie behind a gap, and an earlier one before its predecessor.
+    let segment = first_segment(three.broker(2), &topic);
+    flip(&segment, intact.len() as u64 - size + 7, 128);
+    flip(&segment, 40 * size + 7, 32);
+    three.move_to(&topic, &[2, 3, 1]);
+    wait_for_isr(&three, &topic, 3);
+    assert!(three.log(1, &topic) == intact);
+}
+
+#[test]
+fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
+    );
+    let topic = broker.topic("t", 1);
+    let size = fill(&broker, &topic);
+    flip(&first_segment(&broker, &topic), 5 * size + 9, 1);
+    let advice = "--topic t:0 --to-offset 6 --execute";
+    until(
+        || broker.said(),
+        |log| log.contains("offsets 5 to 5 of t-0 are corrupt") && log.contains(advice),
+    );
+    let consume = |from: &str| run_at(&broker, &["consume", "t", "--from", from, "--exit"], b"");
+    let before = consume("0");
+    assert_eq!(before.out.lines().count(), 5);
+    assert!(before.err.contains("CORRUPT_MESSAGE"), "{}", before.err);
+    assert_eq!(consume("6").out.lines().count(), BATCHES - 6);
+    let doctor = run_at(&broker, &["doctor", "-i", "1"], b"");
+    assert!(
+        doctor.out.contains("offsets 5 to 5 of t-0"),
+        "{}",
+        doctor.out
+    );
+}
+
+#[test]
+fn the_scrubber_rebuilds_an_index_that_would_skip_records() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
+    );
+    let topic = broker.topic("t", 1);
+    fill(&broker, &topic);
+    let path = first_segment(&broker, &topic).with_extension("index");
+    let intact = until(
+        || fs::read(&path).unwrap_or_default(),
+        |index| !index.is_empty(),
+    );
+    // The first entry is that of offset 1.
+    flip(&path, 3, 1);
+    until(|| fs::read(&path).unwrap(), |index| *index == intact);
+}
