@@ -2,7 +2,7 @@
 //! happened to them.
 
 use super::cluster::{CONTROLLER, registered_machine};
-use super::elections::Elections;
+use super::elections::{Elections, compares_logs};
 use super::ledger::{Ledger, View};
 use super::metadata_log::MetadataLog;
 use super::plan::Plan;
@@ -204,6 +204,32 @@ impl Audit {
             } else {
                 self.replicas(world).records(partition.leader, key)
             };
+            if let Some((_, old)) = before.partition(key.0, PartitionIndex(key.1))
+                && let Some(survivors) = &survivors
+                && topic == TOPIC
+                && before.keeps_elr()
+                && compares_logs(old)
+                && !self.ledger.borrow().allows_unclean_election(topic, key.1)
+            {
+                let replicas = self.replicas(world);
+                let is_heard = |node: &&NodeId| {
+                    old.last_known_elr.contains(node)
+                        || before
+                            .broker(**node)
+                            .is_some_and(|broker| broker.is_active())
+                };
+                for node in old.replicas.iter().filter(is_heard) {
+                    let records = replicas.records(*node, key).unwrap_or_default();
+                    self.ledger
+                        .borrow_mut()
+                        .promises(key)
+                        .check_not_given_up(&records, survivors, node.0);
+                }
+                self.ledger
+                    .borrow_mut()
+                    .counts
+                    .add("elections by damaged logs", 1);
+            }
             let mut ledger = self.ledger.borrow_mut();
             let lost = ledger
                 .promises(key)

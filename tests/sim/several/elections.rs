@@ -221,6 +221,14 @@ impl History {
             return false;
         }
 
+        // If the last leader is intact, the most complete log has all that it has.
+        if !is_unclean_allowed && change.keeps_elr && compares_logs(change.before) {
+            assert!(
+                self.erased != Some(leader) || change.is_empty,
+                "a replica without its log is elected over intact ones: {change}"
+            );
+            return self.is_exhausted && is_last_damaged;
+        }
         if self.last_leader == Some(leader) && !is_last_damaged {
             return false;
         }
@@ -304,6 +312,13 @@ impl fmt::Display for Change<'_> {
             [self.before, self.after].map(|state| describe((self.topic, self.key, state)));
         write!(f, "{before} became {after}")
     }
+}
+
+/// Whether the partition's next leader is chosen by comparing logs.
+pub fn compares_logs(partition: &Partition) -> bool {
+    partition.replicas.len() > 1
+        && candidates(partition).next().is_none()
+        && !partition.last_known_elr.is_empty()
 }
 
 fn candidates(partition: &Partition) -> impl Iterator<Item = NodeId> {

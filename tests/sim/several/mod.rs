@@ -19,13 +19,12 @@
 //!
 //! A *candidate* is a member of a partition's ISR or ELR. A replica is *damaged* from a power failure, its removal, or
 //! the exchange of a disk or of its machine, until it joins the ISR again. A committed record that nobody deleted may
-//! be lost only in these elections, the first two of which lose it in Apache Kafka too:
+//! be lost only in these elections:
 //!
 //! 1. An unclean election that the operator asked for or enabled.
-//! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). With
-//!    `min.insync.replicas=1` one power failure is enough, if the other replicas leave the ISR before it is noticed.
-//!    Without the ELR feature the last member of the ISR is the only candidate. A leader whose log is gone altogether
-//!    must yield to the intact replicas.
+//! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). The record must then be
+//!    missing from every replica that is active or in the last known ELR. Without the ELR feature logs are not compared:
+//!    the last member of the ISR is the only candidate, and yields to the intact replicas only if its log is gone.
 //! 3. The first election after `cluster recover`, if every candidate is damaged.
 //!
 //! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
@@ -113,6 +112,12 @@ const MUTATIONS: &[(Mutation, Theme)] = &[
     (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),
     (Mutation::ElectedWithoutCandidates, Theme::Reassignments),
     (Mutation::ShrunkBeforeImage, Theme::StaleMetadata),
+];
+
+/// Bugs that only one seed in hundreds catches, each with the index of such a seed, at which its search begins.
+const RARE: &[(Mutation, u64)] = &[
+    (Mutation::CompactedGapKept, 190),
+    (Mutation::ShrunkBeforeImage, 204),
 ];
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
@@ -211,8 +216,9 @@ fn each_planted_bug_of_replication_is_caught() {
         if chosen_mutation().is_some_and(|chosen| chosen != mutation) {
             continue;
         }
+        let rare = RARE.iter().find(|(rare, _)| *rare == mutation);
         catch_all(&[(mutation, MUTATION_SEEDS)], |index, planted, detail| {
-            let seed = theme.seed(index);
+            let seed = theme.seed(rare.map_or(0, |(_, first)| *first) + index);
             match run(seed, planted, detail) {
                 // A seed that fails without the bug proves nothing.
                 Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
@@ -220,6 +226,25 @@ fn each_planted_bug_of_replication_is_caught() {
             }
         });
     }
+}
+
+#[test]
+fn an_election_that_does_not_compare_logs_is_caught() {
+    catch_all(
+        &[(Bug::LogsNotCompared, MUTATION_SEEDS)],
+        |index, planted, detail| {
+            let (seed, test) = (
+                Theme::Disks.seed(index),
+                "several::a_cluster_keeps_its_promises",
+            );
+            match attempt(seed, planted, (detail, test), |trace| {
+                play(&Plan::draw(seed), trace)
+            }) {
+                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
+                _ => Ok(()),
+            }
+        },
+    );
 }
 
 #[test]

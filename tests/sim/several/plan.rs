@@ -283,6 +283,17 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
     if plan.has(Theme::Compaction) {
         pairs.push(("log.cleaner.backoff.ms", random.magnitude(256, 8_000)));
     }
+    let options = &mut Random::new(plan.seed).fork("health");
+    if options.one_in(4) {
+        // With the default session timeout, a machine that is cut off is probed and fenced early.
+        pairs.retain(|(name, _)| !name.starts_with("broker."));
+    }
+    if options.one_in(3) {
+        pairs.push((
+            "millstream.scrub.interval.ms",
+            options.magnitude(1_024, 8_000),
+        ));
+    }
     if plan.has(Theme::Budget) {
         // A shard's budget is never less than the largest request.
         let bytes = random.between(2_000, 4_000);

@@ -74,6 +74,17 @@ impl Promises {
         before - self.committed.len()
     }
 
+    /// Checks that an election by logs keeps every committed record which that broker has.
+    pub fn check_not_given_up(&self, records: &[Stored], survivors: &[Stored], node: i32) {
+        for promised in self.committed.values() {
+            assert!(
+                contains(survivors, promised) || !contains(records, promised),
+                "{}: {promised:?} is committed and intact on broker {node}, and the new leader lacks it",
+                self.name
+            );
+        }
+    }
+
     /// The last epoch up to this one that began with a loss.
     pub fn last_loss(&self, epoch: i32) -> Option<i32> {
         let last = self.losses.range(..=epoch).next_back();

@@ -41,13 +41,24 @@ pub fn exists(disk: &SimDisk, topic: &str, index: i32) -> bool {
         .any(|log_dir| disk.list(&Path::new(log_dir).join(&name)).is_ok())
 }
 
-/// The segments of a log, concatenated.
+/// The segments of a log, concatenated. A compacted segment that is being swapped in replaces those that it covers, as it
+/// does after a restart.
 pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
     let directory = directory(disk, log);
-    let mut bytes = Vec::new();
-    for entry in disk.list(&directory).unwrap_or_default() {
-        if entry.name.ends_with(".log") {
-            bytes.extend(disk.content(&directory.join(entry.name)).expect("a file"));
+    let entries = disk.list(&directory).unwrap_or_default();
+    let (mut bytes, mut covered_below) = (Vec::new(), 0);
+    for entry in &entries {
+        let Some(base) = entry.name.strip_suffix(".log") else {
+            continue;
+        };
+        let swap = format!("{}.swap", entry.name);
+        if entries.iter().any(|other| other.name == swap) {
+            let content = disk.content(&directory.join(swap)).expect("a file");
+            let last = scan(&content).last();
+            covered_below = last.map_or(0, |(_, header)| header.next_offset().0);
+            bytes.extend(content);
+        } else if base.parse::<i64>().expect("an offset") >= covered_below {
+            bytes.extend(disk.content(&directory.join(&entry.name)).expect("a file"));
         }
     }
     bytes
