@@ -131,8 +131,9 @@ EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 class Disk:
     """A log directory on a file system of its own."""
 
-    def __init__(self, path: Path, megabytes: int):
+    def __init__(self, path: Path, megabytes: int, file_system: str = "ext4"):
         self.path = path
+        self.file_system = file_system
         self.image = path.with_name(f"{path.name}.disk")
         self.megabytes = megabytes
         self.filler = path / ".filler"
@@ -144,9 +145,10 @@ class Disk:
         self.image.unlink(missing_ok=True)
         with self.image.open("wb") as file:
             file.truncate(self.megabytes << 20)
-        run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=0", str(self.image))
+        options = ["-m", "0", "-E", "lazy_itable_init=0"] if self.file_system == "ext4" else []
+        run(f"mkfs.{self.file_system}", "-q", *options, str(self.image))
         run("mount", "-o", "loop", str(self.image), str(self.path))
-        run("rmdir", str(self.path / "lost+found"))
+        run("rm", "-rf", str(self.path / "lost+found"))
 
     def fail(self) -> None:
         """Nothing can be read or written any more."""

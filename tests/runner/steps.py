@@ -221,6 +221,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/voters", CI, HEAVY, "java python", f"tests/cluster/voters {size('dev rolling-restart', '')}")
     blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
+    yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
+    yield suite("cluster/sick-ext4", FULL, HEAVY, "python", "tests/cluster/sick --rounds 100 --file-system ext4")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", CI, WHOLE, "java python debian",
                 f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
