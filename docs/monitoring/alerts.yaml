@@ -64,6 +64,34 @@ groups:
           summary: "{{ $value }} partitions that {{ $labels.instance }} leads take no records with acks=all"
           description: Fewer replicas are in sync than min.insync.replicas. `millstream cluster` shows which broker is missing.
 
+      - alert: MillstreamCorruptRecords
+        expr: millstream_corrupt_ranges > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has corrupt records that no replica has repaired"
+          description: Consumers get CORRUPT_MESSAGE for them. `millstream doctor` names their offsets and the command that skips them.
+
+      - alert: MillstreamDiskSuspect
+        expr: >-
+          sum without (state) (millstream_sick_replicas{state="stalled"}) > 0
+          or increase(millstream_repairs_total[1h]) > 0 or increase(millstream_scrub_errors_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A disk of {{ $labels.instance }} stalls, fails reads or has corrupted records"
+          description: The broker's log names the log directory.
+
+      - alert: MillstreamClockAhead
+        expr: millstream_clock_ahead_seconds > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is ahead"
+          description: Retention does not follow it. Correct the clock or, if it is right, restart the broker.
+
       - alert: MillstreamQuarantine
         expr: millstream_quarantine_bytes > 0 or increase(millstream_quarantine_evictions_total{limit!="age"}[1h]) > 0
         labels:

@@ -29,6 +29,11 @@ tests:
       - {series: 'up{job="millstream", instance="b"}', values: 0x180}
       - {series: 'millstream_quarantine_bytes{instance="a"}', values: 70x180}
       - {series: 'millstream_quarantine_evictions_total{instance="b", limit="disk"}', values: 0+1x180}
+      - {series: 'millstream_corrupt_ranges{instance="a"}', values: 1x180}
+      - {series: 'millstream_sick_replicas{instance="a", state="stalled"}', values: 4x180}
+      - {series: 'millstream_repairs_total{instance="b"}', values: 0+1x180}
+      - {series: 'millstream_scrub_errors_total{instance="c"}', values: 0+1x180}
+      - {series: 'millstream_clock_ahead_seconds{instance="a"}', values: 691200x180}
       # Another program's files are not ours.
       - {series: 'up{job="other", instance="c"}', values: 0x180}
       - {series: 'process_open_fds{job="other", instance="c"}', values: 1000x180}
@@ -56,6 +61,9 @@ tests:
           - {labels: '{alertname="MillstreamPartitionsOffline", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderReplicated", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamUnderMinInSync", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamCorruptRecords", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamDiskSuspect", alertstate="firing"}', value: 3}
+          - {labels: '{alertname="MillstreamClockAhead", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamQuarantine", alertstate="firing"}', value: 2}
           - {labels: '{alertname="MillstreamDiskFullSoon", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
