@@ -54,11 +54,6 @@ pub trait Disk: Send + Sync {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<File>;
     /// pread(2): the count of bytes read, 0 at the end of the file.
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize>;
-    /// The same from the device, without changing what the page cache holds.
-    #[doc(hidden)]
-    fn read_uncached_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
-        self.read_at(file, position, into)
-    }
     /// pwrite(2): the count of bytes written.
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize>;
     /// fstat(2).

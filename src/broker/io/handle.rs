@@ -83,7 +83,19 @@ handle! {
 #[derive(Debug)]
 pub(super) struct FileIdentity(Weak<Handle>);
 
+/// The note of a file whose reads bypass the page cache. Nothing appends to such a handle, so it gets no other note.
+const UNCACHED: u8 = u8::MAX;
+
 impl File {
+    /// From now on blocking reads go to the device, without changing what the page cache holds.
+    pub(crate) fn bypass_cache(&self) {
+        self.set_note(UNCACHED);
+    }
+
+    pub(crate) fn bypasses_cache(&self) -> bool {
+        self.note() == UNCACHED
+    }
+
     pub(super) fn identity(&self) -> FileIdentity {
         FileIdentity(Arc::downgrade(&self.0))
     }

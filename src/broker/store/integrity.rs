@@ -4,11 +4,11 @@
 //! readers valid.
 
 use super::cleaning::Cleaning;
-use super::files::{self, FileSource};
-use super::{Found, Scan, Store, Want, quarantine};
+use super::files::FileSource;
+use super::{Found, Scan, Store, Want, files, quarantine};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
-use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Source, Verifier};
+use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Verifier};
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -218,22 +218,6 @@ impl Store {
     }
 }
 
-struct Uncached<'a> {
-    disk: &'a dyn Disk,
-    file: File,
-    length: u64,
-}
-
-impl Source for Uncached<'_> {
-    fn length(&self) -> u64 {
-        self.length
-    }
-
-    fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.disk.read_uncached_at(&self.file, position, into)
-    }
-}
-
 fn path_of(directory: &Path, segment: Offset, kind: FileKind) -> PathBuf {
     directory.join(log::file_name(segment, kind))
 }
@@ -252,13 +236,10 @@ impl Verification {
             let index = files::read_if_there(disk, &path_of(&segment, base, FileKind::Index))?;
             verifier.index = Some(index.unwrap_or_default().into());
         }
-        let cached = FileSource::new(disk, file.clone())?;
-        let uncached = Uncached {
-            disk,
-            file,
-            length: cached.length(),
-        };
-        let source: &dyn Source = if self.is_scrub { &uncached } else { &cached };
+        if self.is_scrub {
+            file.bypass_cache();
+        }
+        let source = &FileSource::new(disk, file)?;
         if let Some(offset) = self.from.take() {
             verifier.seek(source, offset)?;
         }

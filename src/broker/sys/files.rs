@@ -39,6 +39,11 @@ impl Disk for Files {
     }
 
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
+        if file.bypasses_cache()
+            && let Some(result) = super::direct::read_at(file, position, into)
+        {
+            return result;
+        }
         // SAFETY: the pointer and length are those of `into`; `file` keeps the descriptor open.
         retry(|| unsafe {
             libc::pread(
@@ -48,13 +53,6 @@ impl Disk for Files {
                 position as i64,
             )
         })
-    }
-
-    fn read_uncached_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
-        match super::direct::read_at(file, position, into) {
-            Some(result) => result,
-            None => self.read_at(file, position, into),
-        }
     }
 
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
