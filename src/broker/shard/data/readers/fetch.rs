@@ -172,7 +172,7 @@ impl Readers {
                 if slice.segment < partition.store.log().active_segment().base
                     && !lookup.is_of_follower()
                 {
-                    self.suspect(partition.id, lookup.want.offset);
+                    self.sample(partition.id, lookup.want.offset);
                 }
                 read_slice(partition, &lookup.want, slice)
             }

@@ -39,6 +39,7 @@ pub(crate) struct Readers {
     /// Completed reads for coordinators.
     internal_reads: Vec<InternalRead>,
     suspects: VecDeque<suspects::Suspect>,
+    last_sample: Option<suspects::Suspect>,
 }
 
 impl Readers {

@@ -35,6 +35,15 @@ impl Readers {
         self.suspects.pop_front()
     }
 
+    /// A consumer has read from a closed segment. A repeated read is checked only once.
+    #[inline]
+    pub(super) fn sample(&mut self, id: PartitionId, offset: Offset) {
+        if self.last_sample != Some(Suspect { id, offset }) {
+            self.last_sample = Some(Suspect { id, offset });
+            self.suspect(id, offset);
+        }
+    }
+
     pub(super) fn suspect(&mut self, id: PartitionId, offset: Offset) {
         let suspect = Suspect { id, offset };
         if self.suspects.back() != Some(&suspect) {
