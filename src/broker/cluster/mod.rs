@@ -30,6 +30,7 @@ mod observer;
 pub(crate) mod peers;
 mod quorum_link;
 mod repairs;
+mod replacement;
 mod roll_call;
 mod stored_metadata;
 mod unsupported;
@@ -61,6 +62,7 @@ use millstream_formats::internal::ReplicaLog;
 use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
 use repairs::Repairs;
+use replacement::Replacement;
 use voters::Voters;
 use watch::Watch;
 
@@ -116,6 +118,8 @@ enum Question {
     LogEnd(PartitionId, Offset),
     /// Records for a corrupt range.
     Repair,
+    /// Whether a silent broker follows another controller.
+    Replacement,
     /// WriteTxnMarkers or AddPartitionsToTxn.
     Leader,
     /// ApiVersions, which tells a controller of Apache Kafka from one of Millstream.
@@ -146,6 +150,8 @@ pub struct Cluster {
     repairs: Repairs,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
+    /// On shard 0 of a single controller.
+    replacement: Replacement,
     /// On shard 0 of a voter.
     voters: Voters,
 }
@@ -161,6 +167,7 @@ impl Cluster {
             leader_requests: LeaderRequests::default(),
             repairs: Repairs::default(),
             watch: Watch::default(),
+            replacement: Replacement::default(),
             voters: Voters::default(),
         }
     }
@@ -325,6 +332,7 @@ impl Cluster {
             .chain(self.voters.poll_timeout())
             .chain(self.watch.poll_timeout())
             .chain(self.repairs.poll_timeout())
+            .chain(self.replacement.poll_timeout())
             .min()
     }
 
@@ -421,6 +429,9 @@ impl Cluster {
     /// Another node has been heard on a controller listener, or has closed that connection (shard 0).
     pub(crate) fn on_pulse(&mut self, now: Now, pulse: Pulse, shard: &mut Shard) {
         self.watch.on_pulse(now, pulse, &self.peers, shard);
+        if !pulse.is_closed {
+            self.replacement.heard(now, pulse.node, shard);
+        }
     }
 
     /// Whether other nodes are this broker's controllers (shard 0).
@@ -459,7 +470,10 @@ impl Cluster {
                     }
                     // `go_on` sends them.
                     ReplicaNews::LeaderRequests => {}
-                    ReplicaNews::Brokers => self.watch.turn(shard, &mut self.peers, context),
+                    ReplicaNews::Brokers => {
+                        self.watch.turn(shard, &mut self.peers, context);
+                        self.replacement.turn(shard);
+                    }
                     news => self
                         .followers
                         .take_news(news, shard, &mut self.peers, context),
@@ -476,6 +490,7 @@ impl Cluster {
                 News::Connected(peer) => {
                     self.watch.connected(peer);
                     self.repairs.connected(peer, &mut self.peers, context);
+                    self.replacement.connected(peer, &mut self.peers, context);
                     self.voters.connected(peer, &mut self.peers, context);
                 }
                 News::Answer {
@@ -493,6 +508,8 @@ impl Cluster {
                     self.leader_requests
                         .on_disconnect(peer, shard, &mut self.peers, context);
                     self.repairs
+                        .finish(peer, None, shard, &mut self.peers, context);
+                    self.replacement
                         .finish(peer, None, shard, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
                     if let Some(controllers) = &mut self.controllers {
@@ -513,6 +530,7 @@ impl Cluster {
         self.followers.drive(epoch, shard, peers, context);
         self.leader_requests.drive(shard, peers, context);
         self.repairs.drive(shard, peers, context);
+        self.replacement.drive(shard, peers, context);
     }
 
     fn take_answer(
@@ -533,6 +551,11 @@ impl Cluster {
             Question::Repair => {
                 return self
                     .repairs
+                    .finish(peer, Some(&frame), shard, peers, context);
+            }
+            Question::Replacement => {
+                return self
+                    .replacement
                     .finish(peer, Some(&frame), shard, peers, context);
             }
             Question::VoterVersions | Question::VoterStatus => {

@@ -167,6 +167,19 @@ impl Peers {
         )
     }
 
+    /// Adds a broker that is expected to be down, so that a failed call is not logged.
+    pub(super) fn add_quietly(
+        &mut self,
+        address: Address,
+        context: &mut PeerContext<'_>,
+    ) -> PeerId {
+        let id = self.add(address.clone(), context);
+        if let Some(peer) = self.peers.get_mut(&id) {
+            peer.complained_of.push(address);
+        }
+        id
+    }
+
     /// Adds a controller.
     pub(super) fn add_controller(
         &mut self,

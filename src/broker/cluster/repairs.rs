@@ -16,8 +16,8 @@ use crate::wire::{
 };
 use bytes::Bytes;
 
-const FETCH: i16 = 17;
-const DEBUGGING_REPLICA_ID: i32 = -2;
+pub(super) const FETCH: i16 = 17;
+pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 /// The most bytes of one fetch, except for a larger first batch.
 const FETCH_BYTES_MAX: u64 = 8 << 20;
 /// The first and the longest pause between two attempts for a partition, in microseconds.

@@ -13,7 +13,7 @@ use crate::config::{self, BrokerConfig};
 use crate::metadata::{self, Image, Refusal, State, TopicDefaults};
 use crate::random::Random;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Now, PartitionIndex, ReturnTo, TopicId};
+use crate::types::{NodeId, Now, PartitionIndex, ProducerId, ReturnTo, TopicId};
 use crate::wire::{ErrorCode, MetadataRecord};
 use crate::{controller, security};
 use std::collections::VecDeque;
@@ -40,6 +40,9 @@ pub(crate) struct ActiveController {
     pub(crate) shortage: Shortage,
     pub(super) statuses: Statuses,
     pub(super) log_elections: LogElections,
+    /// Inherited metadata may come from a backup, and lack blocks that were issued. A producer with a reissued id would
+    /// have its first batches dropped as duplicates.
+    pub(super) lowest_producer_id: ProducerId,
 }
 
 impl ActiveController {
@@ -52,7 +55,12 @@ impl ActiveController {
         now: Now,
     ) -> ActiveController {
         let balance_interval_us = balance_interval_ms.map_or(u64::MAX, |ms| ms * 1000);
+        let lowest_producer_id = match state.image.brokers().next() {
+            Some(_) => metadata::producer_id_by_clock(now.wall),
+            None => ProducerId(0),
+        };
         ActiveController {
+            lowest_producer_id,
             rules,
             sessions,
             state,

@@ -4,10 +4,10 @@
 use super::{Answer, Cluster, Draft, Rules, refused};
 use crate::metadata::{
     BrokerEvent, Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
-    STEP_ASIDE_DIRECTORY, allocate_producer_ids, assign_directories, versions,
+    STEP_ASIDE_DIRECTORY, allocate_producer_ids_from, assign_directories, versions,
 };
 use crate::sorted::SortedSet;
-use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
+use crate::types::{NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 use crate::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse, AssignedDirectoryResult, AssignedPartitionResult,
@@ -20,11 +20,20 @@ impl Cluster<'_> {
         &self,
         request: &AllocateProducerIdsRequest,
     ) -> Answer<AllocateProducerIdsResponse> {
+        self.allocate_producer_ids_from(request, ProducerId(0))
+    }
+
+    /// The same, but none below `lowest`.
+    pub(super) fn allocate_producer_ids_from(
+        &self,
+        request: &AllocateProducerIdsRequest,
+        lowest: ProducerId,
+    ) -> Answer<AllocateProducerIdsResponse> {
         let id = NodeId(request.broker_id);
         if let Err(why) = self.check_broker_epoch(id, request.broker_epoch) {
             return refused(why);
         }
-        let Some((records, block)) = allocate_producer_ids(self.image, id) else {
+        let Some((records, block)) = allocate_producer_ids_from(self.image, id, lowest) else {
             return refused(Refusal::new(
                 ErrorCode::UNKNOWN_SERVER_ERROR,
                 "Exhausted all producerIds as the next block's end producerId has exceeded the int64 \

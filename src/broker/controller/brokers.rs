@@ -170,7 +170,7 @@ impl ActiveController {
                 settle(ask, cluster.assign_replicas(lie), BrokerAnswer::Assigned)
             }
             BrokerAsk::AllocateProducerIds(asked) => {
-                let decision = cluster.allocate_producer_ids(asked);
+                let decision = cluster.allocate_producer_ids_from(asked, self.lowest_producer_id);
                 settle(ask, decision, BrokerAnswer::ProducerIds)
             }
             BrokerAsk::OwnReplica(id, directory) => {

@@ -8,7 +8,7 @@ use super::partition_change::{BrokerEvent, PartitionChange, change_partitions};
 use super::snapshot::{register_broker, register_controller};
 use super::versions::{CONTROLLED_SHUTDOWN, CONTROLLER_REGISTRATION, ELR, FEATURES, KRAFT_VERSION};
 use crate::limits;
-use crate::types::{NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
+use crate::types::{NodeId, PartitionIndex, ProducerId, Timestamp, TopicId, Uuid};
 use crate::wire::{
     AbortTransactionRecord, BeginTransactionRecord, BrokerRegistrationChangeRecord, ConfigRecord,
     EndTransactionRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
@@ -183,8 +183,27 @@ pub fn allocate_producer_ids(
     image: &Image,
     node: NodeId,
 ) -> Option<(Vec<MetadataRecord<'static>>, Range<ProducerId>)> {
+    allocate_producer_ids_from(image, node, ProducerId(0))
+}
+
+/// A producer id above all that were issued before that time, as long as they were issued at less than a block a
+/// millisecond.
+pub(crate) fn producer_id_by_clock(now: Timestamp) -> ProducerId {
+    ProducerId(
+        now.0
+            .saturating_mul(PRODUCER_ID_BLOCK)
+            .clamp(0, i64::MAX / 2),
+    )
+}
+
+/// [`allocate_producer_ids`], but none below `lowest`.
+pub(crate) fn allocate_producer_ids_from(
+    image: &Image,
+    node: NodeId,
+    lowest: ProducerId,
+) -> Option<(Vec<MetadataRecord<'static>>, Range<ProducerId>)> {
     let broker = image.broker(node)?;
-    let first = image.producer_ids().next.max(0);
+    let first = image.producer_ids().next.max(lowest.0);
     let next = first.checked_add(PRODUCER_ID_BLOCK)?;
     let record = MetadataRecord::ProducerIds(ProducerIdsRecord {
         broker_id: node.0,

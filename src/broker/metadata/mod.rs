@@ -64,6 +64,7 @@ pub use lifecycle::{
     bootstrap, bootstrap_features, bootstrap_for, put_batches, registration_change, start, stop,
     supported_features,
 };
+pub(crate) use lifecycle::{allocate_producer_ids_from, producer_id_by_clock};
 pub use log::{
     BOOTSTRAP_FILE, DIRECTORY, LogFault, Quorum, State, VoterNode, encode_batch,
     encode_control_batch, leader_change, parse_snapshot_name, read_bootstrap, snapshot_name,

@@ -383,7 +383,7 @@ impl<'a> Survivors<'a> {
             epoch: LeaderEpoch(epoch.0.saturating_add(EPOCH_GAP)),
         };
         state.timestamp = state.timestamp.max(now);
-        let by_clock = now.0.saturating_mul(metadata::PRODUCER_ID_BLOCK);
+        let by_clock = metadata::producer_id_by_clock(now).0;
         let record = ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,

@@ -61,6 +61,11 @@ impl Shard {
         self.control.controller.is_some()
     }
 
+    /// Stops the broker.
+    pub(crate) fn fail(&mut self, why: String) {
+        self.partitions.env_mut().fail(why);
+    }
+
     /// Runs the controller on this shard.
     pub(crate) fn host_controller(&mut self, controller: Controller) {
         self.control.controller = Some(controller);

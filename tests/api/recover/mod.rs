@@ -5,7 +5,7 @@ mod load;
 pub mod nodes;
 mod outdated;
 
-use crate::broker::{Broker, Directory, Topic};
+use crate::broker::{Broker, Directory, Topic, command, free_port};
 use crate::client::{Client, PRODUCE, produce_request};
 use crate::command_line::run_at;
 use crate::members::{all_loaded, commit, find, offsets, until};
@@ -351,4 +351,43 @@ fn a_single_node_is_rebuilt_and_default_retention_spares_its_records() {
     all_loaded(&broker);
     assert_eq!(offsets(&mut client, "readers", &archive, &[0]), [1]);
     assert!(producer_id(&mut client) > issued);
+}
+
+#[test]
+fn a_replaced_controller_that_starts_again_stops() {
+    let mut nodes = Nodes::start();
+    let topic = nodes.topic("t", &[1, 2, 3]);
+    append(&nodes, &topic, "before");
+    nodes.take(1).kill();
+    let old_machine = Directory::new();
+    std::fs::rename(nodes.data(1), old_machine.data()).unwrap();
+    nodes.recover(&["-b", &nodes.address(2), "--execute"]).ok();
+    nodes.start_node(1);
+    append(&nodes, &topic, "after");
+
+    let mut settings = nodes.settings(1);
+    settings.push(format!(
+        "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{}",
+        free_port()
+    ));
+    let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+    let replaced = Broker::spawn(&old_machine, command(&old_machine.data(), &settings));
+    until(
+        || replaced.said(),
+        |log| log.contains("this controller has been replaced"),
+    );
+    assert!(!replaced.ended().success());
+    assert_values(nodes.leader(&topic), &topic, &["before", "after"]);
+}
+
+#[test]
+fn a_restored_backup_does_not_reissue_producer_ids() {
+    let (directory, backup) = (Directory::new(), Directory::new());
+    Broker::start(&directory, &[]).stop();
+    copy(&directory.data(), &backup.data());
+    let ids = [&directory, &backup].map(|disk| {
+        let broker = Broker::start(disk, &[]);
+        producer_id(&mut broker.client())
+    });
+    assert!(ids[1] > ids[0], "{ids:?}");
 }

@@ -150,7 +150,7 @@ pub(super) fn begin(
         broker_epoch: request.replica_state.replica_epoch,
         has_told: false,
     });
-    context.session.is_follower = follower.is_some();
+    context.session.is_follower = access == Access::All;
     if follower.is_some()
         && let Some(cluster_id) = &request.cluster_id
         && **cluster_id != *context.identity.cluster_id
