@@ -248,3 +248,39 @@ fn a_new_replica_is_created_although_another_log_directory_is_offline() {
     );
     assert!(second.data().join("t-0").exists(), "{}", follower.said());
 }
+
+#[test]
+fn a_replica_that_may_have_moved_to_an_unreadable_directory_is_not_created_empty() {
+    let directories = [(); 3].map(|()| Directory::new());
+    let (first, second) = (directories[1].data(), directories[1].path().join("second"));
+    let mut three = Three::start_on(directories, &[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["both"]));
+    three.take(3).stop();
+    three.client(2).append(&topic, 0, batch(&["leader"]));
+    three.take(2).stop();
+    let log_dirs = format!("log.dirs={},{}", first.display(), second.display());
+    three.start_broker_with(2, &[&log_dirs]);
+    three.take(2).stop();
+
+    // The move is complete on disk, but the controller has not heard of it.
+    fs::rename(first.join("t-0"), second.join("t-0")).unwrap();
+    let unmounted = second.with_extension("unmounted");
+    fs::rename(&second, &unmounted).unwrap();
+    fs::write(&second, "").unwrap();
+    three.start_broker_with(2, &[&log_dirs]);
+    three.start_broker(3);
+    let mut client = three.client(1);
+    until(
+        || partition(&mut client, &topic).unwrap(),
+        |state| state.offline_replicas == [2],
+    );
+    assert!(!first.join("t-0").exists());
+
+    three.take(2).stop();
+    fs::remove_file(&second).unwrap();
+    fs::rename(&unmounted, &second).unwrap();
+    three.start_broker_with(2, &[&log_dirs]);
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(values(&three.log(3, &topic)), ["both", "leader"]);
+}

@@ -36,7 +36,12 @@ impl Three {
 
     /// Starts a broker on its directory, and waits until the cluster has it.
     pub fn start_broker(&mut self, id: usize) {
-        self.spawn_broker(id);
+        self.start_broker_with(id, &[]);
+    }
+
+    /// The same with further settings for this run.
+    pub fn start_broker_with(&mut self, id: usize, settings: &[&str]) {
+        self.spawn_broker(id, settings);
         let port = i32::from(self.broker(id).port());
         let mut client = self.client(1);
         until(
@@ -45,7 +50,7 @@ impl Three {
         );
     }
 
-    fn spawn_broker(&mut self, id: usize) {
+    fn spawn_broker(&mut self, id: usize, further: &[&str]) {
         let port = self.controller_port;
         if id == 1 {
             wait_until_closed(port);
@@ -70,7 +75,7 @@ impl Three {
             "controller.listener.names=CONTROLLER",
             "broker.session.timeout.ms=3600000",
         ];
-        let settings = [&own[..], &self.settings].concat();
+        let settings = [&own[..], &self.settings, further].concat();
         self.brokers[id - 1] = Some(Broker::start(&self.directories[id - 1], &settings));
     }
 

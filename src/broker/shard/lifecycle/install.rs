@@ -268,8 +268,9 @@ impl Shard {
                 });
             let log_dir = { there.as_ref() }
                 .map(|it| it.log_dir)
-                // The assignment lags behind a move, and an only replica cannot be fetched again.
-                .or(unreadable.filter(|_| assigned.replicas.len() == 1))
+                // The assignment lags behind a move, and no other replica may have all that this one had.
+                .or(unreadable
+                    .filter(|_| is_relied_on(assigned, self.partitions.env().config.node_id)))
                 .or(preferred.filter(|log_dir| {
                     !self.partitions.env().failed_dirs.contains(log_dir)
                         && !self
@@ -591,6 +592,12 @@ fn is_new_follower(partition: &metadata::Partition, node: NodeId, directory: Uui
     [UNASSIGNED_DIRECTORY, NO_LOG_DIRECTORY].contains(&directory)
         && partition.replicas.len() > 1
         && !is_candidate(partition, node)
+}
+
+/// Whether committed records may be lost if a replica starts again with an empty log.
+pub(super) fn is_relied_on(partition: &metadata::Partition, node: NodeId) -> bool {
+    let is_led_by_another = ![node, NO_LEADER].contains(&partition.leader);
+    partition.replicas.len() == 1 || is_candidate(partition, node) && !is_led_by_another
 }
 
 /// Whether a replica leads, or can be elected without an operator's consent.

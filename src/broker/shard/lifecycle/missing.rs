@@ -186,13 +186,14 @@ impl Shard {
         QuarantineEvent::Admitted.send(out);
         QuarantineEvent::WriteFailed.send(out);
         tell_of_missing(partition.id, true, out);
-        // The controller knows of a failed directory, and its assignment tells where the records are.
-        if !self
-            .partitions
-            .env()
-            .failed_dirs
-            .contains(&partition.log_dir)
-        {
+        // The controller knows of a failed directory, and an assignment to it tells where the records are.
+        let env = self.partitions.env();
+        let assigned = image.partition(partition.id.topic, partition.id.index);
+        let assigned_dir =
+            assigned.and_then(|(_, it)| env.placement.find(it.directory_of(env.config.node_id)?));
+        let lags_behind_move =
+            assigned_dir.is_some_and(|log_dir| !env.failed_dirs.contains(&log_dir));
+        if !env.failed_dirs.contains(&partition.log_dir) || lags_behind_move {
             self.partitions
                 .env_mut()
                 .note_directory(partition.id, None, image);

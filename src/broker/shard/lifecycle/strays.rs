@@ -4,6 +4,7 @@
 //! an only replica, whose id earlier releases did not sync. All other directories are strays. Shard 0 quarantines them
 //! before any shard gets the image, so their names are free for new partitions.
 
+use super::install::is_relied_on;
 use crate::mail::{Change, Outbox, QuarantineEvent};
 use crate::metadata::Topic;
 use crate::mutation::{Mutation, planted};
@@ -109,9 +110,10 @@ impl Shard {
         let partition = &topic.partitions[&index];
         let mut assigned = partition.replicas.iter().zip(&partition.directories);
         let was_searched = self.partitions.env().failed_dirs.is_empty()
-            || assigned.any(|(id, directory)| {
-                *id == node && self.partitions.env().placement.find(*directory).is_some()
-            });
+            || !is_relied_on(partition, node)
+                && assigned.any(|(id, directory)| {
+                    *id == node && self.partitions.env().placement.find(*directory).is_some()
+                });
         let id = PartitionId {
             topic: topic.id,
             index,
