@@ -6,6 +6,7 @@ use crate::command_line::run_at;
 use crate::members::until;
 use crate::records::batch;
 use crate::three::Three;
+use millstream::wire::ErrorCode;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -135,4 +136,18 @@ fn the_scrubber_rebuilds_an_index_that_would_skip_records() {
     // The first entry is that of offset 1.
     flip(&path, 3, 1);
     until(|| fs::read(&path).unwrap(), |index| *index == intact);
+}
+
+#[test]
+fn a_consumer_is_not_sent_a_first_batch_whose_base_offset_has_grown() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    let topic = broker.topic("t", 1);
+    let size = fill(&broker, &topic);
+    let segment = first_segment(&broker, &topic);
+    broker.stop();
+    flip(&segment, 5 * size + 7, 64);
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    let fetched = broker.client().fetch(&topic, 0, 5);
+    assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
 }

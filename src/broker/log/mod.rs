@@ -72,7 +72,7 @@ pub use segment::Segment;
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
 pub use transactions::TxnMarker;
 pub(crate) use transactions::{AppendOrigin, Fenced};
-pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier};
+pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier, has_stray_epoch, is_displaced};
 
 #[cfg(test)]
 mod tests;

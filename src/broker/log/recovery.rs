@@ -21,6 +21,7 @@ use super::proven::Proven;
 use super::scan::{Source, Walk, first_header, read_all, read_exact_at};
 use super::segment::{Segment, Tail};
 use super::time::largest_time;
+use super::verify::is_displaced;
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::types::{Offset, Timestamp};
@@ -660,6 +661,17 @@ impl Loading<'_> {
                 read.fault = Some(Fault::Offsets);
                 break;
             }
+            if fits && header.base_offset > read.end && !header.is_legacy() {
+                let following = walk.header(position + header.size() as u64);
+                let is_wrong = match following.map_err(failed(base, FileKind::Log))? {
+                    Some(following) => is_displaced(&header, read.end, &following),
+                    None => next.is_none() && self.is_doubtful_end(&header, read.end),
+                };
+                if is_wrong {
+                    read.fault = Some(Fault::Offsets);
+                    break;
+                }
+            }
             if fits && header.last_offset() >= given_up_from {
                 read.fault = Some(Fault::GivenUp);
                 break;
@@ -713,6 +725,16 @@ impl Loading<'_> {
             txnindex: (!txnindex.is_empty()).then(|| txnindex.into()),
         });
         Ok(read)
+    }
+
+    /// Whether a replica gives up its last batch, which lies behind a gap that begins at `end`. With a corrupt base offset
+    /// it would pass for the most complete log. A real gap was copied from a leader that has the batch in a closed segment.
+    fn is_doubtful_end(&self, header: &Header, end: Offset) -> bool {
+        let is_confirmed = self.is_sound
+            || header.is_legacy()
+            || header.next_offset() == self.files.recovery_point;
+        let is_one_bit_off = (header.base_offset.0 ^ end.0).count_ones() == 1;
+        self.files.is_replicated && !is_confirmed && is_one_bit_off
     }
 
     /// What is wrong where a segment is to be cut, if it is.
@@ -894,7 +916,8 @@ impl Loading<'_> {
         }
         let mut walk = Walk::headers(files.log, segment.size);
         let first = walk.header(0).map_err(failed(base, FileKind::Log))?;
-        let mut position = index.last().map_or(0, |last| last.position);
+        let start = index.last().map_or(0, |last| last.position);
+        let mut position = start;
         let mut expected = index.last().map(|last| last.offset);
         let mut end = base;
         while position < segment.size {
@@ -903,7 +926,10 @@ impl Loading<'_> {
                 let indexed = expected
                     .take()
                     .is_none_or(|last| last == header.last_offset());
-                indexed && follows(header, base, end)
+                let is_last = position + header.size() as u64 == segment.size;
+                let has_predecessor = position > start || position == 0;
+                let is_doubtful = is_last && has_predecessor && self.is_doubtful_end(header, end);
+                indexed && follows(header, base, end) && !is_doubtful
             }) else {
                 return Ok(None);
             };

@@ -82,6 +82,24 @@ pub(crate) struct IntactPrefix {
     pub(crate) has_offset: bool,
 }
 
+/// Whether a batch behind a gap that begins at `next` overlaps the following one, and would fit before it.
+pub(crate) fn is_displaced(header: &Header, next: Offset, following: &Header) -> bool {
+    let span = header.last_offset().0.saturating_sub(header.base_offset.0);
+    let room = Offset(next.0.saturating_add(span))..header.last_offset();
+    !following.is_legacy()
+        && room.start < following.base_offset
+        && following.base_offset <= room.end
+}
+
+/// Whether a batch's epoch lies outside those of its neighbours, which are in order. Batches that were converted from an
+/// older format have none.
+pub(crate) fn has_stray_epoch(header: &Header, before: LeaderEpoch, following: &Header) -> bool {
+    let epochs = before..=following.leader_epoch;
+    ![before, header.leader_epoch].contains(&LeaderEpoch::UNKNOWN)
+        && !epochs.is_empty()
+        && !epochs.contains(&header.leader_epoch)
+}
+
 impl Log {
     /// A verifier at the start of the segment that holds the offset.
     pub(crate) fn verifier(&self, offset: Offset) -> Verifier {

@@ -4,7 +4,7 @@
 use super::{Queued, Store};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
-use crate::log::{FetchedBatch, Misplaced};
+use crate::log::{FetchedBatch, Misplaced, has_stray_epoch, is_displaced};
 use crate::types::{LeaderEpoch, Now, Offset};
 use std::fmt;
 
@@ -41,7 +41,7 @@ impl fmt::Display for FetchFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FetchFault::Misplaced(misplaced) => write!(f, "{misplaced}"),
-            FetchFault::NoBatch { position } => write!(f, "no batch begins at {position}"),
+            FetchFault::NoBatch { position } => write!(f, "no valid batch begins at {position}"),
             FetchFault::Crc { offset } => {
                 write!(f, "the CRC of the batch at {offset} does not match")
             }
@@ -68,7 +68,12 @@ impl Store {
         if self.is_shut {
             return Err(FetchFault::Unavailable);
         }
-        let batches = take_apart(records, leader, self.log.next_offset())?;
+        let batches = take_apart(
+            records,
+            leader,
+            self.log.next_offset(),
+            self.log.last_fetched_epoch(),
+        )?;
         let mut fetched = Fetched {
             next: self.log.next_offset(),
             bytes: 0,
@@ -85,23 +90,31 @@ impl Store {
     }
 }
 
-/// The whole batches of a record set, each checked, for a log that goes on at `next`.
+fn header_at(records: &Pieces, position: usize) -> Option<Header> {
+    let mut start = [0; HEADER_BYTES];
+    let start = &mut start[..HEADER_BYTES.min(records.len() - position)];
+    records.copy_at(position, start);
+    Header::find(start)
+}
+
+/// The whole batches of a record set, each checked, for a log that goes on at `next` behind a batch of that epoch.
+///
+/// No CRC covers a batch's base offset and leader epoch. Gaps and changes of epoch are normal, so only the following
+/// header can show them to be wrong. A batch that needs one and has none is left to the next fetch, which begins with it.
 fn take_apart(
     mut records: Pieces,
     leader: LeaderEpoch,
     mut next: Offset,
+    mut epoch: LeaderEpoch,
 ) -> Result<Vec<(FetchedBatch, Pieces)>, FetchFault> {
     let length = records.len();
     let mut batches = Vec::new();
     while !records.is_empty() {
-        let mut start = [0; HEADER_BYTES];
-        let start = &mut start[..HEADER_BYTES.min(records.len())];
-        records.copy_at(0, start);
         let position = length - records.len();
-        let found = Header::find(start);
+        let found = header_at(&records, 0);
         let is_cut_off = match &found {
             Some(header) => header.size() > records.len(),
-            None => start.len() < HEADER_BYTES,
+            None => records.len() < HEADER_BYTES,
         };
         let header = match found {
             Some(header) if !is_cut_off => header,
@@ -109,6 +122,23 @@ fn take_apart(
             _ if is_cut_off && position > 0 => break,
             _ => return Err(FetchFault::NoBatch { position }),
         };
+        if (header.base_offset > next || header.leader_epoch != epoch) && !header.is_legacy() {
+            match header_at(&records, header.size()) {
+                Some(following) if is_displaced(&header, next, &following) => {
+                    let (first, last) = (header.base_offset, header.last_offset());
+                    return Err(FetchFault::Misplaced(Misplaced { first, last, next }));
+                }
+                Some(following) if has_stray_epoch(&header, epoch, &following) => {
+                    return Err(FetchFault::NoBatch { position });
+                }
+                None if position > 0
+                    && (header.base_offset > next || header.leader_epoch < epoch) =>
+                {
+                    break;
+                }
+                _ => {}
+            }
+        }
         if header.leader_epoch > leader {
             break;
         }
@@ -126,8 +156,52 @@ fn take_apart(
         }
         let batch = FetchedBatch::new(header, || pieces.to_vec());
         batch.follows(next).map_err(FetchFault::Misplaced)?;
-        next = header.next_offset();
+        (next, epoch) = (header.next_offset(), header.leader_epoch);
         batches.push((batch, pieces));
     }
     Ok(batches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Builder;
+    use crate::types::Timestamp;
+
+    /// The base offsets that a log which ends at 10 in epoch 2 takes of these offsets and epochs, from a leader of epoch 5.
+    fn taken(batches: &[(i64, i32)]) -> Result<Vec<i64>, FetchFault> {
+        let mut records = Vec::new();
+        for &(offset, epoch) in batches {
+            let mut builder = Builder::new(Offset(offset), LeaderEpoch(epoch));
+            builder.push(Timestamp(0), None, Some(b"value"), &[]);
+            records.extend(builder.finish());
+        }
+        let records = Pieces::from(&records[..]);
+        let batches = take_apart(records, LeaderEpoch(5), Offset(10), LeaderEpoch(2))?;
+        Ok(batches
+            .iter()
+            .map(|(it, _)| it.header().base_offset.0)
+            .collect())
+    }
+
+    #[test]
+    fn gaps_and_epochs_are_taken_unless_their_neighbours_contradict_them() {
+        assert_eq!(taken(&[(14, 2), (20, 3), (21, 5)]), Ok(vec![14, 20, 21]));
+        assert_eq!(taken(&[(10, 1), (11, 1)]), Ok(vec![10, 11]));
+        let displaced = taken(&[(10, 2), (75, 2), (12, 2)]);
+        assert!(matches!(displaced, Err(FetchFault::Misplaced(it)) if it.first == Offset(75)));
+        for stray in [0, 3, 66] {
+            assert_eq!(
+                taken(&[(10, stray), (11, 2)]),
+                Err(FetchFault::NoBatch { position: 0 })
+            );
+        }
+    }
+
+    #[test]
+    fn last_batch_behind_a_gap_or_of_an_older_epoch_waits_for_the_next_fetch() {
+        assert_eq!(taken(&[(10, 2), (75, 2)]), Ok(vec![10]));
+        assert_eq!(taken(&[(10, 2), (11, 0)]), Ok(vec![10]));
+        assert_eq!(taken(&[(75, 2)]), Ok(vec![75]));
+    }
 }

@@ -5,7 +5,8 @@
 
 use super::cleaning::Cleaning;
 use super::files::FileSource;
-use super::{Found, Scan, Store, Want, files, quarantine};
+use super::{Found, Scan, Slice, Store, Want, files, quarantine};
+use crate::batch::Header;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
 use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Verifier};
@@ -131,6 +132,26 @@ impl Store {
     pub(crate) fn is_corrupt_at(&self, want: &Want) -> bool {
         self.obstacles(want.isolation)
             .any(|it| it.offsets.contains(&want.offset))
+    }
+
+    /// Whether a slice that a scan has found in `bytes` begins behind the wanted offset, in a log that is not compacted.
+    /// If its base offset is corrupt, the consumer would skip records without noticing.
+    pub(crate) fn has_odd_gap(
+        &self,
+        scan: &Scan,
+        bytes: &[u8],
+        want: &Want,
+        slice: &Slice,
+    ) -> bool {
+        let at = slice
+            .range
+            .position
+            .checked_sub(scan.from)
+            .filter(|_| slice.segment == scan.segment);
+        let first = at.and_then(|at| Header::find(bytes.get(at as usize..)?));
+        first.is_some_and(|first| first.base_offset > want.offset && !first.is_legacy())
+            && !self.log.config().compact
+            && !self.log.may_hold_emptied(slice.segment)
     }
 
     /// Ends a slice before the next corrupt range, and begins a scan behind the last.

@@ -488,3 +488,26 @@ fn a_load_does_not_restart_the_expiry_of_producers() {
         }
     }
 }
+
+#[test]
+fn a_recovery_cuts_before_a_batch_whose_base_offset_has_grown() {
+    // The middle batch is contradicted by its successor, the last by nothing.
+    for (batch, recovery_point, clean) in [(1, 18, false), (2, 18, false), (2, 24, true)] {
+        let (config, mut disk, size) = stopped();
+        disk.is_replicated = true;
+        disk.log(18)[(batch * size) as usize + 6] ^= 1;
+        disk.files.insert((Offset(18), FileKind::Index), Vec::new());
+        let loaded = disk.load(config, recovery_point, clean);
+        assert_eq!(loaded.cut, Some((Offset(18), batch * size)));
+        assert_eq!(loaded.log.log_end(), Offset(18 + 2 * batch as i64));
+    }
+}
+
+#[test]
+fn a_gap_before_the_last_batch_stays_if_the_recovery_point_confirms_it() {
+    let (config, mut disk, size) = stopped();
+    disk.is_replicated = true;
+    disk.log(18)[2 * size as usize + 6] ^= 1;
+    let loaded = disk.load(config, 280, false);
+    assert_eq!((loaded.cut, loaded.log.log_end()), (None, Offset(280)));
+}

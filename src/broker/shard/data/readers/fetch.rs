@@ -310,11 +310,17 @@ impl Readers {
             Ok(mut bytes) => {
                 let store = &mut partition.store;
                 let found = store.on_scanned(&scan, &bytes, &lookup.want, &mut out.operations);
+                let is_suspect = matches!(&found, Found::Slice(slice) if store.has_odd_gap(&scan, &bytes, &lookup.want, slice));
                 if self.header_buffers.len() < SPARE_HEADER_BUFFERS_MAX {
                     bytes.clear();
                     self.header_buffers.push(bytes);
                 }
-                self.go_on(partitions, slot, lookup, found, out);
+                match found {
+                    Found::Slice(slice) if is_suspect => {
+                        self.verify_slice(partitions, slot, lookup, slice, out)
+                    }
+                    found => self.go_on(partitions, slot, lookup, found, out),
+                }
             }
             Err(why) => self.storage_failed(partitions, slot, &lookup, &why, out),
         }

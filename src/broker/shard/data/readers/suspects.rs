@@ -54,7 +54,7 @@ impl Readers {
         }
     }
 
-    /// Answers a follower with the intact batches at the start of a slice.
+    /// Answers a reader with the intact batches at the start of a slice.
     #[cold]
     pub(super) fn verify_slice(
         &mut self,
