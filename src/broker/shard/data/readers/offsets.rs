@@ -26,6 +26,8 @@ struct TimeLookUp {
     segment: Offset,
     /// The store's when it began.
     generation: u32,
+    /// The answer if no record is found, as of the bound that is searched.
+    beyond: ErrorCode,
 }
 
 /// What a consumer is told of offsets beyond the end of what is committed: nothing is there, or that cannot be said
@@ -102,6 +104,7 @@ impl Readers {
                             isolation,
                             segment: lookup.segment,
                             generation: partition.store.generation(),
+                            beyond,
                         };
                         let job = partition.store.time_lookup(lookup);
                         return partitions.env_mut().submit(
@@ -145,11 +148,7 @@ impl Readers {
                 timestamp,
                 epoch: leader_epoch,
             },
-            Ok(None) => {
-                let found = partitions.find(lookup.part.partition);
-                let beyond = found.map(|(_, it)| end_told(&it.leadership, lookup.isolation));
-                OffsetResult::refused(beyond.unwrap_or(ErrorCode::NONE))
-            }
+            Ok(None) => OffsetResult::refused(lookup.beyond),
             // Its records were deleted meanwhile: the answer lies further on.
             Err(_) if is_segment_gone(partitions, &lookup) => {
                 return self.offset(
