@@ -249,6 +249,25 @@ fn consume_continues_after_one_of_its_leaders_has_crashed() {
 }
 
 #[test]
+fn consume_follows_the_failover_from_a_leader_that_hangs() {
+    let three = Three::start(&[
+        "broker.session.timeout.ms=2000",
+        "broker.heartbeat.interval.ms=200",
+    ]);
+    let topic = three.topic_on("t", &[2, 1]);
+    three.run("produce t", "before\n").ok();
+    let mut consumer = Running::start(
+        three.broker(1),
+        &["consume", "t", "--count", "2", "--timeout", "8"],
+    );
+    assert_eq!(consumer.read_line(), "before\n");
+    three.broker(2).pause();
+    three.wait_for_leader(&topic, 1);
+    three.run("produce t", "after\n").ok();
+    assert_eq!(consumer.finish().ok(), "after\n");
+}
+
+#[test]
 fn produce_does_not_resend_to_one_leader_while_it_retries_another() {
     let (quorum, homes) = (Quorum(free_port()), [(); 2].map(|()| Directory::new()));
     let reachable = quorum.start(1, &homes[0], &[]);

@@ -4,6 +4,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::{Ran, run_at};
 use crate::members::until;
 use crate::metrics::ask;
+use crate::three::Three;
 use crate::transactor::Transactor;
 use crate::write_txn_markers::{UNVERIFIED, open_transaction};
 use millstream::wire::ErrorCode;
@@ -141,4 +142,30 @@ fn metrics_name_the_blocking_producer_and_the_oldest_transaction() {
     }
     assert_eq!(producer.end(5, true), ErrorCode::NONE);
     assert!(!scrape().contains(oldest));
+}
+
+#[test]
+fn a_transaction_is_not_taken_for_hanging_while_a_coordinator_is_offline() {
+    let mut three = Three::start(&[
+        UNVERIFIED,
+        "transaction.state.log.num.partitions=3",
+        "transaction.state.log.replication.factor=1",
+        "transaction.state.log.min.isr=1",
+    ]);
+    let topic = three.topic_on("orders", &[1]);
+    open_transaction(&mut three.client(1), &topic, (900, 0));
+    // Creates `__transaction_state`, with one partition on each broker.
+    txns(three.broker(1), "describe unused").failed(1);
+    three.take(3).stop();
+    let states = || column(three.broker(1), "describe --topic orders", "state");
+    until(states, |states| *states == json!(["Unknown"]));
+    let abort = "abort --topic orders --partition 0 --start-offset 0";
+    assert!(
+        txns(three.broker(1), abort)
+            .failed(1)
+            .contains("may be committed")
+    );
+    three.start_broker(3);
+    let states = || column(three.broker(1), "describe --topic orders", "state");
+    until(states, |states| *states == json!(["Hanging"]));
 }

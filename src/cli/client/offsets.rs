@@ -47,7 +47,14 @@ impl Client {
             let mut is_moved = false;
             for (leader, asked) in group_by(led.collect::<Result<Vec<_>, Failure>>()?) {
                 let to = To::Node(leader);
-                let answers = self.list_offsets(to, &asked, visibility, timeout_ms)?;
+                let answers = match self.list_offsets(to, &asked, visibility, timeout_ms) {
+                    // The metadata names a leader that has died until it is fenced.
+                    Err(error) if error.is_retriable() && deadline.left().is_some() => {
+                        is_moved = true;
+                        continue;
+                    }
+                    answers => answers?,
+                };
                 let asks_for_largest = asked.iter().any(|(.., at)| *at == At::MaxTimestamp);
                 if asks_for_largest && self.newest(to, ApiKey::LIST_OFFSETS)? < 7 {
                     return Err(Failure::new(format!(

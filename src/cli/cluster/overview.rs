@@ -3,7 +3,7 @@
 use super::lag::{Lag, Lags};
 use super::quorum;
 use crate::client::{Client, Connect, Part, TopicState};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, or_none, plural, seconds};
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
@@ -187,6 +187,12 @@ fn troubles(client: &mut Client, topics: &[TopicState]) -> Result<Vec<Trouble>, 
     let names: Vec<&str> = troubled.iter().map(|it| it.name.as_str()).collect();
     const MIN: &str = "min.insync.replicas";
     let settings = client.topic_settings(&names, &[MIN])?;
+    let is_unknown = |name: &&&str| settings.get(**name).is_none_or(|it| !it.contains_key(MIN));
+    if let Some(name) = names.iter().find(is_unknown) {
+        warn(format_args!(
+            "cannot read {MIN} of '{name}', which needs DescribeConfigs: more partitions than shown may reject writes"
+        ));
+    }
     let eligible = client.eligible_leaders(&troubled)?;
     let minimum = |topic: &TopicState, replicas: usize| {
         let value = settings.get(&topic.name).and_then(|it| it.get(MIN));

@@ -9,6 +9,7 @@ use millstream::types::{NodeId, Offset};
 use millstream::wire::ErrorCode;
 use millstream_client::internal::{Aborted, FetchLimits, Fetched, Wanted};
 use std::time::Duration;
+use std::time::Instant;
 
 /// How long a leader without news may hold an answer back.
 const WAIT_MS: i32 = 500;
@@ -90,10 +91,13 @@ impl Fetcher {
         take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
     ) -> Result<Go, Failure> {
         self.look_for_more()?;
-        let deadline = Deadline::after(self.client.timeout());
+        let mut deadline = Deadline::after(self.client.timeout());
         let remade = Deadline::after(self.client.timeout().min(REMADE));
         loop {
-            match self.fetch(take) {
+            let attempt = Instant::now();
+            let fetched = self.fetch(take);
+            deadline.renew_after_hang(attempt, self.client.timeout());
+            match fetched {
                 Ok(Some(Go::On)) => return self.look_for_leaders().map(|()| Go::On),
                 Ok(Some(Go::Stop)) => return Ok(Go::Stop),
                 Ok(None) if deadline.left().is_some() => {}

@@ -105,6 +105,12 @@ fn abort_hanging(
         ))
         .advise("abort it in all of its partitions by its transactional id"));
     }
+    if open.is_unknown {
+        return Err(Failure::new(format!(
+            "the transaction at {subject} may be committed: a partition of __transaction_state has no leader"
+        ))
+        .advise("start the brokers of that partition, and its coordinator ends the transaction"));
+    }
     let request = WriteTxnMarkersRequest {
         markers: vec![WritableTxnMarker {
             producer_id: open.producer.producer_id,

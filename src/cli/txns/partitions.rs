@@ -16,6 +16,8 @@ pub(super) struct OpenTransaction {
     pub(super) producer: DescribedProducer,
     /// The transactional id that has the producer id.
     pub(super) owner: Option<Transaction>,
+    /// It has no owner, but that may be among the ids of a coordinator which is offline.
+    pub(super) is_unknown: bool,
 }
 
 impl OpenTransaction {
@@ -27,8 +29,13 @@ impl OpenTransaction {
     }
 
     pub(super) fn state(&self) -> &str {
+        let uncoordinated = if self.is_unknown {
+            "Unknown"
+        } else {
+            "Hanging"
+        };
         self.coordinated()
-            .map_or("Hanging", |transaction| &transaction.state)
+            .map_or(uncoordinated, |transaction| &transaction.state)
     }
 
     /// When it started or, if it is hanging, the timestamp of its last record.
@@ -56,7 +63,9 @@ pub(super) fn open_transactions(
         producer_ids: &Vec::from_iter(ids),
         ..Default::default()
     };
+    let was_offline = is_coordinator_offline(client)?;
     let owners = coordinators::list(client, &filters)?;
+    let is_incomplete = was_offline || is_coordinator_offline(client)?;
     // A transaction that has ended between the two requests would look hanging.
     let still_open = producers_in_transactions(client, topic, partition)?;
     let open = producers
@@ -65,6 +74,10 @@ pub(super) fn open_transactions(
         .map(|((partition, _), producer)| OpenTransaction {
             topic: topic.to_owned(),
             partition,
+            is_unknown: is_incomplete
+                && owners
+                    .iter()
+                    .all(|owner| owner.producer_id != producer.producer_id),
             owner: owners
                 .iter()
                 .find(|owner| owner.producer_id == producer.producer_id)
@@ -72,6 +85,13 @@ pub(super) fn open_transactions(
             producer,
         });
     Ok(open.collect())
+}
+
+/// Brokers list the transactions of the partitions that they lead, and say nothing of the others.
+fn is_coordinator_offline(client: &mut Client) -> Result<bool, Failure> {
+    let topics = client.topics(Some(&["__transaction_state"]), false)?;
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.any(|partition| partition.leader.is_none()))
 }
 
 fn producers_in_transactions(

@@ -3,11 +3,12 @@
 use super::{AdminClient, Deadline, Outcome, To};
 use crate::Result;
 use crate::clock::now_ns;
+use crate::metadata::address;
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{
     ApiKey, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// What has a coordinator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -44,15 +45,33 @@ impl AdminClient {
         }
         let reply = self.call(To::Any, &request)?;
         let response: FindCoordinatorResponse = reply.body()?;
-        let (code, message, node) = match response.coordinators.into_iter().next() {
-            Some(found) => (found.error_code, found.error_message, found.node_id),
-            None if is_batched => (ErrorCode::COORDINATOR_NOT_AVAILABLE, None, -1),
+        let (code, message, node, host, port) = match response.coordinators.into_iter().next() {
+            Some(it) => (
+                it.error_code,
+                it.error_message,
+                it.node_id,
+                it.host,
+                it.port,
+            ),
+            None if is_batched => (
+                ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                None,
+                -1,
+                "".into(),
+                -1,
+            ),
             None => (
                 response.error_code,
                 response.error_message,
                 response.node_id,
+                response.host,
+                response.port,
             ),
         };
+        // A broker may have come back at another address since the last metadata.
+        if let Some(known) = self.nodes.get_mut(&NodeId(node)).filter(|_| code.is_none()) {
+            *known = address(&host, port);
+        }
         Ok(Outcome::new(code, message, NodeId(node)))
     }
 
@@ -63,7 +82,9 @@ impl AdminClient {
         key: &CoordinatorKey,
         deadline: Deadline,
     ) -> Result<NodeId> {
-        if let Some(node) = self.coordinators.get(key) {
+        if let Some(node) = self.coordinators.get(key)
+            && self.expect_known(*node).is_ok()
+        {
             return Ok(*node);
         }
         let found = deadline.retry(|| self.find_coordinator(key), |it| is_moving(it.code))?;
@@ -85,6 +106,7 @@ impl AdminClient {
     ) -> Result<T> {
         let mut deadline = Deadline::after(self.timeout());
         loop {
+            let attempt = Instant::now();
             let result = self.await_coordinator(key, deadline).and_then(|node| {
                 self.reach(To::Node(node))?;
                 let sent_ns = now_ns();
@@ -97,6 +119,7 @@ impl AdminClient {
                 Ok(value) => is_moving(code(value)),
                 Err(error) => error.is_retriable() && error.code().is_none(),
             };
+            deadline.renew_after_hang(attempt, self.timeout());
             if !(is_transient && deadline.back_off()) {
                 return result;
             }

@@ -1,7 +1,7 @@
 //! Time limits, and the backoff between attempts.
 
 use crate::clock::{nanoseconds, now_ns};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The pause before a request is sent again.
 pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -10,18 +10,35 @@ pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy)]
 pub struct Deadline {
     until_ns: u64,
+    is_renewed: bool,
 }
 
 impl Deadline {
     /// That long from here.
     pub fn after(time: Duration) -> Deadline {
-        Deadline { until_ns: now_ns() }.postponed(time)
+        Deadline {
+            until_ns: now_ns(),
+            is_renewed: false,
+        }
+        .postponed(time)
     }
 
     /// The deadline that is `time` later.
     pub fn postponed(self, time: Duration) -> Deadline {
         Deadline {
             until_ns: self.until_ns.saturating_add(nanoseconds(time)),
+            ..self
+        }
+    }
+
+    /// Gives a call a second period of `time`, once, if a single attempt has used up at least half of the first. That
+    /// broker has hung, and another may have taken over since.
+    pub fn renew_after_hang(&mut self, attempt: Instant, time: Duration) {
+        if !self.is_renewed && self.left().is_none() && attempt.elapsed() >= time / 2 {
+            *self = Deadline {
+                is_renewed: true,
+                ..Deadline::after(time)
+            };
         }
     }
 
