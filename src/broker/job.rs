@@ -67,7 +67,10 @@ pub(crate) use jobs;
 
 /// Any job, as the kernel runs it.
 #[derive(Debug)]
-pub struct BoxedJob(Box<dyn AnyJob>);
+pub struct BoxedJob(Box<dyn AnyJob>, Option<LogDirIndex>);
+
+/// The position of a log directory in `log.dirs`.
+pub(crate) type LogDirIndex = u16;
 
 /// The result of a [`BoxedJob`].
 #[derive(Debug)]
@@ -99,7 +102,19 @@ pub(crate) fn operation(job: impl Job) -> Operation<BoxedJob> {
 
 impl BoxedJob {
     pub(crate) fn new(job: impl Job) -> BoxedJob {
-        BoxedJob(Box::new(job))
+        BoxedJob(Box::new(job), None)
+    }
+
+    /// Names the log directory that the job works in, which may have threads of its own.
+    pub(crate) fn set_log_dir(&mut self, log_dir: Option<LogDirIndex>) {
+        self.1 = log_dir;
+    }
+
+    /// The log directory whose disk the job may wait for.
+    pub(crate) fn log_dir(&self) -> Option<usize> {
+        self.1
+            .filter(|_| matches!(self.pool(), Pool::Disk | Pool::Bulk))
+            .map(usize::from)
     }
 
     pub(crate) fn pool(&self) -> Pool {
@@ -162,7 +177,7 @@ impl io::Task for BoxedJob {
     }
 
     fn tls_handshake(step: Box<HandshakeStep>) -> Option<BoxedJob> {
-        Some(BoxedJob(step))
+        Some(BoxedJob(step, None))
     }
 
     fn completed_tls_handshake(output: JobOutput) -> Option<Box<HandshakeStep>> {

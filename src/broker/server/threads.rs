@@ -39,12 +39,14 @@ impl Threads {
                 share(recovery_threads),
             );
             threads += sizes.bulk;
-            let pool = TaskThreads::with_sizes(
-                sizes,
-                &placement.affinity_of_node(shards[0]),
-                &(Arc::new(Files) as _),
-            )
-            .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
+            let (affinity, disk) = (placement.affinity_of_node(shards[0]), Arc::new(Files) as _);
+            let own = log_dir_pools(shards.len(), config.log_dirs.len());
+            let pool = TaskThreads::with_sizes(sizes, &affinity, &disk)
+                .and_then(|mut pool| {
+                    pool.add_log_dirs(own, BoxedJob::log_dir, &affinity, &disk)?;
+                    Ok(pool)
+                })
+                .map_err(|error| StartError(format!("cannot start threads: {error}")))?;
             pools.push((shards[0], pool));
         }
         tracing::info!(threads, "loading the logs");
@@ -61,6 +63,14 @@ impl Threads {
     }
 }
 
+/// How many log directories have pools of their own, and the threads of each pool.
+fn log_dir_pools(cpus: usize, log_dirs: usize) -> (usize, usize) {
+    let threads = (2 * cpus)
+        .div_ceil(log_dirs.max(1))
+        .clamp(DISK_THREADS_MIN, DISK_THREADS_MAX);
+    (if log_dirs > 1 { log_dirs } else { 0 }, threads)
+}
+
 fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {
     let bounded = |threads: usize| {
         threads
@@ -71,7 +81,7 @@ fn pool_sizes(cpus: usize, disks: usize, recovery_threads: usize) -> PoolSizes {
         // A second thread keeps one huge batch from delaying all others.
         cpu: cpus.max(2),
         // Concurrent syncs share a journal commit and fill the queue of an SSD.
-        disk: bounded((2 * cpus).max(4 * disks)),
+        disk: bounded(2 * cpus),
         bulk: bounded(cpus.max(2 * disks)),
         control: 2,
         lookup: 4,

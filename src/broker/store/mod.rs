@@ -69,7 +69,7 @@ pub use crate::compat::task::{Submissions, Task, TaskOutcome};
 
 use crate::batch::HEADER_BYTES;
 use crate::io::{File, FileRange, Operation, Outcome, Patience, Pieces, Token};
-use crate::job::{self, BoxedJob, Job, JobOutput, Operations};
+use crate::job::{self, BoxedJob, Job, JobOutput, LogDirIndex, Operations};
 use crate::limits;
 use crate::log::{self, Isolation, Located, Log, Refused, ScanStep};
 use crate::mutation::{Mutation, planted};
@@ -320,6 +320,8 @@ enum Background {
 pub struct Store {
     slot: u32,
     directory: PathBuf,
+    /// The log directory whose threads run its jobs.
+    log_dir: Option<LogDirIndex>,
     log: Log,
     active: File,
     sealed: SortedMap<Offset, File>,
@@ -396,6 +398,7 @@ impl Store {
             unsynced: Stretches::new(&log, recovery_point, left_bytes),
             replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
             touched: log.lacks_derived_files(),
+            log_dir: None,
             owes_epochs: log.lacks_derived_files(),
             has_read_fault: false,
             integrity: None,
@@ -1260,7 +1263,14 @@ impl Store {
 
     // -- operations
 
-    fn submit_lane(&mut self, operation: Operation<BoxedJob>, out: &mut Operations) {
+    pub(crate) fn set_log_dir(&mut self, log_dir: usize) {
+        self.log_dir = log_dir.try_into().ok();
+    }
+
+    fn submit_lane(&mut self, mut operation: Operation<BoxedJob>, out: &mut Operations) {
+        if let Operation::Task(job) = &mut operation {
+            job.set_log_dir(self.log_dir);
+        }
         self.lane_operation = self.next_operation();
         out.push((self.token(self.lane_operation), operation));
     }
@@ -1268,7 +1278,9 @@ impl Store {
     fn submit_background(&mut self, what: Background, job: impl Job, out: &mut Operations) {
         let number = self.next_operation();
         self.background.insert(number, what);
-        out.push((self.token(number), job::operation(job)));
+        let mut job = BoxedJob::new(job);
+        job.set_log_dir(self.log_dir);
+        out.push((self.token(number), Operation::Task(job)));
     }
 
     fn next_operation(&mut self) -> u32 {

@@ -48,12 +48,22 @@ pub(super) struct Queues<T: Task> {
     other: Sender<Job<T>>,
     lookups: Sender<Job<T>>,
     handshakes: Sender<Job<T>>,
+    /// By log directory: its own `awaited` and `other`.
+    of_log_dirs: Vec<[Sender<Job<T>>; 2]>,
+    log_dir_of: fn(&T) -> Option<usize>,
 }
 
 impl<T: Task> Queues<T> {
     /// Puts a job into the queue of its kind. Fails only when the threads are gone, that is, when the
     /// process ends; nobody waits for it then.
     pub(super) fn send(&self, job: Job<T>) {
+        if let Job::Run { task, .. } = &job
+            && let Some([awaited, other]) =
+                (self.log_dir_of)(task).and_then(|at| self.of_log_dirs.get(at))
+        {
+            let _ = if task.is_awaited() { awaited } else { other }.send(job);
+            return;
+        }
         let queue = match &job {
             Job::Run { task, .. } if task.is_cpu_bound() => &self.cpu,
             Job::Run { task, .. } if task.is_control() => &self.control,
@@ -75,6 +85,8 @@ impl<T: Task> Clone for Queues<T> {
             other: self.other.clone(),
             lookups: self.lookups.clone(),
             handshakes: self.handshakes.clone(),
+            of_log_dirs: self.of_log_dirs.clone(),
+            log_dir_of: self.log_dir_of,
         }
     }
 }
@@ -127,6 +139,8 @@ impl<T: Task> TaskThreads<T> {
                 other,
                 lookups,
                 handshakes,
+                of_log_dirs: Vec::new(),
+                log_dir_of: |_| None,
             },
             threads: Vec::new(),
         };
@@ -138,23 +152,64 @@ impl<T: Task> TaskThreads<T> {
             ("lookup", sizes.lookup, lookup_queue),
             (HANDSHAKES, sizes.handshake, handshake_queue),
         ] {
-            for number in 0..count.max(1) {
-                let queue = queue.clone();
-                let disk = disk.clone();
-                let cpus = cpus.to_vec();
-                let thread = std::thread::Builder::new()
-                    .name(format!("{kind}-{number}"))
-                    .spawn(move || {
-                        restrict_to(&cpus);
-                        if kind == HANDSHAKES {
-                            super::cpu::lower_priority();
-                        }
-                        work(&queue, &*disk);
-                    })?;
-                all.threads.push(thread);
-            }
+            all.spawn(kind, count, &queue, cpus, disk)?;
         }
         Ok(all)
+    }
+
+    /// Gives each log directory two pools of that many threads, so that a disk which hangs holds up no task of another.
+    pub(crate) fn add_log_dirs(
+        &mut self,
+        (log_dirs, threads): (usize, usize),
+        log_dir_of: fn(&T) -> Option<usize>,
+        cpus: &[usize],
+        disk: &Arc<dyn Disk>,
+    ) -> Result<()> {
+        self.queues.log_dir_of = log_dir_of;
+        for log_dir in 0..log_dirs {
+            let [(awaited, awaited_queue), (other, other_queue)] = [unbounded(), unbounded()];
+            self.queues.of_log_dirs.push([awaited, other]);
+            self.spawn(
+                &format!("task-{log_dir}"),
+                threads,
+                &awaited_queue,
+                cpus,
+                disk,
+            )?;
+            self.spawn(
+                &format!("bulk-{log_dir}"),
+                threads,
+                &other_queue,
+                cpus,
+                disk,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn spawn(
+        &mut self,
+        kind: &str,
+        count: usize,
+        queue: &Receiver<Job<T>>,
+        cpus: &[usize],
+        disk: &Arc<dyn Disk>,
+    ) -> Result<()> {
+        for number in 0..count.max(1) {
+            let (queue, disk, cpus) = (queue.clone(), disk.clone(), cpus.to_vec());
+            let yields = kind == HANDSHAKES;
+            let thread = std::thread::Builder::new()
+                .name(format!("{kind}-{number}"))
+                .spawn(move || {
+                    restrict_to(&cpus);
+                    if yields {
+                        super::cpu::lower_priority();
+                    }
+                    work(&queue, &*disk);
+                })?;
+            self.threads.push(thread);
+        }
+        Ok(())
     }
 
     pub(super) fn queues(&self) -> Queues<T> {
@@ -173,6 +228,9 @@ impl<T: Task> Drop for TaskThreads<T> {
             let _ = self.queues.other.send(Job::Stop);
             let _ = self.queues.lookups.send(Job::Stop);
             let _ = self.queues.handshakes.send(Job::Stop);
+            for queue in self.queues.of_log_dirs.iter().flatten() {
+                let _ = queue.send(Job::Stop);
+            }
         }
         for thread in self.threads.drain(..) {
             let _ = thread.join();

@@ -214,3 +214,43 @@ fn a_silent_name_server_holds_up_no_disk_task() {
 fn a_stalled_disk_holds_up_no_name_lookup() {
     assert_overtaken(Service::Files, disk_tasks(), lookups());
 }
+
+#[test]
+fn a_stalled_log_directory_holds_up_no_task_of_another() {
+    let (release, released) = unbounded();
+    let stalled: Arc<dyn Disk> = Arc::new(StalledDisk {
+        stalled: Service::Files,
+        released,
+    });
+    let mut pools = TaskThreads::<BoxedJob>::start(1, stalled.clone()).unwrap();
+    pools
+        .add_log_dirs((2, 1), BoxedJob::log_dir, &[], &stalled)
+        .unwrap();
+    let mut kernel = Kernel::new(KernelConfig::default(), &pools).unwrap();
+    let mut submit = |log_dir, mut job: BoxedJob| {
+        job.set_log_dir(log_dir);
+        kernel.submit(
+            Token::Ticket(log_dir.map_or(9, u64::from)),
+            Operation::Task(job),
+        );
+    };
+    for log_dir in [None, Some(0)] {
+        disk_tasks()
+            .into_iter()
+            .for_each(|job| submit(log_dir, job));
+    }
+    submit(Some(1), BoxedJob::new(Awaited {}));
+    submit(Some(1), BoxedJob::new(InBackground {}));
+    let (mut completions, deadline_us) = (Vec::new(), monotonic_us() + PATIENCE_US);
+    while completions.len() < 2 && monotonic_us() < deadline_us {
+        kernel.poll(Some(deadline_us), &mut || false, &mut completions);
+    }
+    drop(release);
+    let completed: Vec<Token> = completions.iter().map(|it| it.token).collect();
+    assert_eq!(completed, [Token::Ticket(1); 2]);
+}
+
+crate::job::jobs! {
+    Awaited(_disk) in Disk -> () {}
+    InBackground(_disk) in Bulk -> () {}
+}

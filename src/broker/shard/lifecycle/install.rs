@@ -80,6 +80,7 @@ impl Shard {
         let log_config = self.lifecycle.log_configs.share(log.config().clone());
         let slot = self.partitions.insert(|slot| {
             let mut store = Store::new(slot, found.directory, log, active, recovery_point);
+            store.set_log_dir(found.log_dir);
             store.configure(log_config);
             Partition::new(
                 found.id,

@@ -47,6 +47,7 @@ impl Shard {
             _ => before.log().high_watermark(),
         });
         let mut store = Store::new(slot, directory, log, opened.active, opened.recovery_point);
+        store.set_log_dir(partition.log_dir);
         store.inherit(before, &mut out.operations);
         // After an unclean election other records take the place of committed ones.
         if let Leadership::Following { high_watermark } = &mut partition.leadership {
