@@ -151,3 +151,25 @@ fn a_consumer_is_not_sent_a_first_batch_whose_base_offset_has_grown() {
     let fetched = broker.client().fetch(&topic, 0, 5);
     assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
 }
+
+#[test]
+fn the_scrubber_rebuilds_a_time_index_with_a_wrong_timestamp_or_offset() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[SEGMENT_BYTES, "millstream.scrub.interval.ms=100"],
+    );
+    let topic = broker.topic("t", 1);
+    fill(&broker, &topic);
+    let path = first_segment(&broker, &topic).with_extension("timeindex");
+    let intact = until(
+        || fs::read(&path).unwrap_or_default(),
+        |index| !index.is_empty(),
+    );
+    for position in [4, 10, intact.len() as u64 - 8] {
+        flip(&path, position, 1);
+        until(|| fs::read(&path).unwrap(), |index| *index == intact);
+    }
+    let rebuilds = || broker.said().matches("rebuilt the corrupt").count();
+    assert_eq!(until(rebuilds, |count| *count >= 3), 3);
+}

@@ -38,6 +38,7 @@ mod retention;
 mod scan;
 mod segment;
 mod time;
+mod time_check;
 mod transactions;
 mod verify;
 

@@ -5,7 +5,8 @@
 
 use super::index::Indexes;
 use super::scan::{Source, Walk};
-use super::{Epochs, Log, OffsetEntry, OffsetIndex};
+use super::time_check::TimeCheck;
+use super::{Epochs, FileKind, Log, OffsetEntry, OffsetIndex, TimeIndex};
 use crate::batch::Header;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -72,6 +73,8 @@ pub(crate) struct Verifier {
     /// The index that the batches so far give, and the position of its last entry. Only a pass from the start has one.
     rebuilt: Option<(Indexes, u64)>,
     is_index_wrong: bool,
+    /// Needs `rebuilt`.
+    times: Option<TimeCheck>,
 }
 
 /// The intact batches at the start of a range of bytes.
@@ -129,12 +132,21 @@ impl Log {
             index_interval_bytes: self.config.index_interval_bytes,
             rebuilt: Some(Default::default()),
             is_index_wrong: false,
+            times: None,
         }
     }
 
     /// The offset index of the active segment, which has no file yet.
     pub(crate) fn active_index(&self) -> Bytes {
         Bytes::copy_from_slice(&self.active.indexes.offsets)
+    }
+
+    /// Takes a sealed segment's largest timestamp from its corrected time index.
+    pub(crate) fn correct_largest_time(&mut self, base: Offset, index: &[u8]) {
+        let segment = self.sealed.iter_mut().find(|segment| segment.base == base);
+        if let Some((segment, last)) = segment.zip(TimeIndex::new(base, index).last()) {
+            (segment.max_timestamp, segment.max_timestamp_offset) = (last.timestamp, last.offset);
+        }
     }
 
     /// Drops what was learned from a segment's bytes and index before they were repaired.
@@ -160,12 +172,24 @@ impl Verifier {
         self.cursor.next > offset || self.cursor.position >= self.size
     }
 
-    /// The index that replaces a wrong one, after a complete pass without corruption.
-    pub(crate) fn correct_index(&mut self) -> Option<Vec<u8>> {
-        let (indexes, _) = self
-            .rebuilt
-            .take_if(|_| self.is_index_wrong && self.cursor.position >= self.size)?;
-        Some(indexes.offsets)
+    /// Has a pass from the start check this time index too.
+    pub(crate) fn check_time_index(&mut self, stored: Bytes) {
+        self.times = Some(TimeCheck::new(self.offsets.start, stored));
+    }
+
+    /// The indexes that replace wrong ones, after a complete pass without corruption.
+    pub(crate) fn correct_indexes(&mut self) -> Vec<(FileKind, Vec<u8>)> {
+        let Some((indexes, _)) = self.rebuilt.take_if(|_| self.cursor.position >= self.size) else {
+            return Vec::new();
+        };
+        let offsets = self
+            .is_index_wrong
+            .then_some((FileKind::Index, indexes.offsets));
+        let times = self.times.take().and_then(TimeCheck::finish);
+        offsets
+            .into_iter()
+            .chain(times.map(|times| (FileKind::TimeIndex, times)))
+            .collect()
     }
 
     fn entries(&self) -> OffsetIndex<'_> {
@@ -301,10 +325,20 @@ impl Verifier {
         }
         let is_far = header.last_offset().0.abs_diff(self.offsets.start.0) > i32::MAX as u64;
         self.rebuilt.take_if(|_| header.is_legacy() || is_far);
+        // These headers do not tell when their records were written.
+        let is_timeless = header.contradicts_its_times() || header.record_count <= 0;
+        self.times
+            .take_if(|_| self.rebuilt.is_none() || is_timeless);
+        if let Some(times) = &mut self.times {
+            times.pass(header);
+        }
         if let Some((indexes, last_position)) = &mut self.rebuilt
             && position - *last_position > self.index_interval_bytes
         {
             *last_position = position;
+            if let Some(times) = &mut self.times {
+                times.add_entry();
+            }
             indexes.add_offset(
                 self.offsets.start,
                 OffsetEntry {

@@ -3,13 +3,14 @@
 //! A range is repaired in place. That is safe against a crash, because only corrupt bytes change, and it leaves indexes and
 //! readers valid.
 
+use super::bad_sectors::PastBadSectors;
 use super::cleaning::Cleaning;
 use super::files::FileSource;
 use super::{Found, Scan, Slice, Store, Want, files, quarantine};
 use crate::batch::Header;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
-use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Verifier};
+use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Source, Verifier};
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -116,6 +117,10 @@ impl Store {
     /// The segment at which compaction has stopped, because it could not make sense of it.
     pub(crate) fn uncleanable_segment(&self) -> Option<Offset> {
         self.uncleanable_segment
+    }
+
+    pub(crate) fn correct_largest_time(&mut self, segment: Offset, time_index: &[u8]) {
+        self.log.correct_largest_time(segment, time_index);
     }
 
     pub(crate) fn index_repaired(&mut self, segment: Offset) {
@@ -256,11 +261,18 @@ impl Verification {
         if verifier.index.is_none() {
             let index = files::read_if_there(disk, &path_of(&segment, base, FileKind::Index))?;
             verifier.index = Some(index.unwrap_or_default().into());
+            if self.is_scrub {
+                let times =
+                    files::read_if_there(disk, &path_of(&segment, base, FileKind::TimeIndex))?;
+                verifier.check_time_index(times.unwrap_or_default().into());
+            }
         }
         if self.is_scrub {
             file.bypass_cache();
         }
-        let source = &FileSource::new(disk, file)?;
+        let file = FileSource::new(disk, file)?;
+        let tolerant = PastBadSectors::new(&file);
+        let source: &dyn Source = if self.is_scrub { &tolerant } else { &file };
         if let Some(offset) = self.from.take() {
             verifier.seek(source, offset)?;
         }
@@ -312,7 +324,11 @@ jobs! {
         let file = disk.open(&path_of(&directory, corruption.segment, FileKind::Log), OpenMode::Write)?;
         let (position, modified_ms) = (corruption.bytes.start, disk.info(&file)?.modified_ms);
         let mut corrupt = vec![0; batches.len()];
-        let count = disk.read_at(&file, position, &mut corrupt)?;
+        let (source, mut count) = (FileSource::new(disk, file.clone())?, 0);
+        let source = PastBadSectors::new(&source);
+        while count < corrupt.len() && let read @ 1.. = source.read_at(position + count as u64, &mut corrupt[count..])? {
+            count += read;
+        }
         quarantine::save_corrupt(disk, &directory, corruption.offsets.start, &corrupt[..count], now);
         files::write_all_at(disk, &file, position, &batches)?;
         // Retention may go by this time.
@@ -320,8 +336,8 @@ jobs! {
         disk.sync(&file)
     }
 
-    /// Replaces a sealed segment's offset index.
-    RewriteIndex(disk, directory: PathBuf, segment: Offset, index: Vec<u8>) in Bulk -> io::Result<()> {
-        files::replace(disk, &path_of(&directory, segment, FileKind::Index), &index)
+    /// Replaces indexes of a sealed segment.
+    RewriteIndexes(disk, directory: PathBuf, segment: Offset, indexes: Vec<(FileKind, Vec<u8>)>) in Bulk -> io::Result<()> {
+        indexes.iter().try_for_each(|(kind, index)| files::replace(disk, &path_of(&directory, segment, *kind), index))
     }
 }

@@ -25,6 +25,7 @@
 //!   runs beside the lane, each under an operation number of its own.
 
 mod append;
+mod bad_sectors;
 mod cleaning;
 mod compaction;
 mod disk_errors;

@@ -4,11 +4,12 @@
 //! Reads that may have met corruption are checked in turn with those steps.
 
 use crate::job::jobs;
+use crate::log::{FileKind, file_name};
 use crate::mail::{Outbox, data_shards};
 use crate::shard::data::{Partitions, Readers};
 use crate::sorted::SortedMap;
 use crate::store::files;
-use crate::store::integrity::{RewriteIndex, Verification, Verified, VerifyStep};
+use crate::store::integrity::{RewriteIndexes, Verification, Verified, VerifyStep};
 use crate::types::{Few, Now, Offset, PartitionId, Timestamp};
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -298,7 +299,7 @@ impl Scrubber {
         match found {
             Ok(Some(corruption)) => partitions.add_corruption(slot, corruption),
             Ok(None) => {}
-            // One unreadable sector of cold data does not take a log directory offline.
+            // Cold data that cannot be read does not take a log directory offline.
             Err(error) => {
                 if error.kind() != ErrorKind::NotFound || is_scrub {
                     self.errors += 1;
@@ -318,8 +319,9 @@ impl Scrubber {
             self.current = Some((id, verification));
             return;
         }
-        if let Some(index) = verification.verifier.correct_index() {
-            rewrite_index(partitions, slot, offsets.start, index, out);
+        let indexes = verification.verifier.correct_indexes();
+        if !indexes.is_empty() {
+            rewrite_indexes(partitions, slot, offsets.start, indexes, out);
         }
         if let Some(progress) = self.progress.get_mut(&id) {
             progress.next = Some(offsets.end);
@@ -328,11 +330,11 @@ impl Scrubber {
     }
 }
 
-fn rewrite_index(
+fn rewrite_indexes(
     partitions: &mut Partitions,
     slot: u32,
     segment: Offset,
-    index: Vec<u8>,
+    indexes: Vec<(FileKind, Vec<u8>)>,
     out: &mut Outbox,
 ) {
     let (partition, env) = partitions.slot_with_env(slot);
@@ -340,20 +342,37 @@ fn rewrite_index(
         return;
     }
     partition.is_being_repaired = true;
-    let job = RewriteIndex {
+    if let Some((_, index)) = indexes
+        .iter()
+        .find(|(kind, _)| *kind == FileKind::TimeIndex)
+    {
+        partition.store.correct_largest_time(segment, index);
+    }
+    let names: Vec<String> = indexes
+        .iter()
+        .map(|(kind, _)| file_name(segment, *kind))
+        .collect();
+    let names = names.join(" and ");
+    let job = RewriteIndexes {
         directory: partition.store.directory().to_owned(),
         segment,
-        index,
+        indexes,
     };
-    env.submit(job, out, move |partitions: &mut Partitions, settled: &mut Few<u32>, _, result, _| {
-        settled.push(slot);
-        let partition = partitions.slot(slot);
-        partition.is_being_repaired = false;
-        partition.store.index_repaired(segment);
-        let directory = partition.store.directory().display();
-        match result {
-            Ok(()) => tracing::warn!(%directory, "rebuilt the corrupt offset index of segment {segment}"),
-            Err(error) => tracing::error!(%directory, "failed to rebuild the corrupt offset index of segment {segment}: {error}"),
-        }
-    });
+    env.submit(
+        job,
+        out,
+        move |partitions: &mut Partitions, settled: &mut Few<u32>, _, result, _| {
+            settled.push(slot);
+            let partition = partitions.slot(slot);
+            partition.is_being_repaired = false;
+            partition.store.index_repaired(segment);
+            let directory = partition.store.directory().display();
+            match result {
+                Ok(()) => tracing::warn!(%directory, "rebuilt the corrupt {names}"),
+                Err(error) => {
+                    tracing::error!(%directory, "failed to rebuild the corrupt {names}: {error}")
+                }
+            }
+        },
+    );
 }
