@@ -365,30 +365,34 @@ impl QuorumLink {
         self.ask_another(peers, context);
     }
 
-    /// Follows a leader that this node's voter knows to have succeeded the current one, which may never respond again.
+    /// Follows the leader that this node's voter knows, if that has succeeded the current one or there is none. A former
+    /// leader may never respond again, and a new one refuses fetches until it has committed a record.
     pub(super) fn follow_successor(
         &mut self,
         shard: &Shard,
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        let (Some(current), Some(host)) = (&self.leader, shard.voter_host()) else {
+        let Some(voter) = shard.voter_host().map(|host| host.voter()) else {
             return;
         };
-        let (epoch, listener) = (
-            host.voter().epoch(),
-            shard.config().listener_with_role(ListenerRole::Controller),
-        );
-        if let Some(successor) = host
-            .voter()
-            .leader()
-            .filter(|it| epoch > current.epoch && it.node != current.node)
-            && let Some(address) = listener.and_then(|listener| successor.address(&listener.name))
+        let epoch = voter.epoch();
+        let successor = voter.leader().filter(|successor| match &self.leader {
+            Some(current) => epoch > current.epoch && successor.node != current.node,
+            None => self.rejection.is_none() && self.logged_leader.is_some(),
+        });
+        if let Some(successor) = successor
+            && let Some(listener) = shard.config().listener_with_role(ListenerRole::Controller)
+            && let Some(address) = successor.address(&listener.name)
         {
-            self.log_again_us = 0;
+            // The pause after a refusal holds.
+            if self.leader.is_some() {
+                self.log_again_us = 0;
+            }
+            let node = successor.node;
             self.follow(
                 Leader {
-                    node: successor.node,
+                    node,
                     epoch,
                     address,
                 },
