@@ -24,6 +24,16 @@ REQUEST_SECONDS = 10
 # The prefix of the topics that `Changes` creates and deletes.
 CHANGING = "changing-"
 LEDGER, LEDGER_PARTITIONS = "ledger", 3
+# For measuring pauses, in which the client must not be what takes long.
+IMPATIENT_PRODUCER = {
+    "enable.idempotence": True,
+    "request.timeout.ms": 1000,
+    "socket.timeout.ms": 1000,
+    "socket.connection.setup.timeout.ms": 1000,
+    "topic.metadata.refresh.interval.ms": 200,
+    "metadata.max.age.ms": 900_000,
+    "retry.backoff.max.ms": 100,
+}
 
 
 def client_settings(cluster: Cluster) -> dict[str, Any]:
