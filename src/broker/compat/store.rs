@@ -103,7 +103,9 @@ impl Store {
         now: Now,
         out: &mut Submissions,
     ) {
-        with_operations(out, |out| self.start_compaction(rules, means, now, out))
+        with_operations(out, |out| {
+            self.start_compaction(rules, means, (now, 0), out)
+        })
     }
 
     /// Goes on with a pass that has stepped.

@@ -21,6 +21,7 @@ use std::sync::Arc;
 /// What is to be done, and when.
 #[derive(Default, Debug)]
 pub(in crate::group) struct Maintenance {
+    clock_ahead_ms: u64,
     /// When to look for expired offsets again, µs on the monotonic clock; none before the log is loaded.
     next_expiry_us: Option<u64>,
     /// A look under way: the groups up to this one have been looked at.
@@ -148,15 +149,26 @@ impl Coordinator {
 
     // -- expiry
 
+    /// Offsets expire by a time that is so far behind the wall clock. Records are still stamped with the wall clock,
+    /// which may turn out to be right.
+    pub(crate) fn set_clock_ahead(&mut self, ahead_ms: u64) {
+        self.maintenance.clock_ahead_ms = ahead_ms;
+    }
+
     /// Looks at some groups for offsets that have expired; groups that then have nothing left are gone.
     fn expire_offsets(&mut self, now: Now, draft: &mut Draft) {
         let after = match self.maintenance.expiry_after {
             Some(number) => Bound::Excluded(number),
             None => Bound::Unbounded,
         };
+        let time = Timestamp(
+            now.wall
+                .0
+                .saturating_sub_unsigned(self.maintenance.clock_ahead_ms),
+        );
         let mut left = EXPIRY_GROUPS_PER_TURN;
         for (number, group) in self.groups.range((after, Bound::Unbounded)) {
-            if left == 0 || !expire_group(group, &self.pending, now.wall, &self.config, draft) {
+            if left == 0 || !expire_group(group, &self.pending, time, &self.config, draft) {
                 self.maintenance.next_expiry_us = Some(now.monotonic_us + GROUP_TURN_PAUSE_US);
                 return;
             }

@@ -79,10 +79,11 @@ impl Store {
         &mut self,
         rules: &CompactionRules,
         means: &CompactionMeans,
-        now: Now,
+        (now, clock_ahead_ms): (Now, u64),
         out: &mut Operations,
     ) {
-        let plan = self.log.plan_compaction(rules, now.wall);
+        let mut plan = self.log.plan_compaction(rules, now.wall);
+        plan.clock_ahead_ms = clock_ahead_ms;
         let pass = Compaction::new(self.directory.clone(), plan, means);
         self.step(Box::new(pass), out);
     }

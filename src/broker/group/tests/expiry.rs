@@ -163,3 +163,14 @@ fn pending_offset_keeps_its_partition_and_group_from_expiring() {
     pass_hours(&mut bench, 1);
     assert_eq!(bench.state("g"), "Dead");
 }
+
+#[test]
+fn offsets_do_not_expire_by_a_clock_that_is_ahead() {
+    let mut bench = bench();
+    bench.call(commit("", -1, &[("t", 0, 5)]));
+    bench.coordinator.set_clock_ahead(30 * HOUR_MS as u64);
+    pass_hours(&mut bench, 30);
+    assert_eq!(bench.offsets().len(), 1);
+    pass_hours(&mut bench, 24);
+    assert_eq!(bench.state("g"), "Dead");
+}

@@ -24,6 +24,7 @@ pub struct Cleaner {
     /// Where the part that may be compacted ends.
     upper: Offset,
     now: Timestamp,
+    clock_ahead_ms: u64,
     delete_retention_ms: i64,
     /// Tombstones of the old formats, which have no delete horizon, stay from there on.
     legacy_tombstones_from: Offset,
@@ -56,6 +57,7 @@ impl Cleaner {
             producers: plan.producers.iter().copied().collect(),
             upper: plan.upper,
             now: plan.now,
+            clock_ahead_ms: plan.clock_ahead_ms,
             delete_retention_ms: plan.delete_retention_ms,
             legacy_tombstones_from: plan.legacy_tombstones_from(),
             keeps_tombstones: plan.keeps_tombstones,
@@ -254,7 +256,8 @@ impl Cleaner {
     }
 
     fn horizon(&self) -> Timestamp {
-        Timestamp(self.now.0.saturating_add(self.delete_retention_ms))
+        let wall_ms = self.now.0.saturating_add_unsigned(self.clock_ahead_ms);
+        Timestamp(wall_ms.saturating_add(self.delete_retention_ms))
     }
 
     /// Whether its producer's sequence number, or at least its epoch, is to be had nowhere else.

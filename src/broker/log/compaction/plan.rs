@@ -57,6 +57,8 @@ pub struct CompactionPlan {
     /// What is known of each producer.
     pub(super) producers: Vec<(ProducerId, LastRecord)>,
     pub(super) now: Timestamp,
+    /// How far the wall clock is ahead of `now`. Delete horizons count from it, because it may turn out to be right.
+    pub(crate) clock_ahead_ms: u64,
     pub(super) delete_retention_ms: i64,
     pub(super) keeps_tombstones: bool,
 }
@@ -174,6 +176,7 @@ impl Log {
                 .collect(),
             producers: self.producers.last_records(),
             now,
+            clock_ahead_ms: 0,
             delete_retention_ms: rules.delete_retention_ms,
             keeps_tombstones: self.keeps_tombstones,
         }

@@ -779,3 +779,19 @@ fn readers_of_random_logs_have_in_the_end_what_they_had_without_compaction() {
         check(&mut store, &history, &at("after a start"));
     }
 }
+
+#[test]
+fn a_delete_horizon_counts_from_the_wall_clock_although_that_is_not_trusted() {
+    let tombstone = keyed(0, "a", None);
+    let mut plan = log_with(std::slice::from_ref(&tombstone))
+        .log
+        .plan_compaction(&RULES, NOW);
+    plan.clock_ahead_ms = 777_000;
+    let mut cleaner = Cleaner::new(&plan, OffsetMap::new(1 << 10, 0.9, 10, 1));
+    let mut into = Rewriting::of_group(plan.config.clone(), &plan.sources);
+    let mut output = Vec::new();
+    into.append(&mut cleaner, &header(&tombstone), &tombstone, &mut output)
+        .unwrap();
+    let horizon = Timestamp(NOW.0 + 777_000 + RULES.delete_retention_ms);
+    assert_eq!(header(&output).delete_horizon(), Some(horizon));
+}

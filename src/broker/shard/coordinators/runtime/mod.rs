@@ -7,13 +7,12 @@
 
 mod load;
 
-use super::group_coordinator;
 use super::groups::TopicNews;
 use super::transactions::{MarkerWrite, Prepared};
 use super::txn_offsets::UnverifiedCommit;
 use crate::batch::{self, Builder, Codec, Look, Rules, TimestampType};
 use crate::config::{BrokerConfig, TopicConfig};
-use crate::group::{Context, Record};
+use crate::group::{Context, Coordinator, Record};
 use crate::io::Pieces;
 use crate::limits::GROUP_RECORD_OVERHEAD_BYTES;
 use crate::log::TxnMarker;
@@ -476,12 +475,14 @@ impl Coordinators {
             while let Some(late) = runtime.replies.pop_front_if(is_late) {
                 runtime.fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
             }
-            // Transactions time out by the clock that has stamped them.
-            let now = if group_coordinator(partitions, slot).is_some() {
-                partitions.env_mut().expiry_time(now)
-            } else {
-                now
-            };
+            let ahead_ms = now
+                .wall
+                .0
+                .abs_diff(partitions.env_mut().expiry_time(now).wall.0);
+            let machine: &mut dyn Any = &mut *runtime_of(partitions, slot).machine;
+            if let Some(groups) = machine.downcast_mut::<Coordinator>() {
+                groups.set_clock_ahead(ahead_ms);
+            }
             self.run_any(partitions, now, slot, out, |machine, context| {
                 machine.handle_timeout(context)
             });
