@@ -17,6 +17,8 @@ pub(super) struct LogReports {
     losses: SortedSet<PartitionId>,
     /// Those of them that the heartbeat in flight carries.
     losses_in_flight: Vec<PartitionId>,
+    /// Where the committed records ended, of logs that were shorter at their last report.
+    missing_up_to: SortedMap<PartitionId, i64>,
 }
 
 impl LogReports {
@@ -27,12 +29,10 @@ impl LogReports {
             self.losses_in_flight.retain(|sent| *sent != id);
         }
         // The high watermark is lowered to the end of a log that has lost records.
-        if let Some(known) = self
-            .logs
-            .get(&id)
-            .filter(|known| known.log_end == log.log_end)
-        {
-            log.committed_end = log.committed_end.max(known.committed_end);
+        let known = self.missing_up_to.remove(&id);
+        log.committed_end = log.committed_end.max(known.unwrap_or(0));
+        if log.committed_end > log.log_end {
+            self.missing_up_to.insert(id, log.committed_end);
         }
         self.logs.insert(id, log);
         self.unsent.insert(id);
@@ -52,6 +52,8 @@ impl LogReports {
         self.unsent.extend(self.losses.iter().copied());
         if self.unsent.is_empty() {
             self.logs.retain(|id, log| is_leaderless(image, *id, log));
+            self.missing_up_to
+                .retain(|id, _| image.partition(id.topic, id.index).is_some());
             self.unsent
                 .extend(self.logs.keys().copied().filter(|_| repeats));
         }
@@ -93,6 +95,30 @@ fn is_leaderless(image: &Image, id: PartitionId, log: &ReplicaLog) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loss_is_remembered_until_the_log_has_grown_beyond_it() {
+        let mut reports = LogReports::default();
+        let mut report = |log_end, committed_end| {
+            reports.logs.clear();
+            let log = ReplicaLog {
+                log_end,
+                committed_end,
+                ..Default::default()
+            };
+            reports.add(log.clone());
+            reports.logs[&partition_of(&log)].committed_end
+        };
+        assert_eq!(
+            [
+                report(10, 200),
+                report(50, 50),
+                report(210, 205),
+                report(60, 60)
+            ],
+            [200, 200, 205, 60]
+        );
+    }
 
     #[test]
     fn losses_are_repeated_until_acknowledged_in_heartbeats_of_bounded_size() {

@@ -143,7 +143,13 @@ impl Watch {
                 evidence: Evidence::default(),
             });
             if !broker.fenced && watched.peer.is_none() {
-                let address = address_of(image, broker.id, &config.inter_broker_listener);
+                // A controller without a broker knows no inter-broker listener, and any port will do.
+                let first = broker
+                    .endpoints
+                    .first()
+                    .filter(|_| config.inter_broker_listener.is_empty());
+                let listener = first.map_or(&config.inter_broker_listener, |it| &it.name);
+                let address = address_of(image, broker.id, listener);
                 watched.peer = address.map(|address| peers.watch(address, context));
             }
         }

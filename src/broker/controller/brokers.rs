@@ -213,6 +213,7 @@ impl ActiveController {
             .is_some_and(|at| at <= now.monotonic_us)
         {
             let decision = cluster.fence_silent(&mut self.sessions, now);
+            self.log_elections.note_fenced(&decision.outcome, now);
             self.fencing = decision.outcome;
             return decision.records;
         }

@@ -4,7 +4,7 @@
 //! Beyond Kafka's rules, a leader that its followers cannot reach resigns by asking for the ISR without itself.
 
 use super::{Answer, Cluster, Draft, Sessions, refused};
-use crate::metadata::{BrokerEvent, Election, Partition, PartitionChange};
+use crate::metadata::{BrokerEvent, Election, LOST_DIRECTORY, Partition, PartitionChange};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, Now, PartitionIndex, TopicId};
 use crate::wire::{
@@ -116,7 +116,11 @@ impl Cluster<'_> {
         if !is_possible {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        if !members.iter().all(|member| self.may_be_in_sync(member)) {
+        // Apache Kafka's leaders add a replica that has stepped aside as soon as it fetches.
+        let is_aside = |id: &NodeId| {
+            !partition.isr.contains(id) && partition.directory_of(*id) == Some(LOST_DIRECTORY)
+        };
+        if ids.iter().any(is_aside) || !members.iter().all(|member| self.may_be_in_sync(member)) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
         }
         Ok(())

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | In the last known ELR | Until it reports. If its log is offline and another member has reported: until the timeout |
 //! | Any other, on a running broker | Until the timeout, unless its log is offline |
-//! | Any other | Until the timeout, if committed records are known to be missing from every reported log |
+//! | Any other | Until the timeout, if committed records are known to be missing from every reported log, or if it was fenced together with the last known ELR |
 
 use super::{Draft, Record, Sessions};
 use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
@@ -19,11 +19,16 @@ use millstream_formats::internal::ReplicaLog;
 /// How often the reports of partitions that have a leader again are dropped, in microseconds.
 const PRUNE_US: u64 = 10_000_000;
 
+/// Brokers that are fenced within this time of each other may have lost power together, in microseconds.
+const COMMON_OUTAGE_US: u64 = 30_000_000;
+
 /// The reports of all leaderless partitions.
 #[derive(Default)]
 pub(crate) struct LogElections {
     partitions: SortedMap<PartitionId, Reports>,
     prune_us: u64,
+    /// When this controller last fenced each broker for its silence, in microseconds.
+    fenced_us: SortedMap<NodeId, u64>,
 }
 
 #[derive(Default)]
@@ -96,7 +101,7 @@ impl Reports {
         partition: &Partition,
         node: NodeId,
         is_running: bool,
-        has_loss: bool,
+        is_needed: bool,
     ) -> Wait {
         let Some(broker) = image.broker(node) else {
             return Wait::No;
@@ -116,7 +121,7 @@ impl Reports {
             } else {
                 Wait::UntilReport
             }
-        } else if has_loss || is_running && !is_offline {
+        } else if is_needed || is_running && !is_offline {
             Wait::UntilTimeout
         } else {
             Wait::No
@@ -149,9 +154,16 @@ impl LogElections {
         }
     }
 
+    pub(super) fn note_fenced(&mut self, nodes: &[NodeId], now: Now) {
+        self.fenced_us
+            .extend(nodes.iter().map(|node| (*node, now.monotonic_us)));
+    }
+
     pub(super) fn prune(&mut self, image: &Image, now: Now) {
         if self.prune_us <= now.monotonic_us {
             self.prune_us = now.monotonic_us + PRUNE_US;
+            self.fenced_us
+                .retain(|node, _| image.broker(*node).is_some());
             self.partitions
                 .retain(|id, reports| leaderless(image, *id, reports.leader_epoch).is_some());
         }
@@ -205,6 +217,13 @@ impl LogElections {
             .iter()
             .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
             || former.iter().all(|node| partition.has_lost_log(*node));
+        // It has left the ISR only because it was fenced first, and may have synced what the others have lost.
+        let fell_with_former = |node: &NodeId| {
+            let mut others = former.iter().filter_map(|other| self.fenced_us.get(other));
+            let fenced_us = self.fenced_us.get(node);
+            fenced_us
+                .is_some_and(|us| others.any(|other_us| other_us.abs_diff(*us) < COMMON_OUTAGE_US))
+        };
         let may_have_more = |node: &&NodeId| {
             logs.iter()
                 .all(|(other, log)| other != *node || completeness(log) > best)
@@ -228,7 +247,13 @@ impl LogElections {
                     .is_some_and(|broker| sessions.is_live(*node, broker.epoch, now));
                 (
                     *node,
-                    reports.wait_for(image, partition, *node, is_running, has_loss),
+                    reports.wait_for(
+                        image,
+                        partition,
+                        *node,
+                        is_running,
+                        has_loss || fell_with_former(node),
+                    ),
                 )
             })
             .filter(|(_, wait)| *wait != Wait::No)

@@ -135,6 +135,18 @@ fn a_known_loss_waits_for_an_absent_replica_until_the_timeout() {
 }
 
 #[test]
+fn a_replica_that_fell_together_with_the_last_known_elr_is_waited_for_until_the_timeout() {
+    for (earlier_us, leader) in [(2_000_000, -1), (60_000_000, 2)] {
+        let (mut world, mut elections) = without_clean_candidate();
+        elections.note_fenced(&nodes(&[3]), world.now);
+        world.now.monotonic_us += earlier_us;
+        elections.note_fenced(&nodes(&[1, 2]), world.now);
+        world.report(&mut elections, 1, (0, 10, 10));
+        assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), leader);
+    }
+}
+
+#[test]
 fn a_report_ends_with_the_process_that_made_it() {
     let (mut world, mut elections) = without_clean_candidate();
     world.report(&mut elections, 1, (0, 200, 10));
@@ -150,7 +162,8 @@ fn of_three_sick_replicas_only_the_first_steps_aside_and_it_is_not_elected_again
         world.step_aside(id);
         assert_eq!(world.standing(), (2, vec![2, 3], vec![]));
     }
-    world.sync(&[1, 2, 3]);
+    let wish = world.wish(&[1, 2, 3]);
+    assert_eq!(world.alter(&wish).error_code, ErrorCode::INELIGIBLE_REPLICA);
     assert_eq!(world.cluster().balance_leaders().records, []);
 }
 
