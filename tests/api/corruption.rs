@@ -2,10 +2,13 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
+use crate::client::{Fetched, fetch_request};
 use crate::command_line::run_at;
 use crate::members::until;
-use crate::records::batch;
+use crate::records::{batch, builder, now_ms};
 use crate::three::Three;
+use millstream::batch::Header;
+use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -172,4 +175,42 @@ fn the_scrubber_rebuilds_a_time_index_with_a_wrong_timestamp_or_offset() {
     }
     let rebuilds = || broker.said().matches("rebuilt the corrupt").count();
     assert_eq!(until(rebuilds, |count| *count >= 3), 3);
+}
+
+#[test]
+fn a_repair_is_sent_the_batches_without_records_that_consumers_are_spared() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[
+            "log.cleaner.backoff.ms=50",
+            "log.retention.check.interval.ms=50",
+            "log.initial.task.delay.ms=0",
+        ],
+    );
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    let (topic, mut client) = (broker.topic_with("t", 1, &configs), broker.client());
+    // The first producer's only batch keeps its header.
+    for producer in [1, 2] {
+        let mut batch = builder().producer(ProducerId(producer), ProducerEpoch(0), 0);
+        batch.push(Timestamp(now_ms()), Some(b"key"), Some(b"value"), &[]);
+        client.append(&topic, 0, batch.finish());
+    }
+    let first = |fetched: &Fetched| {
+        Header::find(fetched.records).map(|it| (it.base_offset.0, it.record_count))
+    };
+    until(
+        || first(&client.fetch(&topic, 0, 0)),
+        |first| *first == Some((1, 1)),
+    );
+    let mut request = fetch_request(&topic, &[(0, 0)]);
+    (
+        request.replica_state.replica_id,
+        request.replica_state.replica_epoch,
+    ) = (-2, 0);
+    assert_eq!(first(&client.fetch_all(17, &request)[0]), Some((0, 0)));
 }

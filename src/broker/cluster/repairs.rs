@@ -1,6 +1,6 @@
 //! Fetches corrupt ranges from the other replicas in turn, leader or follower, one range at a time.
 //!
-//! The fetch has Kafka's replica id for debugging, which any replica answers up to its high watermark.
+//! The fetch has Kafka's replica id for debugging, which any replica answers.
 
 use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
@@ -136,7 +136,7 @@ impl Repairs {
         let request = FetchRequest {
             replica_state: FetchReplicaState {
                 replica_id: DEBUGGING_REPLICA_ID,
-                replica_epoch: -1,
+                replica_epoch: 0,
             },
             max_bytes: bytes_max,
             topics: Few::from_buf([topic]),

@@ -21,10 +21,10 @@ use super::proven::Proven;
 use super::scan::{Source, Walk, first_header, read_all, read_exact_at};
 use super::segment::{Segment, Tail};
 use super::time::largest_time;
-use super::verify::is_displaced;
+use super::verify::{has_stray_epoch, is_displaced};
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
-use crate::types::{Offset, Timestamp};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -178,6 +178,7 @@ pub(crate) fn load_replica(
         now,
         is_sound,
         cleaned,
+        committed: high_watermark.unwrap_or(Offset(0)),
         given_up: Vec::new(),
         found: Vec::new(),
         rebuilt: Vec::new(),
@@ -202,6 +203,8 @@ struct Loading<'a> {
     is_sound: bool,
     /// The cleaner's checkpoint.
     cleaned: Offset,
+    /// The checkpoint of the high watermark.
+    committed: Offset,
     /// Segments that lie wholly behind the cut.
     given_up: Vec<Offset>,
     now: Timestamp,
@@ -644,6 +647,10 @@ impl Loading<'_> {
             first_timestamp: None,
             fault: None,
         };
+        let before = epochs
+            .as_ref()
+            .and_then(|it| it.epoch_of(Offset(base.0 - 1)));
+        let mut epoch = before.unwrap_or(LeaderEpoch::UNKNOWN);
         while tail.size < length {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
@@ -693,10 +700,17 @@ impl Loading<'_> {
             let time = time.map_err(failed(base, FileKind::Log))?;
             let marker = marker(&mut walk, position, &header);
             let marker = marker.map_err(failed(base, FileKind::Log))?;
+            // A cache that agreed with a corrupt epoch would hide it from the verifier.
+            let is_stray = header.leader_epoch < epoch && {
+                let following = walk.header(position + header.size() as u64);
+                let following = following.map_err(failed(base, FileKind::Log))?;
+                following.is_some_and(|following| has_stray_epoch(&header, epoch, &following))
+            };
+            epoch = if is_stray { epoch } else { header.leader_epoch };
             let mut derived = Derived {
                 tail: &mut tail,
                 indexes: &mut read.indexes,
-                epochs: epochs.as_deref_mut(),
+                epochs: epochs.as_deref_mut().filter(|_| !is_stray),
                 producers: &mut *producers,
             };
             let entered = derived.enter(&self.config, &header, time, marker, self.now);
@@ -728,11 +742,12 @@ impl Loading<'_> {
     }
 
     /// Whether a replica gives up its last batch, which lies behind a gap that begins at `end`. With a corrupt base offset
-    /// it would pass for the most complete log. A real gap was copied from a leader that has the batch in a closed segment.
+    /// it would pass for the most complete log. A real gap was copied from a leader that has the batch in a closed segment,
+    /// and the next checkpoint confirms it.
     fn is_doubtful_end(&self, header: &Header, end: Offset) -> bool {
         let is_confirmed = self.is_sound
             || header.is_legacy()
-            || header.next_offset() == self.files.recovery_point;
+            || header.next_offset() <= self.files.recovery_point.max(self.committed);
         let is_one_bit_off = (header.base_offset.0 ^ end.0).count_ones() == 1;
         self.files.is_replicated && !is_confirmed && is_one_bit_off
     }

@@ -356,7 +356,17 @@ impl Verifier {
         let from = self.cursor;
         let mut resumed = None;
         if let Some(header) = walk.header(from.position)? {
-            resumed = self.cursor_at(&mut walk, from.position + header.size() as u64, from.next)?;
+            let mut behind = from.position + header.size() as u64;
+            // Of two batches that overlap behind a gap, either may be the wrong one, unless the second closes the gap.
+            let span = header.next_offset().0.saturating_sub(header.base_offset.0);
+            if flaw == Flaw::Offsets
+                && let Some(following) = walk.header(behind)?
+                && (from.next..=header.last_offset()).contains(&following.base_offset)
+                && following.base_offset.0.saturating_sub(span) != from.next.0
+            {
+                behind += following.size() as u64;
+            }
+            resumed = self.cursor_at(&mut walk, behind, from.next)?;
         }
         let mut entries = (self.entry..self.entries().len()).take(RESYNC_ENTRIES_MAX);
         while resumed.is_none()

@@ -1,6 +1,7 @@
 //! Jobs with their continuations.
 
 use super::ShardEnv;
+use crate::io::Operation;
 use crate::io::Token;
 use crate::job::{self, Job, JobOutput};
 use crate::mail::Outbox;
@@ -45,6 +46,20 @@ impl ShardEnv {
         self.continuations.insert(ticket, continuation);
         out.operations
             .push((Token::Ticket(ticket), job::operation(job)));
+    }
+
+    /// [`ShardEnv::submit`] for a job that waits for the disk of that log directory.
+    pub(crate) fn submit_in<J: Job, S: Service>(
+        &mut self,
+        log_dir: usize,
+        job: J,
+        out: &mut Outbox,
+        then: impl FnOnce(&mut S, &mut S::Context, Now, J::Output, &mut Outbox) + Send + Sync + 'static,
+    ) {
+        self.submit(job, out, then);
+        if let Some((_, Operation::Task(job))) = out.operations.last_mut() {
+            job.set_log_dir(log_dir.try_into().ok());
+        }
     }
 
     /// Runs a job whose failure only deserves a warning, which begins with `consequence`.

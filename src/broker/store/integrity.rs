@@ -329,8 +329,8 @@ jobs! {
         while count < corrupt.len() && let read @ 1.. = source.read_at(position + count as u64, &mut corrupt[count..])? {
             count += read;
         }
-        quarantine::save_corrupt(disk, &directory, corruption.offsets.start, &corrupt[..count], now);
         files::write_all_at(disk, &file, position, &batches)?;
+        quarantine::save_corrupt(disk, &directory, corruption.offsets.start, &corrupt[..count], now);
         // Retention may go by this time.
         disk.set_modified(&file, modified_ms)?;
         disk.sync(&file)

@@ -163,6 +163,10 @@ pub(super) fn begin(
     }
     let isolation = match isolation(request.isolation_level) {
         _ if follower.is_some() => Isolation::Replica,
+        // A repair needs the batches that consumers are spared. Debugging tools name no broker epoch.
+        _ if access == Access::All && request.replica_state.replica_epoch >= 0 => {
+            Isolation::Replica
+        }
         Some(isolation) => isolation,
         None => return Ok(refuse_all(head, &request, ErrorCode::UNKNOWN_SERVER_ERROR)),
     };

@@ -511,3 +511,27 @@ fn a_gap_before_the_last_batch_stays_if_the_recovery_point_confirms_it() {
     let loaded = disk.load(config, 280, false);
     assert_eq!((loaded.cut, loaded.log.log_end()), (None, Offset(280)));
 }
+
+#[test]
+fn a_gap_before_the_last_batch_stays_if_the_high_watermark_confirms_it() {
+    let (config, mut disk, size) = stopped();
+    (disk.is_replicated, disk.high_watermark) = (true, Some(Offset(280)));
+    disk.log(18)[2 * size as usize + 6] ^= 1;
+    assert_eq!(disk.load(config, 18, false).cut, None);
+}
+
+#[test]
+fn a_recovery_does_not_learn_an_epoch_that_its_neighbours_contradict() {
+    let mut store = Store::new(config());
+    for _ in 0..3 {
+        store
+            .append_as(&batch(1, 10, NOW.0), LeaderEpoch(2))
+            .unwrap();
+    }
+    let mut disk = store.close();
+    disk.log(0)[batch(1, 10, NOW.0).len() + 15] ^= 2;
+    assert_eq!(
+        disk.load(config(), 0, false).log.epochs().text(),
+        "0\n1\n2 0\n"
+    );
+}

@@ -106,3 +106,21 @@ fn a_batch_that_was_compacted_away_does_not_replace_one_of_its_size() {
     assert_eq!(usable(&uncompacted[..size]), None);
     assert_eq!(usable(&uncompacted[2 * size..]), Some((size, Offset(6))));
 }
+
+#[test]
+fn both_batches_that_overlap_behind_a_gap_are_repaired() {
+    let mut store = Store::new(config());
+    for offset in [0, 8, 12, 14] {
+        store
+            .append_fetched(&placed(&batch(2, 5, NOW.0), Offset(offset), EPOCH))
+            .unwrap();
+    }
+    let (intact, size) = (store.disk.log(0).clone(), batch(2, 5, NOW.0).len());
+    let mut bytes = intact.clone();
+    bytes[2 * size + 7] ^= 4;
+    let [corruption] = &corruptions(&store.log, &bytes)[..] else {
+        panic!("{:?}", corruptions(&store.log, &bytes));
+    };
+    let usable = corruption.usable_part(&intact[size..], store.log.epochs(), true);
+    assert_eq!(usable, Some((2 * size, Offset(14))));
+}

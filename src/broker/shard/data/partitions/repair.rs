@@ -4,7 +4,7 @@ use super::Partitions;
 use crate::log::Corruption;
 use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
 use crate::store::integrity::Overwrite;
-use crate::store::is_of_the_disk;
+
 use crate::types::{Few, NodeId, Now, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
@@ -95,12 +95,13 @@ impl Partitions {
             batches: records.slice(..length),
             now: now.wall,
         };
-        env.submit(
+        env.submit_in(
+            partition.log_dir,
             job,
             out,
             move |partitions: &mut Partitions, settled: &mut Few<u32>, now, result, out| {
                 settled.push(slot);
-                let (partition, env) = partitions.slot_with_env(slot);
+                let partition = partitions.slot(slot);
                 partition.is_being_repaired = false;
                 QuarantineEvent::Admitted.send(out);
                 let range = OffsetRange {
@@ -110,10 +111,8 @@ impl Partitions {
                     last: next.0 - 1,
                 };
                 if let Err(error) = result {
+                    // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
                     tracing::error!("failed to repair {range}: {error}");
-                    if is_of_the_disk(&error) {
-                        env.tell_of_log_dir(partition.log_dir, &format!("a repair: {error}"), out);
-                    }
                     return;
                 }
                 partition.store.repaired(&corruption, length as u64, next);

@@ -24,6 +24,8 @@ pub(crate) struct LookUp {
     pub(super) want: Want,
     /// Batches without records, passed over on the way here.
     emptied: Option<Slice>,
+    /// A follower may answer it, even if another replica asks.
+    is_for_any_replica: bool,
 }
 
 /// Where the result goes.
@@ -60,6 +62,7 @@ impl LookUp {
             want,
 
             emptied: None,
+            is_for_any_replica: false,
         }
     }
 
@@ -98,7 +101,10 @@ impl Readers {
                 None => To::Alone { to: from, index },
                 Some(gather) => To::Part { gather, index },
             };
-            let lookup = LookUp::new(to, want);
+            let lookup = LookUp {
+                is_for_any_replica: *replicas != Replicas::Leader,
+                ..LookUp::new(to, want)
+            };
             let slot = match replicas {
                 Replicas::Leader => partitions.check_leader(part.partition, part.epoch),
                 Replicas::Any | Replicas::InRack(_) => {
@@ -153,8 +159,9 @@ impl Readers {
                 if partition.store.log().may_hold_emptied(slice.segment)
                     && !lookup.is_of_follower() =>
             {
-                let (id, range) = (partition.id, slice.range.clone());
-                return partitions.env_mut().submit(
+                let (id, log_dir, range) = (partition.id, partition.log_dir, slice.range.clone());
+                return partitions.env_mut().submit_in(
+                    log_dir,
                     Sift { range },
                     out,
                     move |readers: &mut Readers, partitions, _, sifted, out| {
@@ -230,7 +237,7 @@ impl Readers {
         out: &mut Outbox,
     ) -> Option<(u32, LookUp)> {
         // A follower of an earlier epoch must not be sent a former leader's records and high watermark.
-        let serving = if lookup.is_of_follower() {
+        let serving = if lookup.is_of_follower() && !lookup.is_for_any_replica {
             partitions.leading(id)
         } else {
             partitions.serving(id)

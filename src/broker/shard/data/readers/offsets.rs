@@ -106,8 +106,10 @@ impl Readers {
                             generation: partition.store.generation(),
                             beyond,
                         };
-                        let job = partition.store.time_lookup(lookup);
-                        return partitions.env_mut().submit(
+                        let (log_dir, job) =
+                            (partition.log_dir, partition.store.time_lookup(lookup));
+                        return partitions.env_mut().submit_in(
+                            log_dir,
                             job,
                             out,
                             move |readers: &mut Readers, partitions, _, found, out| {

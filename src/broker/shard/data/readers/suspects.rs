@@ -72,7 +72,8 @@ impl Readers {
             bytes: range.position..range.position + range.length,
             offset: lookup.want.offset,
         };
-        env.submit(
+        env.submit_in(
+            partition.log_dir,
             job,
             out,
             move |readers: &mut Readers, partitions, _, prefix, out| {
@@ -109,7 +110,8 @@ impl Readers {
             verification: partition.store.verify_from(offset),
             offset,
         };
-        env.submit(
+        env.submit_in(
+            partition.log_dir,
             job,
             out,
             move |readers: &mut Readers, partitions, _, verified, out| {
