@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 /// How often an idle connection carries a status, in microseconds; more often on a node that belongs to no quorum yet.
 const STATUS_US: u64 = 250_000;
 const JOINING_STATUS_US: u64 = 50_000;
-/// The size of a bundle's parts, which is far below any usable `socket.request.max.bytes`.
-const PART_BYTES: usize = 256 * 1024;
+/// The size of a bundle's parts, unless that is more than half of `socket.request.max.bytes`.
+const PART_BYTES_MAX: usize = 256 * 1024;
 /// A full part waits while this many requests are in flight. A request's timeout includes those before it, so a whole
 /// snapshot would otherwise have to arrive within one.
 const PARTS_IN_FLIGHT_MAX: usize = 4;
@@ -51,15 +51,14 @@ struct Part {
     bundle_size: usize,
     position: usize,
     bytes: Bytes,
+    is_full: bool,
 }
 
 impl Contact {
     fn send_parts(&mut self, cluster_id: &str, peers: &mut Peers, context: &mut PeerContext<'_>) {
         while peers.is_connected(self.peer) {
             let has_room = peers.in_flight(self.peer) < PARTS_IN_FLIGHT_MAX;
-            let next = self
-                .unsent
-                .pop_front_if(|part| has_room || part.bytes.len() < PART_BYTES);
+            let next = self.unsent.pop_front_if(|part| has_room || !part.is_full);
             let Some(part) = next else {
                 return;
             };
@@ -201,6 +200,8 @@ impl Voters {
             context.now.monotonic_us,
             shard.config().replication.controller_timeout_ms,
         );
+        let part_bytes =
+            PART_BYTES_MAX.min(shard.config().socket_request_bytes_max.div_ceil(2) as usize);
         let Some((voter, cluster_id)) = shard.voter_mut() else {
             self.due_us = None;
             return;
@@ -248,13 +249,14 @@ impl Voters {
             };
             (contact.sent_us, self.bundles) = (now_us, self.bundles + 1);
             let bytes = Bytes::from(bundle.bytes);
-            for position in (0..bytes.len()).step_by(PART_BYTES) {
+            for position in (0..bytes.len()).step_by(part_bytes) {
                 contact.unsent.push_back(Part {
                     status: status.clone().unwrap_or_default(),
                     bundle_id: self.bundles,
                     bundle_size: bytes.len(),
                     position,
-                    bytes: bytes.slice(position..bytes.len().min(position + PART_BYTES)),
+                    bytes: bytes.slice(position..bytes.len().min(position + part_bytes)),
+                    is_full: position + part_bytes <= bytes.len(),
                 });
             }
             contact.send_parts(cluster_id, peers, context);
