@@ -57,6 +57,21 @@ impl ExpiryClock {
         Now { wall, ..now }
     }
 
+    /// How far the wall clock is behind the cluster's, or else the steady one, in ms. 0 while they agree.
+    #[inline]
+    pub(crate) fn behind_ms(&self, now: Now) -> i64 {
+        let trusted = self
+            .cluster_ms
+            .or(self.steady_ms)
+            .map_or(now.wall, |offset_ms| time_at(offset_ms, now));
+        let behind_ms = trusted.0.saturating_sub(now.wall.0);
+        if behind_ms > TOLERANCE_MS as i64 {
+            behind_ms
+        } else {
+            0
+        }
+    }
+
     pub(crate) fn ahead_ms(&self) -> u64 {
         self.ahead_ms
     }
@@ -93,6 +108,17 @@ mod tests {
         for (second, error_ms) in [(0, 0), (1, -DAY_MS), (2, 0)] {
             assert_eq!(clock.read(at(second, error_ms)), at(second, error_ms));
         }
+    }
+
+    #[test]
+    fn clock_is_behind_after_a_jump_back_unless_that_is_a_correction() {
+        let mut clock = ExpiryClock::default();
+        clock.read(at(0, 0));
+        assert_eq!(clock.behind_ms(at(1, -300)), 0);
+        assert_eq!(clock.behind_ms(at(1, DAY_MS)), 0);
+        assert_eq!(clock.behind_ms(at(1, -DAY_MS)), DAY_MS);
+        clock.on_cluster_time(at(2, -DAY_MS), at(2, -DAY_MS).wall);
+        assert_eq!(clock.behind_ms(at(3, -DAY_MS)), 0);
     }
 
     #[test]

@@ -105,6 +105,8 @@ impl Partitions {
         out: &mut Outbox,
     ) -> Result<(), Produced> {
         let validate_all = self.env.config.validate_records;
+        // To a clock that is behind, every record would come from the future.
+        let behind_ms = self.env.clock.behind_ms(now);
         let timing = self.metrics.check_begins();
         let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
         if partition.turn.is_some() {
@@ -129,7 +131,7 @@ impl Partitions {
                 config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
             },
             timestamp_before_max_ms: config.timestamp_before_max_ms,
-            timestamp_after_max_ms: config.timestamp_after_max_ms,
+            timestamp_after_max_ms: config.timestamp_after_max_ms.saturating_add(behind_ms),
             now: now.wall,
             produce_version: version,
             compressed: match inside || target.is_some() {
