@@ -104,6 +104,12 @@ pub(crate) mod bug {
         TrimmedToStaleLength,
         /// An election by logs takes the first replica that has reported.
         LogsNotCompared,
+        /// The controller ignores a replica's request to step aside.
+        SickReplicaStays,
+        /// No log is scrubbed, so only a read can meet corruption.
+        LogsNotScrubbed,
+        /// Records expire by the wall clock, whatever it shows.
+        ClockTrusted,
     }
 
     #[cfg(feature = "mutations")]

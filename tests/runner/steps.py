@@ -65,9 +65,8 @@ def source_checks(level: Level) -> Iterator[Step]:
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
     for name in sorted(targets - {"api", "sim"}):
         yield rust(name, f"--test {name}", share=HEAVY)
-    seeds, fresh, clusters = [(100, 25, 30), (400, 50, 120), (1000, 1000, 3000)][level]
+    seeds, fresh, clusters = [(100, 25, 23), (400, 50, 92), (1000, 1000, 10000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 40, 5000)[level]}"
-    counts += f" SIM_VOTERS={(30, 100, 10000)[level]}"
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")

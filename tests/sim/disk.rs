@@ -6,6 +6,8 @@
 //! and its durable entries, and between the two the list of changes, of which a power loss keeps the
 //! first few.
 
+mod sickness;
+
 use crate::random::Random;
 use crate::weather::DiskWeather;
 use millstream::io::{
@@ -90,6 +92,8 @@ struct State {
     removes_next_directory: bool,
     /// Count of errors that the broker was made to see.
     errors: u64,
+    /// How many of them were EIO.
+    io_errors: u64,
 }
 
 enum Inode {
@@ -105,6 +109,8 @@ struct FileNode {
     /// Shortest length since the last sync, if that is shorter than the durable one.
     cut: Option<usize>,
     modified_ms: i64,
+    /// The bits that have flipped, by position, until they are overwritten.
+    flips: BTreeMap<usize, u8>,
 }
 
 #[derive(Default)]
@@ -136,6 +142,7 @@ impl SimDisk {
                 fuse: None,
                 removes_next_directory: false,
                 errors: 0,
+                io_errors: 0,
             }),
             cuts: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
@@ -236,6 +243,21 @@ impl SimDisk {
         let parent = state.directory(parent).expect("a directory");
         parent.entries.insert(name.clone(), inode);
         parent.durable.insert(name, inode);
+    }
+
+    /// The names in a directory. Unlike `list`, this is no call of the broker's, and works on a dead disk.
+    pub fn names(&self, path: &Path) -> Option<Vec<String>> {
+        let mut state = self.state();
+        let inode = state.find(path).ok()?;
+        Some(
+            state
+                .directory(inode)
+                .ok()?
+                .entries
+                .keys()
+                .cloned()
+                .collect(),
+        )
     }
 
     /// The names in a directory as of its last sync.
@@ -368,6 +390,7 @@ impl Disk for SimDisk {
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
         let mut state = self.state();
         state.tick()?;
+        state.check_read(file)?;
         let shortened = state.weather.short_read_one_in;
         let mut most = into.len();
         if most > 1 && state.random.one_in(shortened) {
@@ -419,6 +442,7 @@ impl Disk for SimDisk {
             });
         }
         file.written.resize(length, 0);
+        file.flips.split_off(&length);
         Ok(())
     }
 
@@ -456,6 +480,7 @@ impl Disk for SimDisk {
         }
         state.weather.sync_error_at_us = None;
         state.errors += 1;
+        state.io_errors += 1;
         let mut random = state.random.fork("failed sync");
         state.random.next();
         state.file(file).fail_sync(&mut random);
@@ -726,7 +751,9 @@ impl State {
 
     /// How much of a write of `length` bytes the weather lets through.
     fn write_limit(&mut self, file: &File, position: u64, length: usize) -> Result<usize> {
-        if !self.is_file_faulty(file) {
+        let may_fail =
+            self.weather.write_error_at_us.is_some() || self.weather.full.holds(self.now_us);
+        if may_fail && !self.is_file_faulty(file) {
             return Ok(length);
         }
         if let Some(at_us) = self.weather.write_error_at_us
@@ -734,6 +761,7 @@ impl State {
         {
             self.weather.write_error_at_us = None;
             self.errors += 1;
+            self.io_errors += 1;
             return Err(errno(libc::EIO));
         }
         let end = self.file(file).written.len() as u64;
@@ -774,6 +802,8 @@ impl State {
         if start + most > file.written.len() {
             file.written.resize(start + most, 0);
         }
+        file.flips
+            .retain(|position, _| !(start..start + most).contains(position));
         let mut at = start;
         for part in parts {
             let count = part.len().min(start + most - at);
@@ -836,6 +866,7 @@ impl FileNode {
         self.cut = None;
         self.dirty.clear();
         self.written.clone_from(&self.durable);
+        self.flips.split_off(&self.written.len());
     }
 }
 

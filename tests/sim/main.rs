@@ -40,7 +40,7 @@
 //! times. A way from one host to another can be cut, each direction by itself, or take longer: what was sent waits
 //! at the cut and arrives when it has healed. A broker may do nothing at all for longer than its session lasts.
 //!
-//! **Not modelled.** Bits that rot in place, sectors written to the wrong place, a calendar that jumps. A round takes no
+//! **Not modelled.** Sectors written to the wrong place. A round takes no
 //! time: nothing else happens during it, so two shards never race for the memory that they share.
 
 #![cfg(feature = "mutations")]
@@ -80,7 +80,6 @@ mod stepwise;
 mod tasks;
 mod toy;
 mod trace;
-mod voters;
 mod weather;
 mod world;
 

@@ -98,6 +98,17 @@ pub const ACTORS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// From one host to another.
 pub type Way = (IpAddr, IpAddr);
 
+/// A firewall rule against what one host sends to one port of another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Filter {
+    /// The host that connects.
+    pub from: IpAddr,
+    /// The listener.
+    pub to: SocketAddr,
+    /// Packets are answered with a reset. Otherwise they are dropped, and their senders wait.
+    pub rejects: bool,
+}
+
 /// Bytes of one segment at most, before the network's weather cuts it smaller.
 const SEGMENT_BYTES: usize = 16 * 1024;
 const UNCORK_US: u64 = 200_000;
@@ -120,6 +131,7 @@ pub struct Network {
     serving: BTreeMap<SocketAddr, usize>,
     links_made: u64,
     cut_ways: BTreeSet<Way>,
+    filters: BTreeSet<Filter>,
     /// Connections on which nothing reaches the client.
     stalled: BTreeSet<Link>,
     /// What has met a cut or a stall, in order.
@@ -212,6 +224,7 @@ impl Network {
             serving: BTreeMap::new(),
             links_made: 0,
             cut_ways: BTreeSet::new(),
+            filters: BTreeSet::new(),
             stalled: BTreeSet::new(),
             held: Vec::new(),
             detours: BTreeMap::new(),
@@ -295,6 +308,50 @@ impl Network {
         self.release(way, now_us);
     }
 
+    /// The rule applies to new and to open connections.
+    pub fn add_filter(&mut self, filter: Filter) {
+        self.filters.insert(filter);
+    }
+
+    /// What the rule has dropped is sent again, and arrives now.
+    pub fn remove_filter(&mut self, filter: Filter, now_us: u64) {
+        self.filters.remove(&filter);
+        self.release((filter.from, filter.to.ip()), now_us);
+    }
+
+    /// The rule that meets something on its way to a listener's host, and its connection.
+    fn filter_of(&self, what: &Happening) -> Option<(Filter, Link)> {
+        let (Happening::Knock(link)
+        | Happening::Data(link, Side::Broker, _)
+        | Happening::Fin(link, Side::Broker)
+        | Happening::Reset(link, Side::Broker, _)
+        | Happening::Room(link, Side::Client, _)) = what
+        else {
+            return None;
+        };
+        let connection = &self.connections[link];
+        let applies = |filter: &&Filter| {
+            connection.client_is == Client::Host(filter.from) && connection.address == filter.to
+        };
+        Some((*self.filters.iter().find(applies)?, *link))
+    }
+
+    /// The sender gets a reset, and the listener's end hears nothing more until it sends something itself.
+    fn reject(&mut self, link: Link, what: &Happening, now_us: u64) {
+        let connection = self
+            .connections
+            .get_mut(&link)
+            .expect("never removed early");
+        connection.to_broker.broken = true;
+        if matches!(what, Happening::Knock(_)) {
+            connection.broker = End::Gone;
+            let at = now_us + self.latency();
+            self.schedule.push((at, Happening::Answer(link, false)));
+        } else if !matches!(what, Happening::Reset(..)) {
+            self.reset(link, Side::Client, now_us, Ending::Cut);
+        }
+    }
+
     /// Stalls the responses on the `nth` oldest open connection from `host` to `address`, if there is one.
     pub fn stall(&mut self, host: IpAddr, address: SocketAddr, nth: usize) -> Option<Link> {
         let mut open = self.connections.iter().filter(|(_, connection)| {
@@ -323,6 +380,9 @@ impl Network {
 
     /// All ways are as they were.
     pub fn heal_all(&mut self, now_us: u64) {
+        for filter in self.filters.clone() {
+            self.remove_filter(filter, now_us);
+        }
         for link in self.stalled.clone() {
             self.resume(link, now_us);
         }
@@ -444,6 +504,14 @@ impl Network {
 
     /// What was scheduled happens.
     pub fn happen(&mut self, what: Happening, now_us: u64) {
+        if !self.filters.is_empty()
+            && let Some((filter, link)) = self.filter_of(&what)
+        {
+            if filter.rejects {
+                return self.reject(link, &what, now_us);
+            }
+            return self.held.push(((filter.from, filter.to.ip()), what));
+        }
         let is_stalled = matches!(
             &what,
             Happening::Data(link, Side::Client, _) | Happening::Fin(link, Side::Client) if self.stalled.contains(link)

@@ -22,7 +22,11 @@ thread_local! {
 }
 
 /// A task on its own stack. Dropping it ends the task before its next call.
-pub struct Running<T: Task>(Option<Coroutine<(), (), T::Outcome>>);
+pub struct Running<T: Task> {
+    /// Yields whether its next call hangs.
+    coroutine: Option<Coroutine<(), bool, T::Outcome>>,
+    is_hanging: bool,
+}
 
 impl<T: Task> Running<T> {
     /// Nothing of the task has run yet.
@@ -30,24 +34,39 @@ impl<T: Task> Running<T> {
         let stack = STACKS.with_borrow_mut(Vec::pop);
         let stack =
             stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("a stack can be mapped"));
-        Running(Some(Coroutine::with_stack(stack, move |yielder, ()| {
+        let coroutine = Coroutine::with_stack(stack, move |yielder, ()| {
             task.run(&SuspendingDisk {
                 disk: &disk,
                 yielder,
                 thread: thread::current().id(),
             })
-        })))
+        });
+        Running {
+            coroutine: Some(coroutine),
+            is_hanging: false,
+        }
+    }
+
+    /// Whether its last step has ended at a call that hangs.
+    pub fn is_hanging(&self) -> bool {
+        self.is_hanging
     }
 
     /// Takes at most so many steps, each of which ends before a call of the disk. Returns the outcome at the task's end.
     pub fn run(&mut self, steps: u64) -> Option<T::Outcome> {
-        let coroutine = self.0.as_mut().expect("it has not ended");
+        let coroutine = self.coroutine.as_mut().expect("it has not ended");
         for _ in 0..steps {
-            if let CoroutineResult::Return(outcome) = coroutine.resume(()) {
-                STACKS.with_borrow_mut(|stacks| {
-                    stacks.extend(self.0.take().map(Coroutine::into_stack))
-                });
-                return Some(outcome);
+            match coroutine.resume(()) {
+                CoroutineResult::Return(outcome) => {
+                    STACKS.with_borrow_mut(|stacks| {
+                        stacks.extend(self.coroutine.take().map(Coroutine::into_stack))
+                    });
+                    return Some(outcome);
+                }
+                CoroutineResult::Yield(is_hanging) => self.is_hanging = is_hanging,
+            }
+            if self.is_hanging {
+                break;
             }
         }
         None
@@ -56,7 +75,7 @@ impl<T: Task> Running<T> {
 
 struct SuspendingDisk<'a> {
     disk: &'a SimDisk,
-    yielder: &'a Yielder<(), ()>,
+    yielder: &'a Yielder<(), bool>,
     thread: ThreadId,
 }
 
@@ -70,14 +89,33 @@ unsafe impl Sync for SuspendingDisk<'_> {}
 impl SuspendingDisk<'_> {
     fn suspend(&self) -> &SimDisk {
         assert_eq!(thread::current().id(), self.thread, "a task has one thread");
-        self.yielder.suspend(());
+        self.yielder.suspend(false);
         self.disk
+    }
+
+    fn suspend_while(&self, hangs: impl Fn(&SimDisk) -> bool) -> &SimDisk {
+        self.suspend();
+        while hangs(self.disk) {
+            self.yielder.suspend(true);
+        }
+        self.disk
+    }
+
+    fn writing(&self, file: &File) -> &SimDisk {
+        self.suspend_while(|disk| disk.hangs_at_file(file))
+    }
+
+    fn changing(&self, path: &Path) -> &SimDisk {
+        self.suspend_while(|disk| disk.hangs_at_path(path))
     }
 }
 
 impl Disk for SuspendingDisk<'_> {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<File> {
-        self.suspend().open(path, mode)
+        match mode {
+            OpenMode::Create | OpenMode::CreateNew => self.changing(path).open(path, mode),
+            _ => self.suspend().open(path, mode),
+        }
     }
 
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
@@ -85,7 +123,7 @@ impl Disk for SuspendingDisk<'_> {
     }
 
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
-        self.suspend().write_at(file, position, bytes)
+        self.writing(file).write_at(file, position, bytes)
     }
 
     fn info(&self, file: &File) -> Result<FileInfo> {
@@ -93,39 +131,39 @@ impl Disk for SuspendingDisk<'_> {
     }
 
     fn truncate(&self, file: &File, length: u64) -> Result<()> {
-        self.suspend().truncate(file, length)
+        self.writing(file).truncate(file, length)
     }
 
     fn allocate(&self, file: &File, length: u64) -> Result<()> {
-        self.suspend().allocate(file, length)
+        self.writing(file).allocate(file, length)
     }
 
     fn set_modified(&self, file: &File, modified_ms: i64) -> Result<()> {
-        self.suspend().set_modified(file, modified_ms)
+        self.writing(file).set_modified(file, modified_ms)
     }
 
     fn sync(&self, file: &File) -> Result<()> {
-        self.suspend().sync(file)
+        self.writing(file).sync(file)
     }
 
     fn sync_directory(&self, path: &Path) -> Result<()> {
-        self.suspend().sync_directory(path)
+        self.changing(path).sync_directory(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.suspend().rename(from, to)
+        self.changing(from).rename(from, to)
     }
 
     fn unlink(&self, path: &Path) -> Result<()> {
-        self.suspend().unlink(path)
+        self.changing(path).unlink(path)
     }
 
     fn create_directory(&self, path: &Path) -> Result<()> {
-        self.suspend().create_directory(path)
+        self.changing(path).create_directory(path)
     }
 
     fn remove_directory(&self, path: &Path) -> Result<()> {
-        self.suspend().remove_directory(path)
+        self.changing(path).remove_directory(path)
     }
 
     fn list(&self, path: &Path) -> Result<Vec<Entry>> {

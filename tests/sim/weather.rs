@@ -47,7 +47,8 @@ pub struct Window {
 }
 
 impl Window {
-    const NEVER: Window = Window {
+    /// The empty interval.
+    pub const NEVER: Window = Window {
         from_us: 0,
         until_us: 0,
     };
@@ -77,6 +78,10 @@ pub struct DiskWeather {
     pub write_error_at_us: Option<u64>,
     /// From this moment on the next sync fails with EIO; once.
     pub sync_error_at_us: Option<u64>,
+    /// From this moment on the next read fails with EIO; once.
+    pub read_error_at_us: Option<u64>,
+    /// No write, sync or change of a name completes.
+    pub hanging: Window,
     /// No room for a byte more.
     pub full: Window,
 }
@@ -130,6 +135,8 @@ impl Weather {
                 cold_one_in: 0,
                 write_error_at_us: None,
                 sync_error_at_us: None,
+                read_error_at_us: None,
+                hanging: Window::NEVER,
                 full: Window::NEVER,
             },
             network: NetworkWeather {

@@ -211,6 +211,11 @@ impl<N: Node> Machine<N> {
         self.addresses[0].ip()
     }
 
+    /// Sets its calendar so far ahead of the world's, in milliseconds.
+    pub fn set_wall_offset(&mut self, wall_ms: i64) {
+        self.clock.wall_ms = wall_ms;
+    }
+
     /// Its clocks at that time of the world's.
     pub fn now(&self, now_us: u64) -> Now {
         Now {

@@ -1,6 +1,7 @@
 //! The settings of elections by logs, of failure detection and of the scrubber.
 
 use super::BrokerConfig;
+use crate::mutation::bug::Bug;
 
 /// The default heartbeat interval under a controller that detects dead machines, in ms.
 const QUICK_HEARTBEAT_MS: u64 = 250;
@@ -30,6 +31,7 @@ impl BrokerConfig {
         self.number::<i64>("millstream.scrub.interval.ms")
             .try_into()
             .ok()
+            .filter(|_| !Bug::LogsNotScrubbed.is_planted())
     }
 
     pub(crate) fn scrub_bytes_per_second(&self) -> u64 {

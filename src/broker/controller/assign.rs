@@ -6,6 +6,7 @@ use crate::metadata::{
     BrokerEvent, Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
     STEP_ASIDE_DIRECTORY, allocate_producer_ids_from, assign_directories, versions,
 };
+use crate::mutation::bug::Bug;
 use crate::sorted::SortedSet;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TopicId, Uuid};
 use crate::wire::{
@@ -157,7 +158,8 @@ impl Draft {
             .iter()
             .filter(|other| change.may_lead(**other))
             .count();
-        if staying < change.in_sync_min()
+        if Bug::SickReplicaStays.is_planted()
+            || staying < change.in_sync_min()
             || 2 * staying < partition.replicas.len() - partition.adding.len()
         {
             return;

@@ -3,6 +3,7 @@
 //!
 //! Each clock is kept as its offset from the monotonic clock, in ms.
 
+use crate::mutation::bug::Bug;
 use crate::types::{Now, Timestamp};
 
 /// Clocks that differ by no more than this agree, in ms.
@@ -48,6 +49,9 @@ impl ExpiryClock {
 
     /// `now` with the time by which things expire.
     pub(super) fn read(&mut self, now: Now) -> Now {
+        if Bug::ClockTrusted.is_planted() {
+            return now;
+        }
         let steady = self.steady_time(now).min(now.wall);
         let cluster = self.cluster_ms.map(|cluster_ms| time_at(cluster_ms, now));
         let wall = cluster

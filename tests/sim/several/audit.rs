@@ -6,6 +6,7 @@ use super::elections::{Elections, compares_logs};
 use super::ledger::{Ledger, View};
 use super::metadata_log::MetadataLog;
 use super::plan::Plan;
+use super::quorum::{self, incidents::Trigger};
 use super::replicas::{Replicas, describe, partitions};
 use super::{COMPACTED, TOPIC, stored};
 use crate::disk::SimDisk;
@@ -36,6 +37,13 @@ pub struct Audit {
     pub ledger: Rc<RefCell<Ledger>>,
     /// Machines that run as a controller with the wrong metadata, and so are no part of the cluster.
     pub impostors: BTreeSet<usize>,
+    /// The checks of the quorum, if there is one.
+    pub quorum: Option<quorum::audit::Audit>,
+    /// Whether the first machine is a single controller, now or at its next start.
+    pub is_single: bool,
+    /// Events of the quorum, with their machines, that no incident has seen yet.
+    pub triggers: Vec<(Trigger, usize)>,
+    loses_nothing: bool,
     elections: Elections,
     metadata: MetadataLog,
     /// The images of each machine's shards at the last observation.
@@ -53,6 +61,9 @@ impl Audit {
     pub fn new(plan: &Plan) -> Audit {
         let audit = Audit {
             images: vec![Vec::new(); plan.machines.len()],
+            quorum: (plan.voters > 0).then(|| quorum::audit::Audit::new(plan)),
+            is_single: plan.voters == 0 || plan.growth_us.is_some(),
+            loses_nothing: plan.loses_nothing(),
             ..Audit::default()
         };
         let views = (0..plan.machines.len()).map(|machine| View {
@@ -74,7 +85,11 @@ impl Audit {
 
     /// Whether a log was truncated, or the controller may have made a decision.
     pub fn has_news(&self, world: &World<Round>) -> bool {
-        world.machines[CONTROLLER].disk.syncs() != self.syncs
+        self.is_single && world.machines[CONTROLLER].disk.syncs() != self.syncs
+            || self
+                .quorum
+                .as_ref()
+                .is_some_and(|quorum| quorum.has_news(world))
             || truncations(world) != self.truncations
     }
 
@@ -83,7 +98,7 @@ impl Audit {
         let now_us = world.now_us();
         self.update_views(world);
         let syncs = world.machines[CONTROLLER].disk.syncs();
-        if std::mem::replace(&mut self.syncs, syncs) != syncs {
+        if std::mem::replace(&mut self.syncs, syncs) != syncs || self.quorum.is_some() {
             self.follow_controller(world);
         }
         let truncations = truncations(world);
@@ -168,10 +183,15 @@ impl Audit {
 
     /// Judges the decisions that have become durable.
     pub fn follow_controller(&mut self, world: &mut World<Round>) {
-        if self.impostors.contains(&CONTROLLER) {
-            return;
+        let mut images = Vec::new();
+        if self.is_single && !self.impostors.contains(&CONTROLLER) {
+            images = self.metadata.poll(&world.machines[CONTROLLER].disk);
         }
-        for image in self.metadata.poll(&world.machines[CONTROLLER].disk) {
+        if let Some(quorum) = &mut self.quorum {
+            self.triggers.extend(quorum.observe(world));
+            images.append(&mut quorum.decisions);
+        }
+        for image in images {
             self.install(world, image);
         }
     }
@@ -238,6 +258,11 @@ impl Audit {
                 "metadata: {topic}-{} may lose {lost} records",
                 key.1
             ));
+            assert!(
+                !self.loses_nothing || topic != TOPIC || lost == 0,
+                "{topic}-{}: an election loses {lost} committed records that have an intact copy",
+                key.1
+            );
             ledger.counts.add("lossy elections", 1);
             ledger.counts.add("records lost legitimately", lost as u64);
         }

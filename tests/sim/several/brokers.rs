@@ -2,7 +2,7 @@
 //! Leaders of older epochs than those that are known are not believed, as in Kafka's clients. Brokers go by the number
 //! of their host, which is their node id except on the spare machine.
 
-use super::cluster::{address, host_number};
+use super::cluster::{BROKER_PORT, address, host_number};
 use super::ledger::Ledger;
 use super::plan::Plan;
 use crate::conversation::{Answer, Conversation, News};
@@ -42,6 +42,8 @@ pub struct Brokers<T> {
     conversations: BTreeMap<i32, Conversation<Question<T>>>,
     /// The leader of each partition, and its epoch.
     leaders: BTreeMap<i32, (i32, i32)>,
+    /// The port that the client connects to.
+    pub port: u16,
     /// The topic's id, once it is known.
     pub topic: Option<Uuid>,
     /// Brokers that serve, as the last one said that was asked for leaders.
@@ -68,6 +70,7 @@ impl<T> Brokers<T> {
                 .map(|node| (node, Conversation::new(name.to_owned())))
                 .collect(),
             leaders: BTreeMap::new(),
+            port: BROKER_PORT,
             topic: None,
             serving: 0,
             expected: plan.brokers.len(),
@@ -116,7 +119,7 @@ impl<T> Brokers<T> {
             .get(&node)
             .is_none_or(|due_us| *due_us <= stage.now_us)
         {
-            conversation.open_to(address(node), stage);
+            conversation.open_to(address(node, self.port), stage);
         }
         conversation.is_open().then(|| conversation.unanswered())
     }

@@ -1,28 +1,46 @@
-//! The configuration of each machine, and how its process starts. The first machine is the controller.
+//! The configuration and the disks of each machine, and how its process starts. The controllers come first.
 
 use super::plan::Plan;
-use crate::disk::SimDisk;
+use crate::disk::{SimDisk, Tree};
 use crate::world::{Boot, World};
 use millstream::api::Endpoint;
 use millstream::config::{Address, BrokerConfig};
 use millstream::internal::Round;
-use millstream::io::{Disk, Socket};
+use millstream::io::Socket;
 use millstream::metadata::Image;
 use millstream::server::{self, Listening, Progress, Seat};
-use millstream::types::NodeId;
+use millstream::types::{NodeId, Uuid};
 use std::cell::{Cell, OnceCell};
-use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The machine that has the controller.
+/// The machine of a single controller.
 pub const CONTROLLER: usize = 0;
 /// Where brokers keep their logs. The first directory also has the metadata log.
 pub const LOG_DIRS: [&str; 2] = ["/data", "/more"];
-const BROKER_PORT: u16 = 9092;
-const CONTROLLER_PORT: u16 = 9093;
+/// For clients and other brokers.
+pub const BROKER_PORT: u16 = 9092;
+/// For the controller listener.
+pub const CONTROLLER_PORT: u16 = 9093;
+/// For the SASL listener of a cluster with ACLs. On all other listeners, everyone is a super user.
+pub const SASL_PORT: u16 = 9094;
+
+/// A copy of each log directory.
+pub type Copies = [Tree; LOG_DIRS.len()];
+
+/// Copies all log directories at one instant.
+pub fn copy(disk: &SimDisk) -> Copies {
+    LOG_DIRS.map(|log_dir| disk.copy(Path::new(log_dir)))
+}
+
+/// Replaces the log directories from that one on.
+pub fn mount(disk: &SimDisk, copies: &Copies, first_log_dir: usize) {
+    for (log_dir, copy) in LOG_DIRS.iter().zip(copies).skip(first_log_dir) {
+        disk.replace(Path::new(log_dir), copy);
+    }
+}
 
 /// A machine's host.
 pub fn host(machine: usize) -> IpAddr {
@@ -35,14 +53,9 @@ pub fn host_number(host: &str) -> i32 {
     address.octets()[3].into()
 }
 
-/// Where the broker on the host of that number listens for clients and for other brokers.
-pub fn address(host_number: i32) -> SocketAddr {
-    SocketAddr::new(host(host_number as usize - 1), BROKER_PORT)
-}
-
-/// Where the controller listens.
-pub fn controller_address() -> SocketAddr {
-    SocketAddr::new(host(CONTROLLER), CONTROLLER_PORT)
+/// That port on the host of that number.
+pub fn address(host_number: i32, port: u16) -> SocketAddr {
+    SocketAddr::new(host(host_number as usize - 1), port)
 }
 
 /// The machine that holds a node's registration.
@@ -51,12 +64,24 @@ pub fn registered_machine(image: &Image, node: NodeId) -> Option<usize> {
     Some(host_number(&endpoint.host) as usize - 1)
 }
 
+/// What a process is started as.
+#[derive(Clone, Copy, PartialEq, Default, Debug)]
+pub enum Launch {
+    /// A broker or a voter of the cluster.
+    #[default]
+    Member,
+    /// The cluster's single controller, or that of another cluster.
+    Single,
+    /// A voter with the same settings and another cluster id.
+    ForeignVoter,
+}
+
 /// What processes are started with.
 #[derive(Default)]
 pub struct Launcher {
-    /// The next process is to be a cluster of its own.
-    pub is_standalone: Cell<bool>,
-    /// The id that the controller drew at its first start.
+    /// Holds for the next process.
+    pub next: Cell<Launch>,
+    /// A single controller draws it at its first start.
     cluster_id: OnceCell<String>,
 }
 
@@ -68,28 +93,46 @@ pub fn build(world: &mut World<Round>, plan: &Plan) -> Rc<Launcher> {
         let addresses: Vec<_> = listeners.map(|(_, address)| address).collect();
         let boot = boot(plan.clone(), machine, launcher.clone());
         world.add_machine(addresses, *clock, boot);
+        mount(&world.machines[machine].disk, &Copies::default(), 0);
     }
     launcher
 }
 
-fn listeners(plan: &Plan, machine: usize) -> Vec<(&'static str, SocketAddr)> {
-    let mut listeners = Vec::new();
-    if machine >= plan.brokers.start {
-        listeners.push(("PLAINTEXT", SocketAddr::new(host(machine), BROKER_PORT)));
-    }
-    if machine == CONTROLLER {
-        listeners.push(("CONTROLLER", controller_address()));
-    }
+/// A machine's listeners, that for clients first.
+pub fn listeners(plan: &Plan, machine: usize) -> Vec<(&'static str, SocketAddr)> {
+    let listeners = [
+        plan.is_broker(machine)
+            .then_some(("PLAINTEXT", BROKER_PORT)),
+        (plan.is_broker(machine) && plan.has_acls).then_some(("SASL_PLAINTEXT", SASL_PORT)),
+        plan.is_controller(machine)
+            .then_some(("CONTROLLER", CONTROLLER_PORT)),
+    ];
+    let listeners = listeners.into_iter().flatten();
     listeners
+        .map(|(name, port)| (name, SocketAddr::new(host(machine), port)))
+        .collect()
+}
+
+/// The controllers in a machine's settings. The spare has its own address in place of the original's.
+fn controllers(plan: &Plan, machine: usize) -> Vec<Address> {
+    let is_own = |other| plan.node(other) == plan.node(machine);
+    let address = |other| Address {
+        host: host(if is_own(other) { machine } else { other }).to_string(),
+        port: CONTROLLER_PORT,
+    };
+    (0..plan.voters.max(1)).map(address).collect()
 }
 
 /// A machine's `server.properties`.
-pub fn config(plan: &Plan, machine: usize, is_controller: bool) -> BrokerConfig {
+pub fn config(plan: &Plan, machine: usize, is_single: bool) -> BrokerConfig {
     let listeners = listeners(plan, machine).into_iter();
     let listeners: Vec<_> = listeners
         .map(|(name, address)| format!("{name}://{address}"))
         .collect();
-    let roles = match (machine >= plan.brokers.start, is_controller) {
+    let roles = match (
+        plan.is_broker(machine),
+        is_single || plan.is_controller(machine),
+    ) {
         (true, true) => "broker,controller",
         (true, false) => "broker",
         (false, _) => "controller",
@@ -103,9 +146,16 @@ pub fn config(plan: &Plan, machine: usize, is_controller: bool) -> BrokerConfig 
         ("process.roles", roles.into()),
         ("listeners", listeners.join(",")),
     ];
-    if !is_controller {
-        let controller = format!("{}:{CONTROLLER_PORT}", host(CONTROLLER));
-        settings.push(("controller.quorum.bootstrap.servers", controller));
+    if !is_single {
+        let controllers = (1..).zip(controllers(plan, machine));
+        let (name, list): (_, Vec<_>) = if plan.is_static && plan.voters > 0 {
+            let voters = controllers.map(|(node, address)| format!("{node}@{address}"));
+            ("controller.quorum.voters", voters.collect())
+        } else {
+            let servers = controllers.map(|(_, address)| address.to_string());
+            ("controller.quorum.bootstrap.servers", servers.collect())
+        };
+        settings.push((name, list.join(",")));
     }
     let all = settings.iter().chain(&plan.settings);
     let all: Vec<_> = all.map(|(name, value)| (*name, value.as_str())).collect();
@@ -115,12 +165,6 @@ pub fn config(plan: &Plan, machine: usize, is_controller: bool) -> BrokerConfig 
 fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
     Box::new(
         move |disk: &Arc<SimDisk>, sockets: Vec<Socket>, seed, now| {
-            for log_dir in LOG_DIRS {
-                if let Err(error) = disk.create_directory(Path::new(log_dir)) {
-                    assert_eq!(error.kind(), ErrorKind::AlreadyExists);
-                }
-            }
-            disk.sync_directory(Path::new("/")).expect("a working disk");
             let listeners = sockets.into_iter().zip(listeners(&plan, machine));
             let listeners = listeners
                 .map(|(socket, (_, address))| Listening {
@@ -131,9 +175,10 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
                     },
                 })
                 .collect();
-            let is_controller = launcher.is_standalone.take() || machine == CONTROLLER;
-            let config = Arc::new(config(&plan, machine, is_controller));
-            let workers = if is_controller {
+            let launch = launcher.next.take();
+            let config = Arc::new(config(&plan, machine, launch == Launch::Single));
+            config.load_security()?;
+            let workers = if launch == Launch::Single {
                 let progress = Progress::default();
                 server::boot(
                     &config,
@@ -145,13 +190,16 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
                     &progress,
                 )
             } else {
-                let cluster_id = launcher.cluster_id.get().expect("the controller has run");
+                let cluster_id = match launch {
+                    Launch::ForeignVoter => Uuid([2 + machine as u8; 16]).to_string(),
+                    _ => launcher
+                        .cluster_id
+                        .get_or_init(|| Uuid([1; 16]).to_string())
+                        .clone(),
+                };
                 let seat = Seat {
-                    servers: vec![Address {
-                        host: host(CONTROLLER).to_string(),
-                        port: CONTROLLER_PORT,
-                    }],
-                    cluster_id: cluster_id.clone(),
+                    servers: controllers(&plan, machine),
+                    cluster_id,
                 };
                 server::boot_member(&config, &**disk, seat, listeners, seed)
             };

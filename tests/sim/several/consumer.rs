@@ -11,6 +11,7 @@ use crate::network::Told;
 use crate::random::Random;
 use crate::records;
 use crate::world::{Actor, Stage};
+use millstream::batch::{scan, verify};
 use millstream::types::Uuid;
 use millstream::wire::{
     ErrorCode, FetchForgotten, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
@@ -313,7 +314,13 @@ impl Consumer {
         }
         position.high_watermark = (epoch, high_watermark);
         let mut ledger = ledger.borrow_mut();
-        for batch in records::read(set) {
+        let intact = if ledger.flipped.contains(&partition) {
+            intact_prefix(set, position.next)
+        } else {
+            set
+        };
+
+        for batch in records::read(intact) {
             // A batch comes whole, although only its end was asked for.
             let from = position.next;
             for found in batch.records.iter().filter(|it| it.offset >= from) {
@@ -341,12 +348,27 @@ impl Consumer {
     }
 
     fn refused(&self, partition: i32, error: ErrorCode) {
+        let is_flipped = self.ledger.borrow().flipped.contains(&partition);
         assert!(
-            NEWS.contains(&error),
+            NEWS.contains(&error) || is_flipped && error == ErrorCode::CORRUPT_MESSAGE,
             "consumer {}: partition {partition}: {error:?}",
             self.client
         );
     }
+}
+
+/// The batches before the first that fails its CRC or does not follow its predecessor. Segments go to the socket unread, so
+/// a consumer may meet a flipped bit before its broker does. Only the offsets of the first batch have been looked at.
+fn intact_prefix(set: &[u8], mut next: i64) -> &[u8] {
+    for (position, header) in scan(set) {
+        if verify(&set[position..position + header.size()]).is_err()
+            || position > 0 && header.base_offset.0 != next
+        {
+            return &set[..position];
+        }
+        next = header.next_offset().0;
+    }
+    &set[..scan(set).map(|(_, header)| header.size()).sum()]
 }
 
 impl Actor for Consumer {

@@ -1,39 +1,106 @@
 //! What happens to machines, disks and the network, and when. Independent faults rarely line up, so a theme adds
 //! related ones, with random victims, order and timing.
 
-use super::cluster::{CONTROLLER, host};
+use super::cluster::{BROKER_PORT, CONTROLLER, CONTROLLER_PORT};
 use super::plan::{Plan, Theme};
+use super::quorum::mistakes::Mistake;
 use crate::disk::Crash;
-use crate::network::Way;
 use crate::random::Random;
 
-const SECOND_US: u64 = 1_000_000;
+/// One second.
+pub const SECOND_US: u64 = 1_000_000;
 /// Virtual time until the cluster is there and has its topics, before the first fault.
-const CALM_US: u64 = 4 * SECOND_US;
+pub const CALM_US: u64 = 4 * SECOND_US;
 
-/// What happens to a cluster. Numbers are a machine and microseconds.
-#[derive(Clone, Debug)]
+const DAY_MS: i64 = 86_400_000;
+/// How long a machine is sick in [`Theme::SickMachines`]: longer than the cluster may take to do without it.
+const SICK_US: u64 = 12 * SECOND_US;
+
+/// From one machine to another.
+type Way = (usize, usize);
+
+/// What happens to a machine. The last number is for how long, in microseconds.
+#[derive(Clone, Copy, Debug)]
 pub enum Fault {
-    /// A process ends unasked, and starts again after so long.
-    Crash(usize, Crash, u64),
-    /// The power fails for so long when the machine next creates a segment.
-    PowerLossAtRoll(usize, u64),
-    /// A process shuts down cleanly, and starts again after so long.
-    Stop(usize, u64),
-    /// A process does nothing for so long.
-    Pause(usize, u64),
-    /// Nothing arrives by these ways for so long.
-    Cut(Vec<Way>, u64),
-    /// A way takes longer, by the first figure, for so long.
-    Slow(Way, u64, u64),
-    /// No response arrives for so long on the machine's nth oldest connection to the controller.
-    Stall(usize, usize, u64),
-    /// The machine's disks are copied, whether it runs or not.
-    Backup(usize),
-    /// The machine's next start finds other data.
-    Swap(usize, Swap),
-    /// The spare machine starts, with the `node.id` of a broker.
+    /// Its process ends unasked.
+    Crash(Crash, u64),
+    /// The same at that call of its disk.
+    CrashInWrite(u64, Crash, u64),
+    /// The power fails when it next creates a segment.
+    PowerLossAtRoll(u64),
+    /// Its process shuts down cleanly.
+    Stop(u64),
+    /// Its process does nothing.
+    Pause(u64),
+    /// Nothing that it sends reaches that machine.
+    Cut(usize, u64),
+    /// What it sends to that machine takes so much longer.
+    Detour(usize, u64, u64),
+    /// What it sends to that port of that machine is rejected, or else dropped.
+    Filter {
+        to: usize,
+        port: u16,
+        rejects: bool,
+        us: u64,
+    },
+    /// No response arrives on its nth oldest connection to the active controller.
+    Stall(usize, u64),
+    /// Every task takes so much longer.
+    SlowDisk(u64, u64),
+    /// That log directory is sick. After an error, the operator restarts the node when the time is over.
+    Disk(usize, Symptom, u64),
+    /// A bit flips in one of its segments or offset indexes.
+    Flip,
+    /// Its calendar is off by so many milliseconds.
+    WrongClock(i64, u64),
+    /// Its disks are copied, whether it runs or not.
+    Backup,
+    /// Its next start finds other data.
+    Swap(Swap),
+    /// The same for a voter, if the quorum can survive it.
+    Mistake(Mistake),
+    /// The spare machine starts, with this one's `node.id`.
     Duplicate,
+}
+
+/// What is wrong with a log directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Symptom {
+    /// ENOSPC.
+    Full,
+    /// No write completes.
+    Hanging,
+    /// EIO in the next write.
+    WriteError,
+    /// EIO in the next sync.
+    SyncError,
+    /// EIO in the next read.
+    ReadError,
+}
+
+impl Fault {
+    /// A sickness of any of the plan's log directories.
+    pub fn of_disk(plan: &Plan, us: u64, random: &mut Random) -> Fault {
+        use Symptom::*;
+        let symptom = *random.pick(&[
+            Full, Full, Hanging, Hanging, WriteError, SyncError, ReadError,
+        ]);
+        Fault::Disk(random.below(plan.log_dirs as u64) as usize, symptom, us)
+    }
+
+    /// A firewall rule against any port of that machine.
+    pub fn of_firewall(to: usize, us: u64, random: &mut Random) -> Fault {
+        let (port, rejects) = (
+            *random.pick(&[BROKER_PORT, CONTROLLER_PORT]),
+            random.one_in(2),
+        );
+        Fault::Filter {
+            to,
+            port,
+            rejects,
+            us,
+        }
+    }
 }
 
 /// A mistake with a machine's disks.
@@ -61,7 +128,7 @@ pub enum Contents {
 }
 
 /// The faults of a plan, in order of time.
-pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, Fault)> {
+pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, usize, Fault)> {
     let mut schedule = Schedule {
         plan,
         random,
@@ -81,19 +148,35 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, Fault)> {
             Theme::Topics | Theme::Compaction => schedule.unreliable_machine(),
             Theme::Budget => {}
             Theme::StaleMetadata => schedule.stale_leader(),
+            Theme::SickMachines => schedule.sick_machine(),
+            Theme::FlippedBits => schedule.flipped_bits(),
+            _ => unreachable!("the quorum's themes have incidents"),
         }
     }
-    for _ in 0..schedule.random.between(0, 3) {
-        schedule.independent_fault();
+    if !plan.loses_nothing() {
+        for _ in 0..schedule.random.between(0, 3) {
+            schedule.independent_fault();
+        }
+        // An operator would not restore or recover a single controller on a sick disk.
+        if plan.voters > 0 {
+            for _ in 0..schedule.random.between(0, 2) {
+                let (at_us, machine, us) = (
+                    schedule.any_time(),
+                    schedule.any_machine(),
+                    schedule.sessions(0, 3),
+                );
+                schedule.sickness(at_us, machine, us);
+            }
+        }
     }
-    schedule.faults.sort_by_key(|(at_us, _)| *at_us);
+    schedule.faults.sort_by_key(|(at_us, ..)| *at_us);
     schedule.faults
 }
 
 /// From a machine to each other one.
 pub fn ways_from(here: usize, machines: usize) -> impl Iterator<Item = Way> {
     let others = (0..machines).filter(move |there| *there != here);
-    others.map(move |there| (host(here), host(there)))
+    others.map(move |there| (here, there))
 }
 
 fn back((here, there): Way) -> Way {
@@ -103,12 +186,18 @@ fn back((here, there): Way) -> Way {
 struct Schedule<'a> {
     plan: &'a Plan,
     random: &'a mut Random,
-    faults: Vec<(u64, Fault)>,
+    faults: Vec<(u64, usize, Fault)>,
 }
 
 impl Schedule<'_> {
-    fn add(&mut self, at_us: u64, fault: Fault) {
-        self.faults.push((at_us, fault));
+    fn add(&mut self, at_us: u64, machine: usize, fault: Fault) {
+        self.faults.push((at_us, machine, fault));
+    }
+
+    fn cut(&mut self, at_us: u64, ways: Vec<Way>, us: u64) {
+        for (from, to) in ways {
+            self.add(at_us, from, Fault::Cut(to, us));
+        }
     }
 
     fn any_time(&mut self) -> u64 {
@@ -141,11 +230,11 @@ impl Schedule<'_> {
     /// A process ends in one way or another.
     fn restart(&mut self, at_us: u64, machine: usize, down_us: u64) {
         let fault = match self.random.below(5) {
-            0 => Fault::Crash(machine, Crash::Kill, down_us),
-            1 => Fault::Crash(machine, Crash::PowerLoss, down_us),
-            _ => Fault::Stop(machine, down_us),
+            0 => Fault::Crash(Crash::Kill, down_us),
+            1 => Fault::Crash(Crash::PowerLoss, down_us),
+            _ => Fault::Stop(down_us),
         };
-        self.add(at_us, fault);
+        self.add(at_us, machine, fault);
     }
 
     /// The first start after that time finds other data, from that log directory on.
@@ -156,10 +245,11 @@ impl Schedule<'_> {
             if backup_us > SECOND_US && self.random.one_in(2) {
                 self.add(
                     backup_us - SECOND_US / 2,
-                    Fault::Stop(machine, SECOND_US / 2),
+                    machine,
+                    Fault::Stop(SECOND_US / 2),
                 );
             }
-            self.add(backup_us, Fault::Backup(machine));
+            self.add(backup_us, machine, Fault::Backup);
         }
         let swap = Swap {
             contents,
@@ -167,7 +257,16 @@ impl Schedule<'_> {
             noticed_after_us: self.sessions(0, 2),
             is_reversible: self.random.one_in(2),
         };
-        self.add(at_us, Fault::Swap(machine, swap));
+        let fault = match contents {
+            _ if machine >= self.plan.voters || first_log_dir > 0 => Fault::Swap(swap),
+            Contents::Empty => Fault::Mistake(Mistake::Disk),
+            Contents::Backup => Fault::Mistake(Mistake::Backup),
+            Contents::OtherCluster(_) => Fault::Mistake(Mistake::OtherCluster {
+                is_single: swap.is_reversible,
+                us: swap.noticed_after_us,
+            }),
+        };
+        self.add(at_us, machine, fault);
     }
 
     /// Some machines or all are shut down, the controller last, and some get other disks.
@@ -208,17 +307,17 @@ impl Schedule<'_> {
         match self.random.below(6) {
             0 => {}
             1 => self.restart(at_us, machine, away_us),
-            2 => self.add(at_us, Fault::Cut(self.isolation(machine), away_us)),
-            _ => self.add(at_us, Fault::Pause(machine, away_us)),
+            2 => self.cut(at_us, self.isolation(machine), away_us),
+            _ => self.add(at_us, machine, Fault::Pause(away_us)),
         }
         let start_us = at_us + self.random.below(away_us);
-        self.add(start_us, Fault::Duplicate);
+        self.add(start_us, machine, Fault::Duplicate);
         if self.random.percent(60) {
             let spare = self.plan.brokers.end;
             let stall_us = at_us + away_us + self.random.below(SECOND_US);
             let ways = ways_from(spare, spare).skip(1).collect();
             let cut_us = self.sessions(1, 2);
-            self.add(stall_us, Fault::Cut(ways, cut_us));
+            self.cut(stall_us, ways, cut_us);
         }
     }
 
@@ -263,11 +362,11 @@ impl Schedule<'_> {
             };
             if self.random.percent(80) {
                 let fault = if topic.is_recreated {
-                    Fault::Crash(machine, Crash::PowerLoss, down_us)
+                    Fault::Crash(Crash::PowerLoss, down_us)
                 } else {
-                    Fault::PowerLossAtRoll(machine, down_us)
+                    Fault::PowerLossAtRoll(down_us)
                 };
-                self.add(at_us, fault);
+                self.add(at_us, machine, fault);
             } else {
                 self.restart(at_us, machine, down_us);
             }
@@ -286,12 +385,78 @@ impl Schedule<'_> {
                 .collect();
             ways.retain(|_| self.random.percent(70));
             let cut_us = lag_us + self.random.between(SECOND_US, 3 * SECOND_US);
-            self.add(at_us, Fault::Cut(ways, cut_us));
+            self.cut(at_us, ways, cut_us);
             // The oldest connection usually fetches the metadata log.
             let connection = *self.random.pick(&[0, 0, 0, 1, 2]);
             let stall_us = at_us + lag_us - self.random.below(2 * SECOND_US);
-            self.add(stall_us, Fault::Stall(leader, connection, 3 * SECOND_US));
+            self.add(stall_us, leader, Fault::Stall(connection, 3 * SECOND_US));
             at_us += cut_us + self.random.below(2 * SECOND_US);
+        }
+    }
+
+    /// A fault of a disk, a firewall or a clock, which leaves the process running.
+    fn sickness(&mut self, at_us: u64, machine: usize, us: u64) {
+        match self.random.below(6) {
+            0 => {
+                let days = *self.random.pick(&[-30, -1, 8, 8, 400]);
+                // Only a majority of right clocks shows which one is wrong.
+                if !self
+                    .faults
+                    .iter()
+                    .any(|(.., fault)| matches!(fault, Fault::WrongClock(..)))
+                {
+                    self.add(at_us, machine, Fault::WrongClock(days * DAY_MS, us));
+                }
+            }
+            1 => {
+                let fault = Fault::of_firewall(machine, us, self.random);
+                let is_total = self.random.one_in(2);
+                for (_, from) in ways_from(machine, self.plan.brokers.end) {
+                    if is_total || self.random.one_in(2) {
+                        self.add(at_us, from, fault);
+                    }
+                }
+            }
+            _ => {
+                let fault = Fault::of_disk(self.plan, us, self.random);
+                self.add(at_us, machine, fault);
+            }
+        }
+    }
+
+    /// One machine is of no use for a long time.
+    fn sick_machine(&mut self) {
+        let (at_us, machine) = (self.early_time() + 2 * SECOND_US, self.any_machine());
+        match self.random.below(6) {
+            // Clients still reach it.
+            0 => self.cut(at_us, self.isolation(machine), SICK_US),
+            1 => self.restart(at_us, machine, SICK_US),
+            _ => self.sickness(at_us, machine, SICK_US),
+        }
+    }
+
+    /// Bits flip on one machine, while any machines restart, or all are killed at once.
+    fn flipped_bits(&mut self) {
+        let brokers = &self.plan.brokers;
+        let victim = brokers.start + self.random.below(brokers.len() as u64) as usize;
+        for _ in 0..self.random.between(1, 6) {
+            let at_us = self.any_time();
+            self.add(at_us, victim, Fault::Flip);
+            let is_total = self.random.one_in(5);
+            for machine in 0..self.plan.brokers.end {
+                let (after_us, down_us) = (
+                    self.random.magnitude(1_000, 2 * SECOND_US),
+                    self.sessions(0, 1),
+                );
+                if is_total {
+                    self.add(at_us + 1, machine, Fault::Crash(Crash::Kill, down_us));
+                } else if self.random.one_in(6) {
+                    let fault = *self
+                        .random
+                        .pick(&[Fault::Stop(down_us), Fault::Crash(Crash::Kill, down_us)]);
+                    self.add(at_us + after_us, machine, fault);
+                }
+            }
         }
     }
 
@@ -322,27 +487,27 @@ impl Schedule<'_> {
         for machine in (1..self.plan.brokers.end).filter(|machine| *machine != unlucky) {
             let from_us = at_us + self.sessions(0, 2) - self.plan.session_us;
             let pause_us = self.sessions(3, 6);
-            self.add(from_us, Fault::Pause(machine, pause_us));
+            self.add(from_us, machine, Fault::Pause(pause_us));
         }
         let down_us = self.sessions(1, 3);
-        self.add(at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us));
+        self.add(at_us, unlucky, Fault::Crash(Crash::PowerLoss, down_us));
     }
 
     /// A broker loses its power, and reaches only the controller when it is back.
     fn lonely_return(&mut self) {
         let (at_us, unlucky) = (self.early_time(), self.any_member());
         let mut ways = self.isolation(unlucky);
-        ways.retain(|(from, to)| ![from, to].contains(&&host(CONTROLLER)));
+        ways.retain(|(from, to)| ![from, to].contains(&&CONTROLLER));
         let (down_us, cut_us) = (self.sessions(0, 1) / 4, self.sessions(1, 3));
-        self.add(at_us, Fault::Crash(unlucky, Crash::PowerLoss, down_us));
-        self.add(at_us + 1, Fault::Cut(ways, cut_us));
+        self.add(at_us, unlucky, Fault::Crash(Crash::PowerLoss, down_us));
+        self.cut(at_us + 1, ways, cut_us);
     }
 
     /// A broker that clients still reach is cut off until others lead in its place.
     fn deposition(&mut self) {
         let at_us = self.early_time() + self.sessions(0, 2);
         let (machine, cut_us) = (self.any_member(), self.sessions(1, 3));
-        self.add(at_us, Fault::Cut(self.isolation(machine), cut_us));
+        self.cut(at_us, self.isolation(machine), cut_us);
     }
 
     /// A broker is asked to stop while it joins the cluster and opens its logs.
@@ -350,8 +515,8 @@ impl Schedule<'_> {
         let (at_us, machine) = (self.any_time(), self.any_machine());
         let down_us = self.random.magnitude(100_000, 2 * SECOND_US);
         let stop_us = at_us + down_us + self.random.magnitude(10_000, 500_000);
-        self.add(at_us, Fault::Crash(machine, Crash::Kill, down_us));
-        self.add(stop_us, Fault::Stop(machine, down_us));
+        self.add(at_us, machine, Fault::Crash(Crash::Kill, down_us));
+        self.add(stop_us, machine, Fault::Stop(down_us));
     }
 
     /// All machines lose power at once.
@@ -359,7 +524,7 @@ impl Schedule<'_> {
         let at_us = self.any_time();
         for machine in 0..self.plan.machines.len() {
             let down_us = self.sessions(0, 1);
-            self.add(at_us, Fault::Crash(machine, Crash::PowerLoss, down_us));
+            self.add(at_us, machine, Fault::Crash(Crash::PowerLoss, down_us));
         }
     }
 
@@ -374,23 +539,23 @@ impl Schedule<'_> {
             self.random.magnitude(100_000, self.plan.session_us)
         };
         let fault = match self.random.below(18) {
-            0..=3 => Fault::Crash(machine, Crash::Kill, long_us),
-            4..=8 => Fault::Crash(machine, Crash::PowerLoss, long_us),
-            9 => Fault::Stop(machine, long_us),
-            10 | 11 => Fault::Pause(machine, long_us),
+            0..=3 => Fault::Crash(Crash::Kill, long_us),
+            4..=8 => Fault::Crash(Crash::PowerLoss, long_us),
+            9 => Fault::Stop(long_us),
+            10 | 11 => Fault::Pause(long_us),
             // Clients still reach it.
-            12..=14 => Fault::Cut(self.isolation(machine), long_us),
+            12..=14 => return self.cut(at_us, self.isolation(machine), long_us),
             15 | 16 => {
                 let ways = match self.random.below(3) {
                     0 => outgoing,
                     1 => outgoing.into_iter().map(back).collect(),
                     _ => vec![way],
                 };
-                Fault::Cut(ways, long_us)
+                return self.cut(at_us, ways, long_us);
             }
-            _ => Fault::Slow(way, self.random.magnitude(5_000, SECOND_US), long_us),
+            _ => Fault::Detour(way.1, self.random.magnitude(5_000, SECOND_US), long_us),
         };
-        self.add(at_us, fault);
+        self.add(at_us, machine, fault);
     }
 }
 

@@ -32,6 +32,13 @@ impl Counts {
             *self.0.entry(kind).or_default() += count;
         }
     }
+
+    /// Adds the events of another count.
+    pub fn add_all(&mut self, other: &Counts) {
+        for (kind, count) in &other.0 {
+            self.add(kind, *count);
+        }
+    }
 }
 
 /// The leader epochs that all shards of a machine have reached.
@@ -83,6 +90,10 @@ pub struct Ledger {
     pub unclean_requests: Vec<(String, i32)>,
     /// Producers whose records stand once each and in order.
     pub idempotent: BTreeSet<u32>,
+    /// When each partition has last acknowledged a record with acks=all, in microseconds.
+    pub acknowledged_us: BTreeMap<i32, u64>,
+    /// Partitions of which a replica has had a bit flipped.
+    pub flipped: BTreeSet<i32>,
     partitions: BTreeMap<PartitionKey, Promises>,
     deletions: Vec<Deletion>,
 }

@@ -1,10 +1,9 @@
-//! Reads the controller's metadata log from its disk. A decision is seen the moment it is durable, before any broker
+//! Reads a single controller's metadata log from its disk. A decision is seen the moment it is durable, before any broker
 //! can act on it, and none is skipped.
 
 use super::cluster::LOG_DIRS;
 use crate::disk::SimDisk;
 use millstream::batch::scan;
-use millstream::io::Disk;
 use millstream::metadata::{DIRECTORY, Image, State, parse_snapshot_name};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,10 +20,10 @@ impl MetadataLog {
     /// A reader at the end of a controller's log, or of a broker's copy of it.
     pub fn load(disk: &SimDisk) -> MetadataLog {
         let directory = Path::new(LOG_DIRS[0]).join(DIRECTORY);
-        let entries = disk.list(&directory).unwrap_or_default();
-        let state = entries.iter().rev().find_map(|entry| {
-            let position = parse_snapshot_name(&entry.name)?;
-            let bytes = disk.durable_from(&directory.join(&entry.name), 0);
+        let names = disk.names(&directory).unwrap_or_default();
+        let state = names.iter().rev().find_map(|name| {
+            let position = parse_snapshot_name(name)?;
+            let bytes = disk.durable_from(&directory.join(name), 0);
             State::from_snapshot(&bytes, position).ok()
         });
         let mut log = MetadataLog {
@@ -49,12 +48,12 @@ impl MetadataLog {
     pub fn poll(&mut self, disk: &SimDisk) -> Vec<Image> {
         let directory = Path::new(LOG_DIRS[0]).join(DIRECTORY);
         let mut images = Vec::new();
-        for entry in disk.list(&directory).unwrap_or_default() {
-            if !entry.name.ends_with(".log") {
+        for name in disk.names(&directory).unwrap_or_default() {
+            if !name.ends_with(".log") {
                 continue;
             }
-            let path = directory.join(&entry.name);
-            let position = self.positions.entry(entry.name).or_default();
+            let path = directory.join(&name);
+            let position = self.positions.entry(name).or_default();
             let bytes = disk.durable_from(&path, *position);
             for (start, header) in scan(&bytes) {
                 let replayed = self.state.replay_log(&bytes[start..start + header.size()]);

@@ -1,13 +1,25 @@
-//! Whole nodes of one cluster, each with disks, a clock and shards of its own, on one network. The first is the
-//! controller, with or without a broker. After a time of faults and mistakes all is repaired, and within
-//! [`HEALED_US_MAX`] every replica must be in sync and equal to the others. Promises (`promises.rs`) and the
-//! controller's decisions (`elections.rs`) are checked all the while.
+//! Whole nodes of one cluster, each with disks, a clock and shards of its own, on one network. Most clusters have three
+//! or five combined nodes (`quorum`); the others have separate controllers, or a single one on the first machine. Seeds
+//! take turns at the themes of `plan.rs`.
+//!
+//! # The rule
+//!
+//! - An acknowledged record stays, except in the elections listed below (`promises.rs`, `elections.rs`). Where bits flip
+//!   or one machine is sick, no election may lose one.
+//! - While one machine is sick, every partition takes a write within [`PAUSE_US_MAX`].
+//! - No broker forgets an ACL (`guard.rs`).
+//! - After a time of faults and mistakes all is repaired. Within [`HEALED_US_MAX`] every replica must be in sync and equal
+//!   to the others, and no closed segment may have a flipped bit.
 //!
 //! # The fault model
 //!
 //! **Machines** are killed, paused, shut down and cut off, as `main.rs` describes. Any of them may lose power at any
 //! moment, also while others stop or replicas move, and all at once. A single connection to the controller may
-//! stall, so that a broker's metadata lags behind the responses to its requests.
+//! stall, so that a broker's metadata lags behind the responses to its requests. A firewall drops or rejects what goes
+//! to one port. The wall clock of one machine jumps by days, in either direction.
+//!
+//! **A log directory** is full, completes no write, or fails a write, a sync or a read. Bits flip in the segments and
+//! offset indexes of one machine.
 //!
 //! **The operator** starts any node with empty or restored disks, one or all; starts a second process with a broker's
 //! id; runs another cluster at the address of a broker or of the controller; reassigns partitions and cancels that;
@@ -32,7 +44,7 @@
 //! Consumers of the partition start over, and idempotent producers bump their epoch and may write duplicates.
 //!
 //! Without such a loss, a producer's next batch is out of sequence only for a broker that itself responds in a
-//! superseded leader epoch. A process may fail only if it was replaced or has met the wrong controller.
+//! superseded leader epoch. A process may fail only if it was replaced or has met the wrong controller or a disk error.
 //!
 //! # Not modelled
 //!
@@ -49,24 +61,24 @@ mod elections;
 mod faults;
 mod fleet;
 mod founder;
+mod guard;
 mod ledger;
 mod metadata_log;
 mod operator;
 mod owner;
 mod plan;
+mod planted;
 mod play;
 mod producer;
 mod promises;
+mod quorum;
 mod replicas;
 mod stored;
 mod transactions;
 
-use crate::runs::{
-    Failure, attempt, catch_all, mutation_of_the_environment, number, on_all_cores, report,
-};
+use crate::runs::{Failure, attempt, number, on_all_cores, report};
 use crate::trace::Detail;
 use millstream::internal::Bug;
-use millstream::mutation::Mutation;
 use plan::{Plan, Theme};
 use play::{Summary, play};
 use std::sync::Mutex;
@@ -85,44 +97,38 @@ const REPLICAS_MAX: u64 = 3;
 /// Virtual time within which all replicas are in sync and equal after the last fault.
 const HEALED_US_MAX: u64 = 60_000_000;
 
-const SEEDS: u64 = 30;
-/// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
-const MUTATION_SEEDS: u64 = 1_000;
+/// Virtual time within which every partition takes writes again, with default timeouts, while one machine is sick.
+const PAUSE_US_MAX: u64 = 8_000_000;
 
-/// Planted bugs, each with the theme whose seeds are searched.
-const MUTATIONS: &[(Mutation, Theme)] = &[
-    (Mutation::CommittedBeforeFollowers, Theme::Machines),
-    (Mutation::TruncatedToHighWatermark, Theme::Machines),
-    (Mutation::InSyncWithoutEpochs, Theme::Machines),
-    (Mutation::OldLeaderAcknowledges, Theme::Machines),
-    (Mutation::EligibleTakenBlindly, Theme::Disks),
-    (Mutation::FetchedPastDivergence, Theme::Machines),
-    (Mutation::SessionNotNotified, Theme::Machines),
-    (Mutation::SessionNotInvalidated, Theme::Machines),
-    (Mutation::AnyControllerObeyed, Theme::LostMetadata),
-    (Mutation::AnyControllerObeyed, Theme::RestoredMetadata),
-    (Mutation::FollowersWaitForBudget, Theme::Budget),
-    (Mutation::EmptiedLogNamesNoEpoch, Theme::UncleanElections),
-    (Mutation::CompactedGapKept, Theme::Compaction),
-    (Mutation::TombstoneMissed, Theme::Compaction),
-    (Mutation::AdoptedWithoutTopicId, Theme::Topics),
-    (Mutation::LostLogElected, Theme::Disks),
-    (Mutation::OwnShutdownAssumedClean, Theme::Disks),
-    (Mutation::BrokerEpochFromImage, Theme::Duplicates),
-    (Mutation::CancelDropsEligibleReplica, Theme::Reassignments),
-    (Mutation::ElectedWithoutCandidates, Theme::Reassignments),
-    (Mutation::ShrunkBeforeImage, Theme::StaleMetadata),
-];
-
-/// Bugs that only one seed in hundreds catches, each with the index of such a seed, at which its search begins.
-const RARE: &[(Mutation, u64)] = &[
-    (Mutation::CompactedGapKept, 190),
-    (Mutation::ShrunkBeforeImage, 204),
-];
+const SEEDS: u64 = 23;
 
 /// What a run of [`COVERAGE_SEEDS`] clusters must have seen.
 const COVERAGE: &[&str] = &[
+    "ACLs",
     "ELR feature changes",
+    "acknowledged changes",
+    "added voters",
+    "crashes in a write",
+    "elections",
+    "erased journals",
+    "erased metadata directories",
+    "erased voters",
+    "failing disks",
+    "fetched batches",
+    "fetched snapshots",
+    "firewall rules",
+    "flipped bits",
+    "full disks",
+    "growths",
+    "hanging disks",
+    "other clusters at a voter's address",
+    "producer id blocks",
+    "readmitted voters",
+    "removed voters",
+    "restored voters",
+    "takeovers",
+    "topic changes",
+    "wrong clocks",
     "acks=all records",
     "bursts",
     "cancelled reassignments",
@@ -144,30 +150,24 @@ const COVERAGE: &[&str] = &[
     "tombstones",
     "topic deletions",
 ];
-const COVERAGE_SEEDS: u64 = 100;
+const COVERAGE_SEEDS: u64 = 92;
 
-/// The bug that `SIM_MUTATION` names.
-fn chosen_mutation() -> Option<Mutation> {
-    let known: Vec<_> = MUTATIONS.iter().map(|(mutation, _)| *mutation).collect();
-    mutation_of_the_environment(&known)
-}
-
-fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Summary, Box<Failure>> {
+fn run(plan: &Plan, bug: Option<Bug>, detail: Detail) -> Result<Summary, Box<Failure>> {
     let test = "several::a_cluster_keeps_its_promises";
-    attempt(seed, mutation.map(Bug::Released), (detail, test), |trace| {
-        play(&Plan::draw(seed), trace)
-    })
+    attempt(plan.seed, bug, (detail, test), |trace| play(plan, trace))
 }
 
-/// `SIM_CLUSTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on. `SIM_SEED=7`: only this one, aloud.
+/// `SIM_CLUSTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on; `SIM_STEP=23`: only those of its theme.
+/// `SIM_SEED=7`: only this one, aloud.
 #[test]
 fn a_cluster_keeps_its_promises() {
-    let mutation = chosen_mutation();
+    let bug = planted::chosen_bug();
+    let run = |seed, detail| run(&Plan::draw(seed), bug, detail);
     if let Some(seed) = number("SIM_SEED") {
         println!("{:?}", Plan::draw(seed));
         let brokers_log = tracing_subscriber::fmt().without_time().with_ansi(false);
         let _guard = brokers_log.with_writer(std::io::stderr).set_default();
-        match run(seed, mutation, Detail::Aloud) {
+        match run(seed, Detail::Aloud) {
             Ok(summary) => println!("{summary:?}"),
             Err(failure) => panic!("{failure}"),
         }
@@ -175,12 +175,13 @@ fn a_cluster_keeps_its_promises() {
     }
     let count = number("SIM_CLUSTERS").unwrap_or(SEEDS);
     let first = number("SIM_FIRST").unwrap_or(0);
+    let step = number("SIM_STEP").unwrap_or(1);
     let total = Mutex::new(Summary::default());
     let failures = Mutex::new(Vec::new());
     let started = Instant::now();
     on_all_cores(
         count,
-        |index| run(first + index, mutation, Detail::Count),
+        |index| run(first + index * step, Detail::Count),
         |result| match result {
             Ok(summary) => {
                 total.lock().expect("nobody panics with it").add(&summary);
@@ -195,62 +196,25 @@ fn a_cluster_keeps_its_promises() {
         },
     );
     let total = total.into_inner().expect("all threads ended");
-    println!("clusters {first}..{}: {total:?}", first + count);
+    println!("clusters {first}..{}: {total:?}", first + count * step);
     println!(
         "{:.0?} per cluster",
         started.elapsed() / count.max(1) as u32
     );
     let failures = failures.into_inner().expect("all threads ended");
-    report(&failures, |seed| run(seed, mutation, Detail::Text));
+    report(&failures, |seed| run(seed, Detail::Text));
     for kind in COVERAGE {
         assert!(
-            count < COVERAGE_SEEDS || total.counts.0.contains_key(kind),
+            count < COVERAGE_SEEDS || step > 1 || total.counts.0.contains_key(kind),
             "no {kind} in {count} clusters"
         );
     }
 }
 
 #[test]
-fn each_planted_bug_of_replication_is_caught() {
-    for &(mutation, theme) in MUTATIONS {
-        if chosen_mutation().is_some_and(|chosen| chosen != mutation) {
-            continue;
-        }
-        let rare = RARE.iter().find(|(rare, _)| *rare == mutation);
-        catch_all(&[(mutation, MUTATION_SEEDS)], |index, planted, detail| {
-            let seed = theme.seed(rare.map_or(0, |(_, first)| *first) + index);
-            match run(seed, planted, detail) {
-                // A seed that fails without the bug proves nothing.
-                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
-                _ => Ok(()),
-            }
-        });
-    }
-}
-
-#[test]
-fn an_election_that_does_not_compare_logs_is_caught() {
-    catch_all(
-        &[(Bug::LogsNotCompared, MUTATION_SEEDS)],
-        |index, planted, detail| {
-            let (seed, test) = (
-                Theme::Disks.seed(index),
-                "several::a_cluster_keeps_its_promises",
-            );
-            match attempt(seed, planted, (detail, test), |trace| {
-                play(&Plan::draw(seed), trace)
-            }) {
-                Err(failure) if run(seed, None, detail).is_ok() => Err(failure),
-                _ => Ok(()),
-            }
-        },
-    );
-}
-
-#[test]
 fn a_cluster_repeats_itself_with_its_seed() {
-    for seed in 0..2 {
-        let hash = || match run(seed, None, Detail::Text) {
+    for theme in [Theme::Duplicates, Theme::Commits] {
+        let hash = || match run(&Plan::draw(theme.seed(0)), None, Detail::Text) {
             Ok(summary) => summary.hash,
             Err(failure) => panic!("{failure}"),
         };

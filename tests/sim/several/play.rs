@@ -1,18 +1,22 @@
 //! Plays what is in store for a cluster, and looks whether it keeps its promises.
 
-use super::HEALED_US_MAX;
 use super::committer::Committer;
 use super::consumer::Consumer;
+use super::faults::CALM_US;
 use super::fleet::Fleet;
 use super::founder::Founder;
+use super::guard::Guard;
 use super::ledger::{Counts, Ledger, Phase};
 use super::operator::Operator;
 use super::owner::Owner;
 use super::plan::{Plan, Theme};
 use super::producer::Producer;
+use super::quorum;
+use super::{HEALED_US_MAX, PAUSE_US_MAX};
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::world::Actor;
+use millstream::types::Offset;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -23,6 +27,10 @@ const BURST_PRODUCERS: u32 = 6;
 /// A healthy cluster commits their records within this time.
 const BURST_US_MAX: u64 = 6_000_000;
 
+/// Virtual time within which controllers that are shut down together have ended. A broker may drain for 10 s, waiting
+/// for the response to a request that it has forwarded.
+const SHUTDOWN_US_MAX: u64 = 15_000_000;
+
 /// The result of a run.
 #[derive(Clone, Default, Debug)]
 pub struct Summary {
@@ -32,6 +40,8 @@ pub struct Summary {
     pub events: u64,
     /// How long the slowest cluster took to heal, ms.
     pub healed_ms: u64,
+    /// The longest time for which a sick machine kept a partition from acknowledging, ms.
+    pub pause_ms: u64,
     /// What it amounted to.
     pub counts: Counts,
 }
@@ -42,9 +52,8 @@ impl Summary {
         self.hash ^= other.hash;
         self.events += other.events;
         self.healed_ms = self.healed_ms.max(other.healed_ms);
-        for (kind, count) in &other.counts.0 {
-            self.counts.add(kind, *count);
-        }
+        self.pause_ms = self.pause_ms.max(other.pause_ms);
+        self.counts.add_all(&other.counts);
     }
 }
 
@@ -57,10 +66,20 @@ pub fn play(plan: &Plan, trace: &Rc<RefCell<Trace>>) -> Summary {
         fleet,
         random: Random::new(plan.seed).fork("clients"),
         clients: 0,
+        metadata_end: None,
     };
     run.add_clients();
-    run.fleet.run_for(plan.duration_us);
+    let pause_us = run.run_faults();
     run.fleet.heal();
+    let quorum = run
+        .fleet
+        .audit
+        .quorum
+        .as_ref()
+        .map(|quorum| quorum.ledger.clone());
+    run.metadata_end = quorum
+        .as_ref()
+        .and_then(|ledger| Some(ledger.borrow().head()?.position.end));
     run.ledger.borrow_mut().phase = Phase::Finishing;
     let healed_us = run.settle(HEALED_US_MAX, "not healed");
     if plan.has(Theme::Budget) {
@@ -71,11 +90,19 @@ pub fn play(plan: &Plan, trace: &Rc<RefCell<Trace>>) -> Summary {
     audit.check_contents(world, |_| true);
     let replicas = audit.replicas(world);
     replicas.check_at_last(&mut run.ledger.borrow_mut());
+    if plan.theme.is_of_quorum() {
+        run.shut_down();
+    }
+    let mut counts = run.ledger.take().counts;
+    if let Some(quorum) = quorum {
+        counts.add_all(&quorum.borrow().counts);
+    }
     Summary {
         hash: trace.borrow().hash(),
         events: trace.borrow().count(),
         healed_ms: healed_us / 1_000,
-        counts: run.ledger.take().counts,
+        pause_ms: pause_us / 1_000,
+        counts,
     }
 }
 
@@ -86,11 +113,33 @@ struct Run<'a> {
     random: Random,
     /// Actors that have to report when they are done.
     clients: u32,
+    /// Where the quorum's log ended when the faults did.
+    metadata_end: Option<Offset>,
 }
 
 impl Run<'_> {
     fn add_clients(&mut self) {
-        let plan = self.plan;
+        let (plan, world) = (self.plan, &mut self.fleet.world);
+        for client in self
+            .fleet
+            .audit
+            .quorum
+            .iter()
+            .flat_map(|audit| quorum::clients(plan, audit))
+        {
+            world.add_actor(client, world.now_us());
+        }
+        if !plan.has_records() {
+            return;
+        }
+        if plan.has_acls {
+            self.add_client(Guard::new(self.clients, plan, self.ledger.clone()));
+        }
+        if plan.theme == Theme::SickMachines {
+            let producer =
+                Producer::steady(self.clients, plan, &mut self.random, self.ledger.clone());
+            self.add_client(producer);
+        }
         self.add_actor(Founder::new(plan, self.ledger.clone()));
         self.add_actor(Operator::new(plan, self.ledger.clone()));
         for topic in &plan.owned_topics {
@@ -117,6 +166,49 @@ impl Run<'_> {
     fn add_client(&mut self, client: impl Actor + 'static) {
         self.add_actor(client);
         self.clients += 1;
+    }
+
+    /// The time of faults. Returns the longest pause of a partition, if the cluster has a healthy majority throughout.
+    fn run_faults(&mut self) -> u64 {
+        if self.plan.theme != Theme::SickMachines {
+            self.fleet.run_for(self.plan.duration_us);
+            return 0;
+        }
+        let mut longest_us = 0;
+        for _ in 0..self.plan.duration_us / POLL_US {
+            self.fleet.run_for(POLL_US);
+            let ledger = self.ledger.borrow();
+            for partition in 0..self.plan.partitions {
+                let since_us = ledger
+                    .acknowledged_us
+                    .get(&partition)
+                    .copied()
+                    .unwrap_or(CALM_US);
+                let pause_us = self.fleet.world.now_us().saturating_sub(since_us);
+                assert!(
+                    pause_us <= PAUSE_US_MAX,
+                    "partition {partition} has taken no write for {} ms: {:?}",
+                    pause_us / 1_000,
+                    self.plan.faults
+                );
+                longest_us = longest_us.max(pause_us);
+            }
+        }
+        longest_us
+    }
+
+    /// Shuts all controllers down under load.
+    fn shut_down(&mut self) {
+        self.fleet
+            .shut_down([1, 5_000, self.plan.timeout_us][self.plan.seed as usize % 3]);
+        let until_us = self.fleet.world.now_us() + SHUTDOWN_US_MAX;
+        while let Some(machine) = self.fleet.running_controller() {
+            assert!(
+                self.fleet.world.now_us() < until_us,
+                "machine {machine} does not shut down"
+            );
+            self.fleet.run_for(POLL_US);
+        }
     }
 
     /// Producers that wait for replication must not keep the followers' fetches out.
@@ -153,6 +245,14 @@ impl Run<'_> {
     fn unsettled(&mut self) -> Option<String> {
         if !self.fleet.is_steady() {
             return Some("a process is stopping or down".into());
+        }
+        let Fleet { world, audit, .. } = &self.fleet;
+        let unhealed = audit
+            .quorum
+            .as_ref()
+            .and_then(|audit| quorum::unhealed(world, audit, self.plan, self.metadata_end));
+        if let Some(missing) = unhealed.or_else(|| self.fleet.unrepaired()) {
+            return Some(missing);
         }
         let replicas = self.fleet.audit.replicas(&mut self.fleet.world);
         let done = &self.ledger.borrow().done;

@@ -53,6 +53,7 @@ pub struct Producer {
     timeout_ms: (u64, u64),
     /// It makes nothing until then.
     rests_until_us: u64,
+    is_steady: bool,
     identity: Option<i64>,
     lanes: BTreeMap<i32, Lane>,
     brokers: Brokers<What>,
@@ -126,6 +127,7 @@ impl Producer {
             pace_us: random.magnitude(4_000, 60_000),
             timeout_ms: (100, 3_000),
             rests_until_us: 0,
+            is_steady: false,
             identity: None,
             lanes: BTreeMap::new(),
             brokers: Brokers::new(&format!("producer-{client}"), plan, TOPIC),
@@ -154,6 +156,22 @@ impl Producer {
             (0..=IN_FLIGHT_MAX).for_each(|_| lane.add_batch(random));
         }
         producer
+    }
+
+    /// One that never rests and soon sends again, so that its pauses are the cluster's.
+    pub fn steady(
+        client: u32,
+        plan: &Plan,
+        random: &mut Random,
+        ledger: Rc<RefCell<Ledger>>,
+    ) -> Producer {
+        Producer {
+            pace_us: 30_000,
+            timeout_ms: (300, 300),
+            is_steady: true,
+            lanes: BTreeMap::new(),
+            ..Producer::burst(client, plan, random, ledger)
+        }
     }
 
     fn tick(&mut self, stage: &mut Stage<'_>) {
@@ -196,7 +214,7 @@ impl Producer {
         if is_over || stage.now_us < self.rests_until_us {
             return;
         }
-        if stage.random.one_in(BURST_BATCHES) {
+        if !self.is_steady && stage.random.one_in(BURST_BATCHES) {
             let rest_us = stage.random.magnitude(100_000, REST_US_MAX);
             self.rests_until_us = stage.now_us + rest_us;
         }
@@ -304,6 +322,12 @@ impl Producer {
                     return self.brokers.find_leaders(stage);
                 }
                 self.note(*recipient, (*first, *count), result.base_offset);
+                if self.acks == -1 {
+                    self.ledger
+                        .borrow_mut()
+                        .acknowledged_us
+                        .insert(*partition, stage.now_us);
+                }
                 let lane = self.lanes.get_mut(partition).expect("it was sent");
                 let is_next = lane.pending.front().is_some_and(|it| it.first == *first);
                 if lane.round == *round && is_next {

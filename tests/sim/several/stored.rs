@@ -5,7 +5,6 @@ use crate::disk::SimDisk;
 use crate::history::RecordId;
 use crate::records::identify;
 use millstream::batch::{HEADER_BYTES, records, scan, verify};
-use millstream::io::Disk;
 use millstream::metrics::LogReport;
 use std::path::{Path, PathBuf};
 
@@ -27,9 +26,9 @@ pub fn directory(disk: &SimDisk, log: &LogReport) -> PathBuf {
     let name = format!("{}-{}", log.topic, log.partition);
     let [reported, other] =
         [log.log_dir, 1 - log.log_dir].map(|at| Path::new(LOG_DIRS[at]).join(&name));
-    match disk.list(&reported) {
-        Ok(_) => reported,
-        Err(_) => other,
+    match disk.names(&reported) {
+        Some(_) => reported,
+        None => other,
     }
 }
 
@@ -38,27 +37,30 @@ pub fn exists(disk: &SimDisk, topic: &str, index: i32) -> bool {
     let name = format!("{topic}-{index}");
     LOG_DIRS
         .iter()
-        .any(|log_dir| disk.list(&Path::new(log_dir).join(&name)).is_ok())
+        .any(|log_dir| disk.names(&Path::new(log_dir).join(&name)).is_some())
 }
 
 /// The segments of a log, concatenated. A compacted segment that is being swapped in replaces those that it covers, as it
-/// does after a restart.
+/// does after a restart. Flipped bits are set right.
 pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
     let directory = directory(disk, log);
-    let entries = disk.list(&directory).unwrap_or_default();
+    let names = disk.names(&directory).unwrap_or_default();
     let (mut bytes, mut covered_below) = (Vec::new(), 0);
-    for entry in &entries {
-        let Some(base) = entry.name.strip_suffix(".log") else {
+    for name in &names {
+        let Some(base) = name.strip_suffix(".log") else {
             continue;
         };
-        let swap = format!("{}.swap", entry.name);
-        if entries.iter().any(|other| other.name == swap) {
+        let swap = format!("{name}.swap");
+        if names.contains(&swap) {
             let content = disk.content(&directory.join(swap)).expect("a file");
             let last = scan(&content).last();
             covered_below = last.map_or(0, |(_, header)| header.next_offset().0);
             bytes.extend(content);
         } else if base.parse::<i64>().expect("an offset") >= covered_below {
-            bytes.extend(disk.content(&directory.join(&entry.name)).expect("a file"));
+            bytes.extend(
+                disk.content_without_flips(&directory.join(name))
+                    .expect("a file"),
+            );
         }
     }
     bytes

@@ -9,6 +9,9 @@ use millstream::io::{
 };
 use millstream::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX};
 
+/// How often a write that hangs is tried again.
+const HANG_POLL_US: u64 = 50_000;
+
 pub(super) struct InFlight<T: Task> {
     pub(super) place: Place,
     token: Token,
@@ -35,6 +38,7 @@ impl<N: Node> World<N> {
     ) -> Option<Outcome<<N::Task as Task>::Outcome>> {
         self.note(format_args!("{place} {token:?} {}", Show(&operation)));
         self.check_contract(place, &operation);
+        let hangs = self.hangs(place.machine, &operation);
         let disk = &self.weather.disk;
         let random = &mut self.random;
         let delay_us = match &operation {
@@ -64,7 +68,9 @@ impl<N: Node> World<N> {
             }
             // No pipe is to be had.
             Operation::Fill { .. } if random.one_in(8) => return Some(Outcome::Filled(Ok(None))),
-            Operation::Append { .. } if random.percent(self.concurrency.inline_append_percent) => {
+            Operation::Append { .. }
+                if !hangs && random.percent(self.concurrency.inline_append_percent) =>
+            {
                 None
             }
             Operation::Read {
@@ -97,6 +103,14 @@ impl<N: Node> World<N> {
         });
         self.schedule(self.now_us + delay_us, Due::Perform(id));
         None
+    }
+
+    fn hangs(&self, machine: usize, operation: &Operation<N::Task>) -> bool {
+        let Operation::Append { file, .. } = operation else {
+            return false;
+        };
+        self.machines[machine].set_disk_clock(self.now_us);
+        self.machines[machine].disk.hangs_at_file(file)
     }
 
     fn hold(&mut self, operation: InFlight<N::Task>) -> u64 {
@@ -159,6 +173,13 @@ impl<N: Node> World<N> {
     pub(super) fn perform(&mut self, id: u64) {
         if let Some(begun) = self.begun.remove(&id) {
             return self.continue_task(id, begun);
+        }
+        if self
+            .in_flight
+            .get(&id)
+            .is_some_and(|it| self.hangs(it.place.machine, &it.operation))
+        {
+            return self.schedule(self.now_us + HANG_POLL_US, Due::Perform(id));
         }
         let Some(InFlight {
             place,
@@ -323,6 +344,10 @@ impl<N: Node> World<N> {
             let outcome = Outcome::Done(outcome);
             let delay_us = self.random.between(0, begun.wait_us);
             return self.complete(place, Completion { token, outcome }, delay_us);
+        }
+        if begun.task.is_hanging() {
+            self.begun.insert(id, begun);
+            return self.schedule(self.now_us + HANG_POLL_US, Due::Perform(id));
         }
         begun.calls += 1;
         // Long waits get rarer, so that a task of a thousand calls still takes about as long as the weather says.

@@ -3,18 +3,15 @@
 //! A broker with an empty or restored disk needs no repair. A node that runs as a controller with the wrong metadata
 //! is an *impostor*: brokers reach it at a known address until the operator notices.
 
-use super::{Fleet, Step};
-use crate::disk::{Crash, Tree};
+use super::{Fleet, RESTART_US, Step};
+use crate::disk::Crash;
 use crate::network::ACTORS;
-use crate::several::cluster::{self, CONTROLLER, LOG_DIRS, host};
+use crate::several::cluster::{self, CONTROLLER, Copies, LOG_DIRS, Launch, host};
 use crate::several::faults::{Contents, Fault, Swap};
 use crate::several::metadata_log::MetadataLog;
 use millstream::metadata::Image;
 use millstream::recover;
 use std::path::Path;
-
-/// A copy of each log directory.
-type Copies = [Tree; LOG_DIRS.len()];
 
 /// What the operator has in store for a machine.
 #[derive(Default)]
@@ -36,18 +33,22 @@ impl Fleet<'_> {
     pub(super) fn back_up(&mut self, machine: usize) {
         self.world.note(format_args!("disks {machine}: backup"));
         self.machines[machine].disks.backup = self.copy(machine);
+        if let Some(quorum) = self
+            .audit
+            .quorum
+            .as_mut()
+            .filter(|_| machine < self.plan.voters)
+        {
+            self.mistakes.back_up(machine, &self.world, quorum);
+        }
     }
 
     fn copy(&self, machine: usize) -> Copies {
-        LOG_DIRS.map(|log_dir| self.world.machines[machine].disk.copy(Path::new(log_dir)))
+        cluster::copy(&self.world.machines[machine].disk)
     }
 
     fn mount(&self, machine: usize, copies: &Copies, first_log_dir: usize) {
-        for (log_dir, copy) in LOG_DIRS.iter().zip(copies).skip(first_log_dir) {
-            self.world.machines[machine]
-                .disk
-                .replace(Path::new(log_dir), copy);
-        }
+        cluster::mount(&self.world.machines[machine].disk, copies, first_log_dir);
     }
 
     /// Makes the mistake that is due before this start.
@@ -82,23 +83,34 @@ impl Fleet<'_> {
         self.start_impostor(machine, starts);
         for other in 1..self.machines.len() {
             if self.must_wait_for_repair(other) {
-                self.begin(Fault::Crash(other, Crash::Kill, 0));
+                self.begin(other, Fault::Crash(Crash::Kill, 0));
             }
         }
         self.schedule(swap.noticed_after_us, Step::Repair(machine));
     }
 
-    fn start_impostor(&mut self, machine: usize, starts: u64) {
+    /// From now on the machine is no part of the cluster.
+    pub(super) fn declare_impostor(&mut self, machine: usize) {
         self.audit.impostors.insert(machine);
         self.world
             .change_ways(|network, _| network.cut_way((ACTORS, host(machine))));
         for other in &mut self.machines {
-            other.has_met_impostor |= machine == CONTROLLER;
+            other.has_met_impostor |= self.plan.is_controller(machine);
         }
+    }
+
+    fn start_impostor(&mut self, machine: usize, starts: u64) {
+        self.declare_impostor(machine);
         for _ in 0..starts {
             self.world.crash(machine, Crash::Kill);
-            self.launcher.is_standalone.set(true);
-            self.world.boot(machine, None).expect("the impostor starts");
+            self.launcher.next.set(Launch::Single);
+            if let Err(error) = self.world.boot(machine, None) {
+                assert!(
+                    self.has_seen_disk_error(machine),
+                    "the impostor does not start: {error}"
+                );
+                self.world.crash(machine, Crash::Kill);
+            }
         }
     }
 
@@ -141,7 +153,14 @@ impl Fleet<'_> {
         let own_end = disks.restored_end.take().unwrap_or(0);
         let is_lost =
             machine == CONTROLLER && disks.swapped.is_some_and(|swap| !swap.is_reversible);
-        if is_lost && self.is_recoverable(own_end) {
+        if let Some(quorum) = self
+            .audit
+            .quorum
+            .as_ref()
+            .filter(|_| machine < self.plan.voters)
+        {
+            self.mistakes.repair(machine, &self.world, quorum);
+        } else if is_lost && self.is_recoverable(own_end) {
             self.recover_metadata();
         } else {
             self.mount(machine, &self.machines[machine].disks.original, 0);
@@ -176,8 +195,15 @@ impl Fleet<'_> {
         self.audit.recovered(&mut self.world);
     }
 
-    /// A process refuses to start. As in Kafka, it may if one restored disk has a partition that the other has too.
+    /// A process refuses to start. As in Kafka, it may after a disk error, or if one restored disk has a partition that the other has too.
     pub(super) fn resolve_refusal(&mut self, machine: usize, error: &str) {
+        if self.has_seen_disk_error(machine) {
+            self.crash(machine, Crash::Kill);
+            if !self.audit.impostors.contains(&machine) {
+                self.schedule(RESTART_US, Step::Boot(machine));
+            }
+            return;
+        }
         let swapped = self.machines[machine].disks.swapped.take();
         let is_partly_restored =
             swapped.is_some_and(|swap| swap.contents == Contents::Backup && swap.first_log_dir > 0);

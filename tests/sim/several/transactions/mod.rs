@@ -23,7 +23,7 @@ mod readers;
 mod request;
 mod setup;
 
-use super::faults::{self, Fault};
+use super::faults::{self, Fault, Symptom};
 use super::fleet::Fleet;
 use super::ledger::{Counts, Phase};
 use super::plan::{Plan, Theme};
@@ -84,8 +84,16 @@ fn draw_plan(seed: u64, random: &mut Random) -> Plan {
     // A transaction takes a dozen round trips between brokers.
     plan.detours.values_mut().for_each(|us| *us /= 8);
     plan.faults = faults::draw(&plan, random);
+    // Transactions time out by the calendar, and a failed sync loses what was flushed.
+    plan.faults.retain(|(.., fault)| {
+        !matches!(
+            fault,
+            Fault::WrongClock(..) | Fault::Disk(_, Symptom::SyncError, _)
+        )
+    });
     if random.one_in(4) {
         plan.machines.truncate(1);
+        (plan.voters, plan.starts_us) = (0, vec![0]);
         (plan.brokers, plan.replicas, plan.min_in_sync) = (0..1, 1, 1);
         plan.duration_us /= 2;
         plan.faults.clear();
@@ -94,19 +102,19 @@ fn draw_plan(seed: u64, random: &mut Random) -> Plan {
         let machine = random.below(plan.machines.len() as u64) as usize;
         let down_us = random.magnitude(10_000, 500_000);
         let fault = if random.one_in(3) {
-            Fault::Stop(machine, down_us)
+            Fault::Stop(down_us)
         } else {
-            Fault::Crash(machine, Crash::PowerLoss, down_us)
+            Fault::Crash(Crash::PowerLoss, down_us)
         };
         plan.faults
-            .push((random.between(4_000_000, plan.duration_us), fault));
+            .push((random.between(4_000_000, plan.duration_us), machine, fault));
     }
     if random.one_in(5) {
         plan.settings
             .push(("log.flush.interval.messages", "1".into()));
     } else {
-        for (_, fault) in &mut plan.faults {
-            if let Fault::Crash(_, how, _) = fault {
+        for (.., fault) in &mut plan.faults {
+            if let Fault::Crash(how, _) = fault {
                 *how = Crash::Kill;
             }
         }
@@ -234,10 +242,7 @@ fn transactions_are_atomic() {
         |result| {
             let (total, failures) = &mut *results.lock().expect("nobody panics with it");
             match result {
-                Ok(counts) => counts
-                    .0
-                    .into_iter()
-                    .for_each(|(kind, count)| total.add(kind, count)),
+                Ok(counts) => total.add_all(&counts),
                 Err(failure) => {
                     println!("seed {}: {}", failure.seed, failure.said);
                     failures.push(failure);

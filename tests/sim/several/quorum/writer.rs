@@ -2,9 +2,9 @@
 
 use super::connections::Connections;
 use super::ledger::Ledger;
-use super::plan::Plan;
 use crate::conversation::Answer;
 use crate::network::Told;
+use crate::several::plan::Plan;
 use crate::world::{Actor, Stage};
 use millstream::wire::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterClientQuotasRequest,
@@ -53,7 +53,7 @@ struct Items {
 pub struct Writer {
     id: usize,
     timeout_us: u64,
-    has_brokers: bool,
+    creates_topics: bool,
     requests: u64,
     items: Items,
     connections: Connections<Change>,
@@ -65,7 +65,7 @@ impl Writer {
         Writer {
             id,
             timeout_us: plan.timeout_us,
-            has_brokers: plan.has_brokers(),
+            creates_topics: plan.theme.is_of_quorum() && !plan.brokers.is_empty(),
             requests: 0,
             items: Items::default(),
             connections: Connections::new("writer", plan, true),
@@ -107,7 +107,7 @@ impl Writer {
                 change.removed = Some(topic);
                 conversation.ask(stage, 5, &request, 0, change);
             }
-            (1, _) if self.has_brokers => {
+            (1, _) if self.creates_topics && !ledger.is_healing => {
                 let request = CreateTopicsRequest {
                     topics: vec![CreateTopic {
                         name: item.name.clone().into(),

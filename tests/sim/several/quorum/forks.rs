@@ -1,9 +1,9 @@
 //! Scripted scenes in which a voter returns to a quorum that has gone on without it, with or without its commits.
 
-use super::nodes::{LOG_DIR, Launcher};
-use super::plan::{Machine, Plan, Theme};
 use super::writer::Writer;
 use crate::disk::Crash;
+use crate::several::cluster::{self, LOG_DIRS};
+use crate::several::plan::{Plan, Theme};
 use crate::trace::{Detail, Trace};
 use crate::weather::Weather;
 use crate::world::{Clock, World};
@@ -25,13 +25,6 @@ struct Scene(World<Round>);
 impl Scene {
     /// With `compacts`, every voter takes a snapshot after each change; otherwise never.
     fn new(seed: u64, compacts: bool) -> Scene {
-        let machine = Machine {
-            shards: 1,
-            clock: Clock::default(),
-            is_broker: false,
-            is_controller: true,
-            start_us: None,
-        };
         let snapshot_bytes: u64 = if compacts { 1 } else { 20 << 20 };
         let settings = [
             ("controller.quorum.election.timeout.ms", TIMEOUT_US / 1_000),
@@ -42,27 +35,21 @@ impl Scene {
         ];
         let mut plan = Plan {
             seed,
-            theme: Theme::Backups,
             voters: 3,
-            machines: vec![machine; 3],
+            machines: vec![(1, Clock::default()); 3],
+            brokers: BROKER..BROKER,
+            log_dirs: 1,
             is_static: true,
             timeout_us: TIMEOUT_US,
             settings: Vec::from(settings.map(|(name, value)| (name, value.to_string()))),
-            weather: Weather::calm(),
-            growth_us: None,
-            incidents: Vec::new(),
-            duration_us: 0,
-            audits_journals: false,
+            ..Plan::draw(Theme::RestoredVoters.seed(0))
         };
         let trace = Rc::new(RefCell::new(Trace::new(Detail::Count)));
         let mut world: World<Round> = World::without_machines(seed, Weather::calm(), trace);
         let writer = Writer::new(0, &plan, Rc::default());
-        plan.machines.push(Machine {
-            is_broker: true,
-            is_controller: false,
-            ..machine
-        });
-        Launcher::build(&mut world, &plan);
+        plan.machines.push((1, Clock::default()));
+        plan.brokers = BROKER..BROKER + 1;
+        cluster::build(&mut world, &plan);
         world.add_actor(Box::new(writer), world.now_us());
         let mut scene = Scene(world);
         scene.start(&[0, 1, 2]);
@@ -132,7 +119,7 @@ fn probe(world: &World<Round>, machine: usize) -> VoterProbe<'_> {
 /// Two voters commit changes, after an election if `elects`. Then one of them is restored, and goes on with the third.
 /// Returns whether those have used the epoch of the lost changes again.
 fn survivor_meets_a_fork(seed: u64, compacts: bool, elects: bool) -> bool {
-    let (mut scene, log_dir) = (Scene::new(seed, compacts), Path::new(LOG_DIR));
+    let (mut scene, log_dir) = (Scene::new(seed, compacts), Path::new(LOG_DIRS[0]));
     let [survivor, restored, lagging] = scene.roles();
     scene.kill(&[lagging]);
     let backup = scene.0.machines[restored].disk.copy(log_dir);
@@ -189,7 +176,7 @@ fn a_voter_refuses_a_fork_that_reuses_its_epoch() {
 #[test]
 fn a_broker_stops_a_leader_that_lacks_its_metadata_and_offers_a_snapshot() {
     for seed in 0..SEEDS {
-        let (mut scene, log_dir) = (Scene::new(seed, true), Path::new(LOG_DIR));
+        let (mut scene, log_dir) = (Scene::new(seed, true), Path::new(LOG_DIRS[0]));
         scene.start(&[BROKER]);
         scene.commit(&[0, 1, 2], 20);
         let [lost, restored, lagging] = scene.roles();

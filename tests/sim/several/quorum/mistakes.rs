@@ -2,8 +2,8 @@
 
 use super::audit::Audit;
 use super::journal::{self, Journal};
-use super::nodes::{LOG_DIR, Launch};
 use crate::disk::Tree;
+use crate::several::cluster::{Copies, LOG_DIRS, Launch, copy, mount};
 use crate::world::World;
 use millstream::internal::Round;
 use millstream::io::Disk;
@@ -13,7 +13,7 @@ use std::path::Path;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Mistake {
-    /// The log directory is erased.
+    /// The log directories are erased.
     Disk,
     /// Only `__cluster_metadata-0` is.
     Directory,
@@ -30,6 +30,8 @@ pub enum Mistake {
 /// What follows for the start of the machine.
 pub enum Outcome {
     Start,
+    /// It starts without some or all of its partitions' records.
+    Damaged,
     /// The mistake is not survivable yet.
     Wait,
     /// It runs another cluster for so long.
@@ -39,9 +41,9 @@ pub enum Outcome {
 pub struct Mistakes {
     voters: usize,
     /// Each machine's backup, with the member ids of the voters at that time.
-    backups: BTreeMap<usize, (Tree, Vec<u64>)>,
+    backups: BTreeMap<usize, (Copies, Vec<u64>)>,
     /// The real disks of machines that run another cluster.
-    originals: BTreeMap<usize, Tree>,
+    originals: BTreeMap<usize, Copies>,
     /// Machines that have lost their journal and are not readmitted yet, each with the index committed by then.
     losses: BTreeMap<usize, u64>,
 }
@@ -62,7 +64,7 @@ impl Mistakes {
 
     pub fn back_up(&mut self, machine: usize, world: &World<Round>, audit: &mut Audit) {
         audit.read_journals(world);
-        let copy = world.machines[machine].disk.copy(Path::new(LOG_DIR));
+        let copy = copy(&world.machines[machine].disk);
         let voters = audit.journals[machine].voters().to_vec();
         self.backups.insert(machine, (copy, voters));
     }
@@ -93,7 +95,7 @@ impl Mistakes {
         audit: &mut Audit,
     ) -> Outcome {
         self.note_readmissions(world, audit);
-        let (disk, log_dir) = (&world.machines[machine].disk, Path::new(LOG_DIR));
+        let (disk, log_dir) = (&world.machines[machine].disk, Path::new(LOG_DIRS[0]));
         let others_lost = self
             .losses
             .keys()
@@ -101,11 +103,11 @@ impl Mistakes {
             .count();
         let kind = match mistake {
             Mistake::OtherCluster { is_single, us } => {
-                self.originals.insert(machine, disk.copy(log_dir));
-                disk.replace(log_dir, &Tree::default());
+                self.originals.insert(machine, copy(disk));
+                mount(disk, &Copies::default(), 0);
                 let mut ledger = audit.ledger.borrow_mut();
                 ledger.foreign.insert(machine);
-                ledger.count("other clusters");
+                ledger.count("other clusters at a voter's address");
                 let launch = if is_single {
                     Launch::Single
                 } else {
@@ -115,8 +117,8 @@ impl Mistakes {
             }
             _ if others_lost >= self.voters / 2 => return Outcome::Start,
             Mistake::Disk => {
-                disk.replace(log_dir, &Tree::default());
-                "erased disks"
+                mount(disk, &Copies::default(), 0);
+                "erased voters"
             }
             Mistake::Directory | Mistake::Journal if disk.content(&journal::path()).is_err() => {
                 return Outcome::Start;
@@ -148,15 +150,18 @@ impl Mistakes {
                 if !self.is_superseded(machine, &audit.journals) {
                     return Outcome::Wait;
                 }
-                disk.replace(log_dir, copy);
-                "restored disks"
+                mount(disk, copy, 0);
+                "restored voters"
             }
         };
         world.note(format_args!("disk {machine}: {mistake:?}"));
         self.losses.insert(machine, audit.committed);
         audit.forget(machine);
         audit.ledger.borrow_mut().count(kind);
-        Outcome::Start
+        match mistake {
+            Mistake::Disk | Mistake::Backup => Outcome::Damaged,
+            _ => Outcome::Start,
+        }
     }
 
     /// Whether a majority without this machine has committed beyond all that it has voted for and acknowledged.
@@ -176,9 +181,7 @@ impl Mistakes {
             .originals
             .remove(&machine)
             .expect("its disk was exchanged");
-        world.machines[machine]
-            .disk
-            .replace(Path::new(LOG_DIR), &original);
+        mount(&world.machines[machine].disk, &original, 0);
         audit.ledger.borrow_mut().foreign.remove(&machine);
     }
 }

@@ -1,7 +1,7 @@
 //! Reads what is durable of a voter's journal, independently of the voter's own parser.
 
-use super::nodes::LOG_DIR;
 use crate::disk::SimDisk;
+use crate::several::cluster::LOG_DIRS;
 use millstream::batch::crc32c;
 use millstream::metadata::DIRECTORY;
 use millstream::wire::{
@@ -13,7 +13,9 @@ const HEADER_BYTES: usize = 8;
 const VOTER_ROLE: i8 = 2;
 
 pub fn path() -> PathBuf {
-    Path::new(LOG_DIR).join(DIRECTORY).join("millstream.quorum")
+    Path::new(LOG_DIRS[0])
+        .join(DIRECTORY)
+        .join("millstream.quorum")
 }
 
 /// All zero where there is no journal.
@@ -25,10 +27,19 @@ pub struct Journal {
     pub commit: u64,
     /// The index of the checkpoint.
     base: u64,
-    /// From the checkpoint on: the term of each index, and the member ids of the voters after it.
-    entries: Vec<(u64, Vec<u64>)>,
+    /// From the checkpoint on.
+    entries: Vec<Entry>,
     /// The frames that were read.
     bytes: Vec<u8>,
+}
+
+#[derive(Clone)]
+struct Entry {
+    term: u64,
+    /// The member ids of the voters after it.
+    voters: Vec<u64>,
+    /// Its metadata batches.
+    batches: Vec<u8>,
 }
 
 impl Journal {
@@ -51,28 +62,51 @@ impl Journal {
         if !frame.checkpoint.is_empty() {
             let checkpoint: QuorumCheckpoint<'_> = decode(&frame.checkpoint);
             self.base = checkpoint.index as u64;
-            self.entries = vec![(checkpoint.term as u64, voters(&checkpoint.members))];
+            self.entries = vec![Entry {
+                term: checkpoint.term as u64,
+                voters: voters(&checkpoint.members),
+                batches: Vec::new(),
+            }];
         }
         for entry in &frame.entries {
             self.entries
                 .truncate((entry.index as u64 - self.base) as usize);
-            let voters = if entry.is_membership {
-                voters(&decode::<QuorumMembers<'_>>(&entry.payload).members)
+            let (voters, batches) = if entry.is_membership {
+                (
+                    voters(&decode::<QuorumMembers<'_>>(&entry.payload).members),
+                    Vec::new(),
+                )
             } else {
-                let (_, voters) = self.entries.last().expect("entries follow a checkpoint");
-                voters.clone()
+                let last = self.entries.last().expect("entries follow a checkpoint");
+                (last.voters.clone(), entry.payload.to_vec())
             };
-            self.entries.push((entry.term as u64, voters));
+            self.entries.push(Entry {
+                term: entry.term as u64,
+                voters,
+                batches,
+            });
         }
     }
 
-    fn entry(&self, index: u64) -> Option<&(u64, Vec<u64>)> {
+    fn entry(&self, index: u64) -> Option<&Entry> {
         self.entries.get(index.checked_sub(self.base)? as usize)
+    }
+
+    /// The term and the batches of each entry after `from` up to `to`, if it has all of them and the last is of that term.
+    pub fn batches(
+        &self,
+        from: u64,
+        (to, term): (u64, u64),
+    ) -> Option<impl Iterator<Item = (u64, &[u8])>> {
+        (self.base <= from && self.entry(to)?.term == term).then(|| {
+            let entries = (from + 1..=to).filter_map(|index| self.entry(index));
+            entries.map(|entry| (entry.term, &entry.batches[..]))
+        })
     }
 
     /// Whether it has that entry, or a checkpoint beyond it.
     pub fn has(&self, index: u64, term: u64) -> bool {
-        index < self.base || self.entry(index).is_some_and(|(own, _)| *own == term)
+        index < self.base || self.entry(index).is_some_and(|entry| entry.term == term)
     }
 
     pub fn last_index(&self) -> u64 {
@@ -80,12 +114,12 @@ impl Journal {
     }
 
     pub fn commit_term(&self) -> u64 {
-        self.entry(self.commit).map_or(0, |(term, _)| *term)
+        self.entry(self.commit).map_or(0, |entry| entry.term)
     }
 
     /// The member ids of the voters that a restart would begin with.
     pub fn voters(&self) -> &[u64] {
-        self.entry(self.commit).map_or(&[], |(_, voters)| voters)
+        self.entry(self.commit).map_or(&[], |entry| &entry.voters)
     }
 }
 

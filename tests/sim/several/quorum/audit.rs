@@ -3,9 +3,11 @@
 use super::incidents::Trigger;
 use super::journal::Journal;
 use super::ledger::Ledger;
-use super::plan::Plan;
+use crate::several::plan::Plan;
 use crate::world::World;
+use millstream::batch::scan;
 use millstream::internal::Round;
+use millstream::metadata::{Image, State};
 use millstream::server::{VoterProbe, VoterProgress};
 use millstream::types::{NodeId, Uuid};
 use std::cell::RefCell;
@@ -22,6 +24,10 @@ pub struct Audit {
     former_voters: Vec<(u64, NodeId)>,
     /// The highest index that any voter has applied.
     pub committed: u64,
+    /// The image after each committed batch that the checks of the partitions have not taken yet.
+    pub decisions: Vec<Image>,
+    /// The state at `committed`.
+    state: State,
     /// The last look at each machine's voter, which may have ended since.
     seen: Vec<VoterProgress>,
     /// Journals that were erased. Their votes and acknowledgements may still be under way.
@@ -43,6 +49,8 @@ impl Audit {
             voters: Vec::new(),
             former_voters: Vec::new(),
             committed: 0,
+            decisions: Vec::new(),
+            state: State::default(),
             seen: vec![VoterProgress::default(); plan.machines.len()],
             erased: Vec::new(),
             leaders: BTreeMap::new(),
@@ -126,6 +134,7 @@ impl Audit {
             if now.applied > self.committed.max(1) {
                 let voters = probe.voters();
                 self.check_commit(world, now, &voters);
+                self.note_decisions(&probe);
                 self.committed = now.applied;
                 triggers.push((Trigger::Commit, machine));
                 if voters != self.voters {
@@ -138,6 +147,29 @@ impl Audit {
             }
         }
         triggers
+    }
+
+    /// Replays the new entries from a journal, because a voter may apply several at once.
+    fn note_decisions(&mut self, probe: &VoterProbe<'_>) {
+        let last = (probe.progress.applied, probe.progress.applied_term);
+        let mut journals = self.journals.iter().chain(&self.erased);
+        let entries = journals.find_map(|journal| journal.batches(self.committed.max(1), last));
+        for (term, bytes) in entries.into_iter().flatten() {
+            for (start, header) in scan(bytes) {
+                if header.base_offset == self.state.position.end
+                    && header.leader_epoch.0 as u64 == term
+                {
+                    let replayed = self.state.replay_log(&bytes[start..start + header.size()]);
+                    replayed.unwrap_or_else(|fault| panic!("{fault}"));
+                    self.decisions.push(self.state.image.clone());
+                }
+            }
+        }
+        // The first state comes from a checkpoint.
+        if self.state.position != probe.state.position {
+            self.state = probe.state.clone();
+            self.decisions.push(self.state.image.clone());
+        }
     }
 
     /// A founding may be repeated only if nothing was committed, and its founder has no record of it.

@@ -1,11 +1,11 @@
 //! A client's connections to the listeners of all nodes.
 
 use super::ledger::Ledger;
-use super::nodes::{CONTROLLER_PORT, listeners};
-use super::plan::Plan;
 use crate::conversation::{Answer, Conversation, News};
 use crate::history::History;
 use crate::network::Told;
+use crate::several::cluster::{CONTROLLER_PORT, SASL_PORT, listeners};
+use crate::several::plan::Plan;
 use crate::world::Stage;
 use std::net::SocketAddr;
 
@@ -36,7 +36,9 @@ pub struct Connections<T> {
 impl<T> Connections<T> {
     pub fn new(name: &str, plan: &Plan, includes_brokers: bool) -> Connections<T> {
         let all = (0..plan.machines.len()).flat_map(|machine| {
-            let listeners = listeners(plan, machine).into_iter();
+            let listeners = listeners(plan, machine)
+                .into_iter()
+                .filter(|(_, address)| address.port() != SASL_PORT);
             listeners.map(move |(_, address)| Connection {
                 machine,
                 address,

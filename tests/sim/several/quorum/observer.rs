@@ -2,16 +2,17 @@
 
 use super::connections::Connections;
 use super::ledger::Ledger;
-use super::plan::Plan;
 use crate::conversation::Answer;
 use crate::network::Told;
+use crate::several::plan::Plan;
 use crate::world::{Actor, Stage};
 use millstream::batch::scan;
 use millstream::metadata::{LogPosition, METADATA_TOPIC_NAME, State};
 use millstream::types::{Few, LeaderEpoch, Offset, Uuid};
 use millstream::wire::{
-    ApiKey, FetchPartition, FetchRequest, FetchResponse, FetchSnapshotId, FetchSnapshotPartition,
-    FetchSnapshotRequest, FetchSnapshotResponse, FetchSnapshotTopic, FetchTopic, Records,
+    ApiKey, ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchSnapshotId,
+    FetchSnapshotPartition, FetchSnapshotRequest, FetchSnapshotResponse, FetchSnapshotTopic,
+    FetchTopic, Records,
 };
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -87,6 +88,7 @@ impl Replica {
     /// Returns whether the node has served the request.
     fn on_fetch(&mut self, answer: &Answer<LogPosition>, ledger: &mut Ledger) -> bool {
         let response: FetchResponse<'_> = answer.body();
+        assert_eq!(response.error_code, ErrorCode::NONE);
         let (partition, asked) = (&response.responses[0].partitions[0], answer.asked.what);
         self.epoch = partition.current_leader.leader_epoch;
         if partition.diverging_epoch.end_offset >= 0 {
@@ -115,6 +117,7 @@ impl Replica {
 
     fn on_snapshot(&mut self, answer: &Answer<LogPosition>, ledger: &mut Ledger) -> bool {
         let response: FetchSnapshotResponse<'_> = answer.body();
+        assert_eq!(response.error_code, ErrorCode::NONE);
         let partition = &response.topics[0].partitions[0];
         if !partition.error_code.is_none() {
             return false;

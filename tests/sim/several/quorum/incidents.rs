@@ -1,12 +1,13 @@
-//! Faults, and the sequences of them that each theme draws.
+//! The sequences of faults that the quorum's themes draw.
 //!
 //! An incident names machines by roles, which are assigned when it begins: role 0 is the machine that has met its
-//! trigger, the other voters follow in a drawn order, and the separate broker or the spare comes last.
+//! trigger, the other voters follow in a drawn order, and separate brokers or the spare come last.
 
 use super::mistakes::Mistake;
-use super::plan::{Plan, Theme};
 use crate::disk::Crash;
 use crate::random::Random;
+use crate::several::faults::Fault;
+use crate::several::plan::{Plan, Theme};
 
 /// What an incident waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,30 +23,8 @@ pub enum Trigger {
     VoterChange,
     /// A machine founds or joins the quorum.
     Joining,
-}
-
-/// What happens to one machine. The last number is for how long, in microseconds.
-#[derive(Clone, Copy, Debug)]
-pub enum Fault {
-    Crash(Crash, u64),
-    /// At that call of its disk.
-    CrashInWrite(u64, Crash, u64),
-    Stop(u64),
-    Pause(u64),
-    /// Nothing that it sends reaches that role.
-    Cut(usize, u64),
-    /// What it sends to that role takes so much longer.
-    Detour(usize, u64, u64),
-    /// Every write takes so much longer.
-    SlowDisk(u64, u64),
-    FullDisk(u64),
-    WriteError,
-    SyncError,
-    Backup,
-    /// It is made before the machine's next start.
-    Mistake(Mistake),
-    /// The spare starts with its `node.id`.
-    Duplicate,
+    /// Any commit. Role 0 is the machine whose `node.id` the spare has.
+    Duplication,
 }
 
 #[derive(Clone, Debug)]
@@ -63,22 +42,22 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Vec<Incident> {
         random,
         incidents: Vec::new(),
     };
-    let count = if plan.theme == Theme::Machines { 7 } else { 3 };
+    let count = if plan.theme == Theme::Voters { 7 } else { 3 };
     for _ in 0..script.random.between(count / 2, count) {
         script.begin(Trigger::Time);
         script.any_fault();
     }
     for round in 0..script.random.between(2, 4) {
         match plan.theme {
-            Theme::Machines => script.restarts(),
+            Theme::Voters => script.restarts(),
             Theme::Elections => script.contested_election(),
             Theme::Commits => script.lost_commit(),
             Theme::Founding => script.troubled_founding(),
-            Theme::LostDisks => script.lost_disk(),
-            Theme::Backups if round < 2 => script.restore(),
-            Theme::Duplicates if round == 0 => script.duplicate(),
+            Theme::ErasedVoters => script.lost_disk(),
+            Theme::RestoredVoters if round < 2 => script.restore(),
+            Theme::DuplicateVoters if round == 0 => script.duplicate(),
             Theme::OtherClusters => script.other_cluster(),
-            Theme::Backups | Theme::Duplicates | Theme::Membership | Theme::Growth => {
+            _ => {
                 script.ambush(Trigger::VoterChange);
             }
         }
@@ -167,14 +146,14 @@ impl Script<'_> {
         let machines = self.plan.machines.len();
         let any = self.random.below(machines as u64) as usize;
         let (role, us) = (*self.random.pick(&[0, any]), self.outage());
-        let fault = match self.random.below(15) {
+        let fault = match self.random.below(16) {
             0 | 1 => Fault::Crash(self.how(), us),
             2 | 3 => Fault::CrashInWrite(self.random.between(1, 60), self.how(), us),
             4 => Fault::Stop(us),
             5 => Fault::Pause(us),
             6 => Fault::SlowDisk(self.outage(), us),
-            7 => Fault::FullDisk(us),
-            8 => *self.random.pick(&[Fault::WriteError, Fault::SyncError]),
+            7 | 8 => Fault::of_disk(self.plan, us, self.random),
+            15 => Fault::of_firewall(self.any_voter(), us, self.random),
             9 => Fault::Detour(self.any_voter(), self.outage() / 2, us),
             10 | 11 => {
                 let roles = [role, self.any_voter()];
@@ -360,8 +339,8 @@ impl Script<'_> {
 
     fn duplicate(&mut self) {
         let at_us = self.timeouts(2, 6);
-        self.begin_at(at_us, Trigger::Commit);
-        let (role, us) = (self.any_voter(), self.timeouts(2, 8));
+        self.begin_at(at_us, Trigger::Duplication);
+        let (role, us) = (0, self.timeouts(2, 8));
         match self.random.below(4) {
             0 => {}
             1 => self.add(0, role, Fault::Pause(us)),

@@ -2,9 +2,9 @@
 
 use super::connections::Connections;
 use super::ledger::Ledger;
-use super::plan::{Plan, Theme};
 use crate::conversation::Answer;
 use crate::network::Told;
+use crate::several::plan::{Plan, Theme};
 use crate::world::{Actor, Stage};
 use millstream::types::NodeId;
 use millstream::wire::{

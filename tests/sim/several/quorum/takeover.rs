@@ -4,8 +4,8 @@
 //! then by end offset.
 
 use super::ledger::is_same;
-use super::nodes::LOG_DIR;
 use crate::disk::SimDisk;
+use crate::several::cluster::LOG_DIRS;
 use millstream::batch::scan;
 use millstream::io::Disk;
 use millstream::metadata::{DIRECTORY, State, parse_snapshot_name};
@@ -27,7 +27,7 @@ pub fn check(disks: &[&SimDisk], head: &State) {
 
 /// Where the durable log ends, and whether it leads through `head`.
 fn read(disk: &SimDisk, head: &State) -> ((LeaderEpoch, Offset), bool) {
-    let directory = Path::new(LOG_DIR).join(DIRECTORY);
+    let directory = Path::new(LOG_DIRS[0]).join(DIRECTORY);
     let entries = disk.list(&directory).unwrap_or_default();
     let content = |name: &str| disk.durable_from(&directory.join(name), 0);
     let snapshot = entries.iter().rev().find_map(|entry| {

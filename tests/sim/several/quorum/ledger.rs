@@ -3,13 +3,11 @@
 //! Every change creates or removes an *item*, a client quota or a topic whose name is never used again. So the latest
 //! committed state, the *head*, shows whether an acknowledged change is lost. A broken promise is a panic.
 
+use crate::several::ledger::Counts;
 use millstream::metadata::{Image, State};
 use millstream::types::{NodeId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-
-/// How often each kind of event has happened.
-pub type Counts = BTreeMap<&'static str, u64>;
 
 #[derive(Default)]
 pub struct Ledger {
@@ -38,7 +36,7 @@ pub struct Ledger {
 
 impl Ledger {
     pub fn count(&mut self, kind: &'static str) {
-        *self.counts.entry(kind).or_default() += 1;
+        self.counts.add(kind, 1);
     }
 
     pub fn head(&self) -> Option<&State> {

@@ -1,0 +1,268 @@
+//! Plants known bugs, each of which the ordinary plans of one theme must catch.
+
+use super::faults::{Fault, Symptom};
+use super::plan::{Plan, Theme};
+use super::run;
+use crate::runs::{catch_all, mutation_of_the_environment};
+use millstream::internal::Bug::{self, Released};
+use millstream::mutation::Mutation;
+
+/// Seeds of its theme within which a planted bug must be caught. The search ends at the first.
+const SEEDS_MAX: u64 = 5_000;
+
+#[derive(Clone, Copy)]
+struct Search {
+    bug: Bug,
+    theme: Theme,
+    /// A seed that has caught the bug, as the test prints it. Beginning there only saves time.
+    first: u64,
+    /// A part of the message that the run has to fail with.
+    harm: &'static str,
+    /// Whether a plan is worth playing.
+    is_promising: fn(&Plan) -> bool,
+}
+
+const fn search(bug: Bug, theme: Theme, first: u64) -> Search {
+    Search {
+        bug,
+        theme,
+        first,
+        harm: "",
+        is_promising: |_| true,
+    }
+}
+
+const REPLICATION: &[Search] = &[
+    search(
+        Released(Mutation::CommittedBeforeFollowers),
+        Theme::Machines,
+        92,
+    ),
+    search(
+        Released(Mutation::TruncatedToHighWatermark),
+        Theme::Machines,
+        115,
+    ),
+    search(Released(Mutation::InSyncWithoutEpochs), Theme::Machines, 92),
+    search(
+        Released(Mutation::OldLeaderAcknowledges),
+        Theme::Machines,
+        6969,
+    )
+    .among(commits_alone_soon),
+    search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
+    search(
+        Released(Mutation::FetchedPastDivergence),
+        Theme::Machines,
+        598,
+    ),
+    search(Released(Mutation::SessionNotNotified), Theme::Machines, 897),
+    search(
+        Released(Mutation::SessionNotInvalidated),
+        Theme::Machines,
+        92,
+    ),
+    search(
+        Released(Mutation::AnyControllerObeyed),
+        Theme::LostMetadata,
+        25,
+    ),
+    search(
+        Released(Mutation::AnyControllerObeyed),
+        Theme::RestoredMetadata,
+        3,
+    ),
+    search(Released(Mutation::FollowersWaitForBudget), Theme::Budget, 9),
+    search(
+        Released(Mutation::EmptiedLogNamesNoEpoch),
+        Theme::UncleanElections,
+        98,
+    ),
+    search(
+        Released(Mutation::CompactedGapKept),
+        Theme::Compaction,
+        2055,
+    )
+    .among(loses_power_at_rolls),
+    search(Released(Mutation::TombstoneMissed), Theme::Compaction, 146),
+    search(
+        Released(Mutation::AdoptedWithoutTopicId),
+        Theme::Topics,
+        398,
+    ),
+    search(Released(Mutation::LostLogElected), Theme::Disks, 1082),
+    search(
+        Released(Mutation::OwnShutdownAssumedClean),
+        Theme::Disks,
+        5337,
+    )
+    .among(has_single_controller),
+    search(
+        Released(Mutation::BrokerEpochFromImage),
+        Theme::Duplicates,
+        1200,
+    ),
+    search(
+        Released(Mutation::CancelDropsEligibleReplica),
+        Theme::Reassignments,
+        3869,
+    ),
+    search(
+        Released(Mutation::ElectedWithoutCandidates),
+        Theme::Reassignments,
+        258,
+    ),
+    search(
+        Released(Mutation::ShrunkBeforeImage),
+        Theme::StaleMetadata,
+        2471,
+    )
+    .among(has_single_controller),
+];
+
+const HEALTH: &[Search] = &[
+    search(Bug::LogsNotCompared, Theme::FlippedBits, 2128).with_harm("intact"),
+    search(Bug::SickReplicaStays, Theme::SickMachines, 80)
+        .among(has_stuck_disk)
+        .with_harm("has taken no write"),
+    search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
+    search(Bug::ClockTrusted, Theme::SickMachines, 9694)
+        .among(has_clock_ahead)
+        .with_harm("is committed"),
+];
+
+const QUORUM: &[Search] = &[
+    search(Released(Mutation::VoteNotSynced), Theme::Elections, 198).with_harm("two leaders"),
+    search(
+        Released(Mutation::AppendAcknowledgedBeforeSync),
+        Theme::Commits,
+        38,
+    )
+    .with_harm("history"),
+    search(
+        Released(Mutation::EmptyVoterVotes),
+        Theme::ErasedVoters,
+        385,
+    )
+    .with_harm("history"),
+    search(
+        Released(Mutation::QuorumFoundedByMajority),
+        Theme::Founding,
+        292,
+    )
+    .with_harm("second quorum"),
+    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 13).with_harm("acknowledged"),
+    search(
+        Released(Mutation::DeposedControllerResponds),
+        Theme::Voters,
+        13,
+    )
+    .with_harm("acknowledged"),
+];
+
+/// The bug that `SIM_MUTATION` names.
+pub fn chosen_bug() -> Option<Bug> {
+    let searches = [REPLICATION, HEALTH, QUORUM].concat();
+    mutation_of_the_environment(&searches.iter().map(|search| search.bug).collect::<Vec<_>>())
+}
+
+impl Search {
+    const fn with_harm(self, harm: &'static str) -> Search {
+        Search { harm, ..self }
+    }
+
+    const fn among(self, is_promising: fn(&Plan) -> bool) -> Search {
+        Search {
+            is_promising,
+            ..self
+        }
+    }
+
+    /// Panics unless a plan catches the bug. Does nothing if `SIM_MUTATION` names another bug.
+    fn catch(self, audits_journals: bool) {
+        if chosen_bug().is_some_and(|chosen| chosen != self.bug) {
+            return;
+        }
+        catch_all(&[(self.bug, SEEDS_MAX)], |index, planted, detail| {
+            let plan = Plan {
+                audits_journals,
+                ..Plan::draw(self.theme.seed(self.first / Theme::COUNT + index))
+            };
+            if !is_cheap(&plan) || !(self.is_promising)(&plan) {
+                return Ok(());
+            }
+            match run(&plan, planted, detail) {
+                // A seed that fails without the bug proves nothing.
+                Err(failure)
+                    if failure.said.contains(self.harm) && run(&plan, None, detail).is_ok() =>
+                {
+                    Err(failure)
+                }
+                _ => Ok(()),
+            }
+        });
+    }
+}
+
+/// The time of a run grows with its machines and shards, and the quorum's bugs need no records.
+fn is_cheap(plan: &Plan) -> bool {
+    if plan.theme.is_of_quorum() {
+        return !plan.has_records();
+    }
+    plan.machines.len() <= 4 && plan.machines.iter().all(|(shards, _)| *shards <= 3)
+}
+
+fn has_single_controller(plan: &Plan) -> bool {
+    plan.voters == 0
+}
+
+/// A leader that is cut off shrinks its ISR before the link heals, and needs no follower to commit.
+fn commits_alone_soon(plan: &Plan) -> bool {
+    plan.min_in_sync == 1
+        && plan.lag_us() < plan.session_us
+        && plan.has_fault(|fault| matches!(fault, Fault::Cut(..)))
+}
+
+fn loses_power_at_rolls(plan: &Plan) -> bool {
+    let faults = plan
+        .faults
+        .iter()
+        .filter(|(.., fault)| matches!(fault, Fault::PowerLossAtRoll(_)));
+    faults.count() >= 5
+}
+
+fn has_stuck_disk(plan: &Plan) -> bool {
+    plan.has_fault(|fault| matches!(fault, Fault::Disk(_, Symptom::Full | Symptom::Hanging, _)))
+}
+
+fn has_clock_ahead(plan: &Plan) -> bool {
+    plan.has_fault(|fault| matches!(fault, Fault::WrongClock(1.., _)))
+}
+
+#[test]
+fn each_planted_bug_of_replication_is_caught() {
+    REPLICATION.iter().for_each(|search| search.catch(true));
+}
+
+#[test]
+fn each_planted_bug_of_health_does_harm() {
+    HEALTH.iter().for_each(|search| search.catch(true));
+}
+
+/// Without the audit of the journals, which would report a missing sync before it does any harm.
+#[test]
+fn each_planted_bug_of_the_quorum_does_harm() {
+    QUORUM.iter().for_each(|search| search.catch(false));
+}
+
+#[test]
+fn the_audit_of_the_journals_finds_a_missing_sync() {
+    for mutation in [
+        Mutation::VoteNotSynced,
+        Mutation::AppendAcknowledgedBeforeSync,
+    ] {
+        search(Released(mutation), Theme::Elections, 0)
+            .with_harm("not durable")
+            .catch(true);
+    }
+}
