@@ -272,11 +272,14 @@ fn a_fetch_from_a_compacted_offset_stops_at_the_high_watermark() {
         let disk = new_disk();
         let opened = open(&disk, Remembered::default(), None).unwrap();
         let mut follower = Follower::new(disk, opened);
-        let offsets = [0, 2]
-            .into_iter()
-            .chain((10..).step_by(2).take(later_batches));
-        let records: Vec<u8> = offsets.flat_map(|offset| batch(offset, 1)).collect();
-        follower.take(&records, 1).unwrap();
+        // A follower takes a last batch behind a gap only at the start of a response.
+        for offsets in [vec![0, 2], (10..).step_by(2).take(later_batches).collect()] {
+            let records: Vec<u8> = offsets
+                .into_iter()
+                .flat_map(|offset| batch(offset, 1))
+                .collect();
+            follower.take(&records, 1).unwrap();
+        }
         follower.store.set_high_watermark(Offset(10));
         for _ in 0..2 {
             assert_eq!(fetch_position(&mut follower, 3), Some(size));
