@@ -9,7 +9,6 @@ use millstream::types::{NodeId, Offset};
 use millstream::wire::ErrorCode;
 use millstream_client::internal::{Aborted, FetchLimits, Fetched, Wanted};
 use std::time::Duration;
-use std::time::Instant;
 
 /// How long a leader without news may hold an answer back.
 const WAIT_MS: i32 = 500;
@@ -94,9 +93,9 @@ impl Fetcher {
         let mut deadline = Deadline::after(self.client.timeout());
         let remade = Deadline::after(self.client.timeout().min(REMADE));
         loop {
-            let attempt = Instant::now();
+            let hang = Deadline::after(self.client.timeout() / 2);
             let fetched = self.fetch(take);
-            deadline.renew_after_hang(attempt, self.client.timeout());
+            deadline.renew_after_hang(hang, self.client.timeout());
             match fetched {
                 Ok(Some(Go::On)) => return self.look_for_leaders().map(|()| Go::On),
                 Ok(Some(Go::Stop)) => return Ok(Go::Stop),

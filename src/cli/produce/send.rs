@@ -9,7 +9,6 @@ use millstream::sorted::SortedMap;
 use millstream::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::{ApiKey, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
 use millstream_client::internal::{Outcome, Sent};
-use std::time::Instant;
 
 /// Who must have a batch before it counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -150,13 +149,13 @@ impl Sender {
         }
         let mut deadline = Deadline::after(self.client.timeout());
         loop {
-            let attempt = Instant::now();
+            let hang = Deadline::after(self.client.timeout() / 2);
             let Some(failure) = self.round(&mut batches)? else {
                 return Ok(());
             };
             // A leader that hangs may have written the batches.
             if self.producer.is_some() {
-                deadline.renew_after_hang(attempt, self.client.timeout());
+                deadline.renew_after_hang(hang, self.client.timeout());
             }
             if deadline.left().is_none() {
                 return Err(failure);

@@ -8,7 +8,7 @@ use millstream_formats::types::NodeId;
 use millstream_formats::wire::{
     ApiKey, ErrorCode, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// What has a coordinator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -106,7 +106,7 @@ impl AdminClient {
     ) -> Result<T> {
         let mut deadline = Deadline::after(self.timeout());
         loop {
-            let attempt = Instant::now();
+            let hang = Deadline::after(self.timeout() / 2);
             let result = self.await_coordinator(key, deadline).and_then(|node| {
                 self.reach(To::Node(node))?;
                 let sent_ns = now_ns();
@@ -119,7 +119,7 @@ impl AdminClient {
                 Ok(value) => is_moving(code(value)),
                 Err(error) => error.is_retriable() && error.code().is_none(),
             };
-            deadline.renew_after_hang(attempt, self.timeout());
+            deadline.renew_after_hang(hang, self.timeout());
             if !(is_transient && deadline.back_off()) {
                 return result;
             }

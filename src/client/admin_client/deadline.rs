@@ -1,7 +1,7 @@
 //! Time limits, and the backoff between attempts.
 
 use crate::clock::{nanoseconds, now_ns};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The pause before a request is sent again.
 pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -31,10 +31,10 @@ impl Deadline {
         }
     }
 
-    /// Gives a call a second period of `time`, once, if a single attempt has used up at least half of the first. That
-    /// broker has hung, and another may have taken over since.
-    pub fn renew_after_hang(&mut self, attempt: Instant, time: Duration) {
-        if !self.is_renewed && self.left().is_none() && attempt.elapsed() >= time / 2 {
+    /// Gives a call a second period of `time`, once, if its last attempt has outlasted `hang`. That broker has hung, and
+    /// another may have taken over since.
+    pub fn renew_after_hang(&mut self, hang: Deadline, time: Duration) {
+        if !self.is_renewed && self.left().is_none() && hang.left().is_none() {
             *self = Deadline {
                 is_renewed: true,
                 ..Deadline::after(time)
