@@ -3,7 +3,8 @@
 //! Call order: [`Fetcher::next_request`] after every event; its answer goes to [`Fetcher::answered`], whose steps are
 //! carried out and reported back ([`Fetcher::appended`], [`Fetcher::moved`], [`Fetcher::offsets_answered`], or
 //! [`Fetcher::set_aside`] if the log fails). No request goes out while records of the last answer are being appended:
-//! a fetch says what the log has. A partition is followed anew only when its log has finished what earlier steps
+//! a fetch says what the log has. Only if that takes long, as on a disk that hangs, do the other partitions go on alone.
+//! A partition is followed anew only when its log has finished what earlier steps
 //! asked for.
 //!
 //! The leader's session remembers what each partition asks for. A request names only partitions that have moved, and
@@ -19,6 +20,9 @@ use std::collections::VecDeque;
 
 /// Milliseconds until a leader is asked again that has not heard of its election yet; they double each time.
 const ELECTED_BACKOFF_MS: u32 = 10;
+
+/// How long the appends of a response hold up the other partitions, in microseconds.
+const APPENDS_WAIT_US: u64 = 500_000;
 
 /// What the settings say.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -147,6 +151,8 @@ pub struct Fetcher {
     /// The last answer refused the session.
     session_refused: bool,
     paused_until_us: u64,
+    /// When the appends of the last response are late, in microseconds.
+    late_us: u64,
     partitions: SortedMap<PartitionId, Followed>,
     /// Partitions that may end before their leader's high watermark: only these can be throttled.
     lagging: SortedSet<PartitionId>,
@@ -180,6 +186,8 @@ enum Phase {
     Fetching,
     /// Its records are being appended.
     Appending,
+    /// The same, but the other partitions no longer wait for it.
+    AppendingLate,
     /// Its log is being cut or begun anew.
     Moving,
     /// The leader is asked where its log begins and ends.
@@ -188,6 +196,12 @@ enum Phase {
     Waiting(u64),
     /// Only [`Fetcher::follow`] goes on: another leader is about to be known, or the log has failed.
     Aside,
+}
+
+impl Phase {
+    fn is_appending(self) -> bool {
+        matches!(self, Phase::Appending | Phase::AppendingLate)
+    }
 }
 
 /// What the next request is made of.
@@ -218,7 +232,7 @@ impl Agenda {
             Phase::Waiting(until) => {
                 self.timers.insert((until, id));
             }
-            Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
+            Phase::AppendingLate | Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
         }
         self.forget(id, followed);
     }
@@ -230,7 +244,7 @@ impl Agenda {
             Phase::Waiting(until) => {
                 self.timers.remove(&(until, id));
             }
-            Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
+            Phase::AppendingLate | Phase::Moving | Phase::AsksOffsets | Phase::Aside => {}
         }
     }
 
@@ -257,6 +271,7 @@ impl Fetcher {
             under_way: false,
             session_refused: false,
             paused_until_us: 0,
+            late_us: 0,
             partitions: SortedMap::new(),
             lagging: SortedSet::new(),
             agenda: Agenda::default(),
@@ -320,8 +335,11 @@ impl Fetcher {
 
     /// When [`Fetcher::next_request`] may have something that it does not have now, in monotonic microseconds.
     pub fn poll_timeout(&self) -> Option<u64> {
-        if self.under_way || self.agenda.appending > 0 {
+        if self.under_way {
             return None;
+        }
+        if self.agenda.appending > 0 {
+            return self.holds_up_others().then_some(self.late_us);
         }
         let first = self.agenda.timers.first().map(|(at, _)| *at);
         match self.agenda.fetching {
@@ -339,6 +357,7 @@ impl Fetcher {
         until_us: u64,
         is_throttled: impl Fn(PartitionId) -> bool,
     ) {
+        self.leave_late_appends_out(now);
         if !self.may_ask(now) {
             return;
         }
@@ -360,6 +379,7 @@ impl Fetcher {
 
     /// The next request, if one is due. One is under way at a time.
     pub fn next_request(&mut self, now: Now) -> Option<FetchPlan> {
+        self.leave_late_appends_out(now);
         if !self.may_ask(now) {
             return None;
         }
@@ -391,6 +411,20 @@ impl Fetcher {
             bytes_min: self.config.bytes_min,
             bytes_max: self.config.bytes_max,
         })
+    }
+
+    fn holds_up_others(&self) -> bool {
+        self.agenda.appending > 0 && (self.agenda.fetching > 0 || !self.agenda.timers.is_empty())
+    }
+
+    fn leave_late_appends_out(&mut self, now: Now) {
+        if self.holds_up_others() && self.late_us <= now.monotonic_us {
+            for (id, followed) in self.partitions.iter_mut() {
+                if followed.phase == Phase::Appending {
+                    self.agenda.enter(*id, followed, Phase::AppendingLate);
+                }
+            }
+        }
     }
 
     fn may_ask(&self, now: Now) -> bool {
@@ -471,6 +505,7 @@ impl Fetcher {
             return Vec::new();
         }
         self.session_refused = false;
+        self.late_us = now.monotonic_us + APPENDS_WAIT_US;
         self.continue_session(session_id);
         let steps = partitions.into_iter().filter_map(|answer| {
             let followed = self.partitions.get_mut(&answer.id)?;
@@ -538,7 +573,7 @@ impl Fetcher {
         last_epoch: LeaderEpoch,
     ) -> Option<Marks> {
         let followed = self.partitions.get_mut(&id)?;
-        if followed.phase != Phase::Appending {
+        if !followed.phase.is_appending() {
             return None;
         }
         followed.floor = Offset(0);
@@ -554,7 +589,7 @@ impl Fetcher {
     /// from where the log stands, if it is open.
     pub fn append_failed(&mut self, now: Now, id: PartitionId, position: Option<Position>) {
         if let Some(followed) = self.partitions.get_mut(&id)
-            && followed.phase == Phase::Appending
+            && followed.phase.is_appending()
         {
             followed.position = position.unwrap_or(followed.position);
             let phase = followed.wait(now, self.config.backoff_ms, &self.config);
@@ -570,7 +605,7 @@ impl Fetcher {
         id: PartitionId,
         position: Option<Position>,
     ) -> Option<Marks> {
-        if self.partitions.get(&id)?.phase != Phase::Appending {
+        if !self.partitions.get(&id)?.phase.is_appending() {
             return None;
         }
         self.append_failed(now, id, position);
@@ -610,7 +645,7 @@ impl Fetcher {
     /// [`Fetcher::moved`]. Says whether it is. The same offset is asked for again: the leader serves no earlier one.
     pub fn begin_earlier(&mut self, id: PartitionId) -> bool {
         let followed = self.partitions.get_mut(&id);
-        let Some(followed) = followed.filter(|it| it.phase == Phase::Appending) else {
+        let Some(followed) = followed.filter(|it| it.phase.is_appending()) else {
             return false;
         };
         if followed.position.log_start.max(followed.leader.log_start) < followed.position.end {
@@ -625,7 +660,7 @@ impl Fetcher {
     /// it are gone.
     pub fn moved(&mut self, id: PartitionId, position: Position) {
         if let Some(followed) = self.partitions.get_mut(&id)
-            && matches!(followed.phase, Phase::Moving | Phase::Appending)
+            && (followed.phase == Phase::Moving || followed.phase.is_appending())
         {
             followed.position = position;
             self.lagging.insert(id);

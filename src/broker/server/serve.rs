@@ -26,6 +26,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+/// The most io_uring workers of a shard with several log directories. The kernel starts one only when all others wait.
+const RING_WORKERS_FOR_SEVERAL_DISKS: u32 = 4096;
+
 /// Runs a broker until SIGTERM or SIGINT has stopped it cleanly. It opens no HTTP listener: `attach` is called once,
 /// just before the shards run, with what such a listener needs.
 ///
@@ -232,6 +235,12 @@ pub fn chosen_buffer_bytes(bytes: Option<u32>) -> Option<u32> {
 
 fn kernel_config(config: &BrokerConfig, crowded: bool) -> KernelConfig {
     KernelConfig {
+        // Each file that waits for a disk which hangs holds a worker, and the other disks need some too.
+        workers: if config.log_dirs.len() > 1 {
+            RING_WORKERS_FOR_SEVERAL_DISKS
+        } else {
+            sys::KernelConfig::default().workers
+        },
         append_mode: match config.append_mode {
             // An inline write to a hanging disk would block a shard that also serves other disks.
             config::AppendMode::Auto if config.log_dirs.len() > 1 => sys::AppendMode::Uring,

@@ -101,7 +101,7 @@ fn a_session_names_all_once_and_then_what_has_moved() {
     // The records are not in the log yet.
     assert_eq!(
         (fetcher.next_request(at_ms(3)), fetcher.poll_timeout()),
-        (None, None)
+        (None, Some(502_000))
     );
     let marks = fetcher.appended(id, Offset(12), LeaderEpoch(4)).unwrap();
     assert_eq!(marks.high_watermark, Offset(10));
@@ -417,5 +417,28 @@ fn a_log_that_ends_in_the_middle_of_a_batch_begins_anew_only_if_all_of_it_is_del
     assert_eq!(
         (named(&plan), plan.partitions[0].offset),
         (vec![0], Offset(10))
+    );
+}
+
+#[test]
+fn an_append_that_hangs_holds_the_other_partitions_up_for_half_a_second() {
+    let mut fetcher = following(2);
+    fetcher.next_request(at_ms(0)).unwrap();
+    answer(&mut fetcher, 100, &[records(0), records(1)]);
+    fetcher.appended(partition_id(1), Offset(11), LeaderEpoch(4));
+    assert_eq!(fetcher.next_request(at_ms(599)), None);
+    assert_eq!(fetcher.poll_timeout(), Some(600_000));
+    let plan = fetcher.next_request(at_ms(600)).unwrap();
+    assert_eq!(
+        (named(&plan), plan.forgotten),
+        (vec![1], vec![partition_id(0)])
+    );
+
+    answer(&mut fetcher, 700, &[]);
+    fetcher.appended(partition_id(0), Offset(12), LeaderEpoch(4));
+    let plan = fetcher.next_request(at_ms(700)).unwrap();
+    assert_eq!(
+        (named(&plan), plan.partitions[0].offset),
+        (vec![0], Offset(12))
     );
 }
