@@ -17,6 +17,8 @@ pub(crate) struct ExpiryClock {
     cluster_ms: Option<i64>,
     /// How far the wall clock was ahead when it was last read; 0 while it is trusted.
     ahead_ms: u64,
+    /// How far it was behind at the last check.
+    last_behind_ms: u64,
 }
 
 fn offset_ms(time: Timestamp, now: Now) -> i64 {
@@ -74,6 +76,17 @@ impl ExpiryClock {
         } else {
             0
         }
+    }
+
+    /// How far the wall clock is behind, unless it was at the last call too.
+    pub(super) fn newly_behind_ms(&mut self, now: Now) -> Option<u64> {
+        let behind_ms = self.behind_ms(now).unsigned_abs();
+        let before_ms = std::mem::replace(&mut self.last_behind_ms, behind_ms);
+        (before_ms == 0 && behind_ms > 0).then_some(behind_ms)
+    }
+
+    pub(crate) fn last_behind_ms(&self) -> u64 {
+        self.last_behind_ms
     }
 
     pub(crate) fn ahead_ms(&self) -> u64 {

@@ -125,6 +125,15 @@ impl ShardEnv {
             (true, 0) => tracing::info!("retention follows the clock again"),
             _ => {}
         }
+        if let Some(behind_ms) = self.clock.newly_behind_ms(now)
+            && self.id == ShardId(0)
+        {
+            tracing::error!(
+                "the clock is {} s behind the time that has passed or the other brokers: correct it or, if it is \
+                 right, restart this broker",
+                behind_ms / 1000
+            );
+        }
         trusted
     }
 

@@ -25,6 +25,8 @@ pub struct Health {
     pub oldest_scrub_at_ms: Option<i64>,
     /// How far the clock is ahead of the time that retention goes by.
     pub clock_ahead_ms: u64,
+    /// How far it is behind the time that has passed, or the other brokers.
+    pub clock_behind_ms: u64,
 }
 
 /// Records of one partition.
@@ -88,6 +90,7 @@ impl Health {
             .chain(other.oldest_scrub_at_ms)
             .min();
         self.clock_ahead_ms = self.clock_ahead_ms.max(other.clock_ahead_ms);
+        self.clock_behind_ms = self.clock_behind_ms.max(other.clock_behind_ms);
     }
 }
 

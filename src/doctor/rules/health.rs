@@ -15,6 +15,20 @@ pub(super) fn sick_brokers(seen: &Observation) -> Vec<Finding> {
         .collect()
 }
 
+fn last_scrub(health: &Health, now_ms: i64) -> String {
+    match (health.unscrubbed_logs, health.oldest_scrub_at_ms) {
+        (0, None) => "no log has a closed segment to scrub".to_owned(),
+        (0, Some(at_ms)) => format!(
+            "every log was scrubbed within the last {} min",
+            now_ms.saturating_sub(at_ms) / 60_000 + 1
+        ),
+        (logs, _) => format!(
+            "no complete scrub is known of {}",
+            count(logs as usize, "log")
+        ),
+    }
+}
+
 fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
     let finding = |problem: String| {
         Finding::warning(
@@ -25,6 +39,27 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
         )
     };
     let mut findings = Vec::new();
+    let scrub = || last_scrub(health, now_ms);
+    for (error_ms, direction) in [
+        (health.clock_ahead_ms, "ahead"),
+        (health.clock_behind_ms, "behind"),
+    ] {
+        if error_ms > 0 {
+            let evidence =
+                "it has jumped, or differs from the clocks of the other brokers".to_owned();
+            findings.push(
+                finding(format!(
+                    "The clock of broker {node} is {} s {direction}.",
+                    error_ms / 1000
+                ))
+                .evidence([evidence])
+                .fix(
+                    "Correct the clock or, if it is right, restart the broker.",
+                    &[],
+                ),
+            );
+        }
+    }
     if let Some(range) = health.corrupt.first() {
         let fix = format!(
             "Start any replica that is down: the broker copies them from one that has them intact. If none has, a group skips \
@@ -40,7 +75,11 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
         findings.push(
             finding(problem)
                 .critical_if(true)
-                .evidence(health.corrupt.iter().map(ToString::to_string))
+                .evidence(
+                    [scrub()]
+                        .into_iter()
+                        .chain(health.corrupt.iter().map(ToString::to_string)),
+                )
                 .fix(fix, &[]),
         );
     }
@@ -56,10 +95,14 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             "Broker {node} has repaired {} of corrupt records within a day.",
             count(repairs.len(), "range")
         );
-        findings.push(finding(problem).evidence(repairs).fix(
-            "No record is lost. Check the machine's disks and memory.",
-            &[],
-        ));
+        findings.push(
+            finding(problem)
+                .evidence([scrub()].into_iter().chain(repairs))
+                .fix(
+                    "No record is lost. Check the machine's disks and memory.",
+                    &[],
+                ),
+        );
     }
     if !health.sick.is_empty() {
         let evidence = health
@@ -75,4 +118,23 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
         findings.push(finding(problem).evidence(evidence).fix(fix, &[]));
     }
     findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_clock_is_named_with_its_direction() {
+        let health = Health {
+            clock_behind_ms: 90_000,
+            ..Health::default()
+        };
+        let found = format!("{:?}", findings(2, &health, 0));
+        assert!(
+            found.contains("The clock of broker 2 is 90 s behind."),
+            "{found}"
+        );
+        assert!(findings(2, &Health::default(), 0).is_empty());
+    }
 }

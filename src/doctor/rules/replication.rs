@@ -104,7 +104,11 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
             .critical_if(is_critical)
             .evidence(evidence)
             .fix(
-                "Start those brokers, or read their logs for failed disks. A reassignment causes this until it ends.",
+                match state {
+ "offline" => "Start those brokers, or read their logs for failed disks; `millstream topics describe` names the \
+                     eligible replicas. If one will not return, give up what only it has with `kafka-leader-election.sh \
+                     --election-type unclean --all-topic-partitions`.",
+ _ => "Start those brokers, or read their logs for failed disks. A reassignment causes this until it ends.", },
                 &[],
             )
     });

@@ -12,6 +12,7 @@ impl Shard {
         let mut health = Health {
             repairs: self.partitions.repairs().recent.iter().cloned().collect(),
             clock_ahead_ms: self.partitions.env().clock.ahead_ms(),
+            clock_behind_ms: self.partitions.env().clock.last_behind_ms(),
             ..Health::default()
         };
         for (_, partition) in self.partitions.listed() {

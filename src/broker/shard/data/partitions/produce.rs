@@ -132,7 +132,13 @@ impl Partitions {
             },
             timestamp_before_max_ms: config.timestamp_before_max_ms,
             timestamp_after_max_ms: config.timestamp_after_max_ms.saturating_add(behind_ms),
-            now: now.wall,
+            // Records with an early stamp would expire as soon as the clock is corrected.
+            now: match config.timestamp_type {
+                config::TimestampType::CreateTime => now.wall,
+                config::TimestampType::LogAppendTime => {
+                    Timestamp(now.wall.0.saturating_add(behind_ms))
+                }
+            },
             produce_version: version,
             compressed: match inside || target.is_some() {
                 true => Look::Later,
