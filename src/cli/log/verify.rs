@@ -546,6 +546,8 @@ struct TimeCheck {
     /// What is not compared yet, the next one last.
     entries: Vec<TimeEntry>,
     largest: Timestamp,
+    /// The same with the batches that have no records, which count in an index that was rebuilt or replicated.
+    largest_of_all: Timestamp,
     problems: Vec<String>,
 }
 
@@ -569,12 +571,14 @@ impl TimeCheck {
         TimeCheck {
             entries,
             largest: Timestamp::NONE,
+            largest_of_all: Timestamp::NONE,
             problems,
         }
     }
 
     fn batch(&mut self, header: &Header) {
         self.compare_before(header.base_offset);
+        self.largest_of_all = self.largest_of_all.max(header.max_timestamp);
         // Compaction keeps a producer's last batch without records; nobody looks for its time.
         if header.record_count > 0 {
             self.largest = self.largest.max(header.max_timestamp);
@@ -586,7 +590,7 @@ impl TimeCheck {
         while let Some(entry) = self.entries.last()
             && entry.offset < offset
         {
-            if entry.timestamp != self.largest {
+            if !(self.largest..=self.largest_of_all).contains(&entry.timestamp) {
                 self.problems.push(format!(
                     "the entry of offset {} says {}, the largest timestamp up to there is {}",
                     entry.offset, entry.timestamp, self.largest
