@@ -108,6 +108,8 @@ pub(crate) mod bug {
         SickReplicaStays,
         /// No log is scrubbed, so only a read can meet corruption.
         LogsNotScrubbed,
+        /// A corrupt range is not fetched from another replica.
+        CorruptionNotRepaired,
         /// Records expire by the wall clock, whatever it shows.
         ClockTrusted,
     }

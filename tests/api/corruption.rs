@@ -214,3 +214,116 @@ fn a_repair_is_sent_the_batches_without_records_that_consumers_are_spared() {
     ) = (-2, 0);
     assert_eq!(first(&client.fetch_all(17, &request)[0]), Some((0, 0)));
 }
+
+/// Closes four segments, and returns the files of all.
+fn fill_segments(broker: &Broker, topic: &Topic) -> Vec<PathBuf> {
+    (0..3).for_each(|_| _ = fill(broker, topic));
+    let files = fs::read_dir(broker.partition(topic, 0))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut logs: Vec<PathBuf> = files
+        .filter(|path| path.extension().is_some_and(|it| it == "log"))
+        .collect();
+    logs.sort();
+    logs
+}
+
+#[test]
+fn a_lost_and_a_shortened_segment_are_copied_before_a_consumer_passes_them() {
+    let mut three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segments = fill_segments(three.broker(2), &topic);
+    three.take(3).stop();
+    three.take(2).stop();
+    fs::remove_file(&segments[1]).unwrap();
+    let size = batch(&[&"x".repeat(10_000)]).len() as u64;
+    OpenOptions::new()
+        .write(true)
+        .open(&segments[3])
+        .unwrap()
+        .set_len(7 * size)
+        .unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 2);
+    assert_eq!(
+        three
+            .run("consume t --from 0 --exit", "")
+            .ok()
+            .lines()
+            .count(),
+        3 * BATCHES
+    );
+    assert_eq!(
+        three.broker(2).said().matches("repaired offsets").count(),
+        2
+    );
+    three.client(2).append(&topic, 0, batch(&["afterwards"]));
+}
+
+#[test]
+fn consumers_pass_a_gap_that_all_replicas_have() {
+    let mut three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segment = fill_segments(three.broker(2), &topic).swap_remove(1);
+    let copy = three
+        .broker(3)
+        .partition(&topic, 0)
+        .join(segment.file_name().unwrap());
+    let lost = fs::metadata(&copy).unwrap().len() as usize / batch(&[&"x".repeat(10_000)]).len();
+    three.take(3).stop();
+    three.take(2).stop();
+    for path in [segment, copy] {
+        fs::remove_file(path).unwrap();
+    }
+    three.start_broker(2);
+    three.start_broker(3);
+    assert_eq!(
+        three
+            .run("consume t --from 0 --exit", "")
+            .ok()
+            .lines()
+            .count(),
+        3 * BATCHES - lost
+    );
+    assert!(three.broker(2).said().contains("are missing"));
+}
+
+#[test]
+fn a_replica_whose_last_batch_has_an_impossible_epoch_fetches_it_again() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    for _ in 0..3 {
+        three.client(2).append(&topic, 0, batch(&["record"]));
+    }
+    let segment = first_segment(three.broker(3), &topic);
+    until(
+        || {
+            fs::read_to_string(segment.with_file_name("leader-epoch-checkpoint"))
+                .unwrap_or_default()
+        },
+        |text| text.ends_with("0 0\n"),
+    );
+    three.take(3).kill();
+    wait_for_isr(&three, &topic, 1);
+    flip(&segment, 2 * batch(&["record"]).len() as u64 + 15, 16);
+    three.start_broker(3);
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(three.log(3, &topic), three.log(2, &topic));
+}
+
+#[test]
+fn corruption_that_a_consumer_meets_in_the_active_segment_is_repaired() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let intact = three.log(2, &topic);
+    three.take(3).stop();
+    three.take(2).stop();
+    three.start_broker(2);
+    three.start_broker(3);
+    wait_for_isr(&three, &topic, 2);
+    flip(&first_segment(three.broker(2), &topic), 5 * size + 500, 1);
+    three.client(2).fetch(&topic, 0, 5);
+    until(|| three.log(2, &topic) == intact, |is_equal| *is_equal);
+}

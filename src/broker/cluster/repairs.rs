@@ -6,12 +6,14 @@ use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
 use crate::batch::HEADER_BYTES;
 use crate::io::Pieces;
-use crate::log::Corruption;
+use crate::log::{Corruption, Flaw};
+use crate::mutation::bug::Bug;
+
 use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
 use crate::types::{Few, NodeId, Offset, PartitionId};
 use crate::wire::{
-    FetchPartition, FetchReplicaState, FetchRequest, FetchResponse, FetchTopic, Records,
+    ErrorCode, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse, FetchTopic, Records,
     decode_response,
 };
 use bytes::Bytes;
@@ -22,6 +24,8 @@ pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 const FETCH_BYTES_MAX: u64 = 8 << 20;
 /// The first and the longest pause between two attempts for a partition, in microseconds.
 const PAUSE_US: (u64, u64) = (100_000, 30_000_000);
+
+const GAP_PAUSE_US_MAX: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Repairs {
@@ -67,8 +71,7 @@ impl Repairs {
             let log_start = shard
                 .position_here(id)
                 .map_or(Offset(0), |position| position.log_start);
-            let (corruptions, image, config) =
-                (shard.corruptions(id), shard.image(), shard.config());
+            let (image, config) = (shard.image(), shard.config());
             let assigned = image.partition(id.topic, id.index);
             let replicas = assigned
                 .iter()
@@ -77,13 +80,23 @@ impl Repairs {
                 .copied()
                 .filter(|node| *node != config.node_id)
                 .collect();
-            if corruptions.is_empty() {
+            shard.review_gaps(context.now, id, &sources, context.out);
+            let (corruptions, image, config) =
+                (shard.corruptions(id), shard.image(), shard.config());
+            // Readers wait at a gap, so its verdict does not.
+            let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
+            let pause_us_max = if has_gap {
+                GAP_PAUSE_US_MAX
+            } else {
+                PAUSE_US.1
+            };
+            if corruptions.is_empty() || Bug::CorruptionNotRepaired.is_planted() {
                 self.schedule.remove(&id);
                 continue;
             }
             // Every source is tried for every range before the pause grows.
             let round = attempts / (corruptions.len() * sources.len()).max(1);
-            let pause_us = (PAUSE_US.0 << round.min(16)).min(PAUSE_US.1);
+            let pause_us = (PAUSE_US.0 << round.min(16)).min(pause_us_max);
             self.schedule.insert(id, (now_us + pause_us, attempts + 1));
             let source = sources.get(attempts % sources.len().max(1)).copied();
             if let Some(source) =
@@ -120,8 +133,11 @@ impl Repairs {
             return;
         };
         // The header behind the range shows whether the source has more of its offsets.
-        let bytes_max = (corruption.bytes.end - corruption.bytes.start + HEADER_BYTES as u64)
-            .min(FETCH_BYTES_MAX) as i32;
+        let bytes_max = match corruption.flaw {
+            Flaw::Missing => FETCH_BYTES_MAX,
+            _ => FETCH_BYTES_MAX
+                .min(corruption.bytes.end - corruption.bytes.start + HEADER_BYTES as u64),
+        } as i32;
         let partition = FetchPartition {
             partition: id.index.0,
             fetch_offset: offset.0,
@@ -170,12 +186,15 @@ impl Repairs {
     }
 }
 
+/// Empty if the source has no records there, and nothing if it cannot tell.
 fn records_of(frame: &Pieces) -> Option<Bytes> {
     let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH).ok()?;
-    match response.responses.first()?.partitions.first()?.records {
-        Records::Range { start, length } => {
+    let partition = response.responses.first()?.partitions.first()?;
+    match (partition.error_code, &partition.records) {
+        (ErrorCode::NONE, &Records::Range { start, length }) => {
             Some(Bytes::from(frame.to_vec()).slice(start..start + length))
         }
+        (ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE, _) => Some(Bytes::new()),
         _ => None,
     }
 }

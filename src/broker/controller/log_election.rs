@@ -73,22 +73,32 @@ impl Reports {
 
     /// In the order of the replicas.
     ///
-    /// No record can have the epoch of a partition without a leader. Such an epoch is corrupt, and counts as the latest
-    /// of the other logs.
+    /// No record can have the epoch of a partition without a leader, and no epoch begins before records that an earlier one
+    /// has committed, except by an unclean election. Such an epoch is corrupt, and counts as the latest of the other logs.
     fn current(&self, image: &Image, partition: &Partition) -> Vec<(NodeId, ReplicaLog)> {
         let replicas = partition.replicas.iter();
         let mut logs: Vec<(NodeId, ReplicaLog)> = replicas
             .filter_map(|node| Some((*node, self.of(image, *node)?.clone())))
             .collect();
-        let latest = logs
+        let is_corrupt = |log: &ReplicaLog| {
+            let is_alone = logs
+                .iter()
+                .filter(|(_, other)| other.last_epoch == log.last_epoch)
+                .count()
+                == 1;
+            let is_short = logs.iter().any(|(_, other)| {
+                other.last_epoch < log.last_epoch && other.committed_end > log.log_end
+            });
+            log.last_epoch >= self.leader_epoch || log.is_epoch_doubted && is_alone && is_short
+        };
+        let corrupt: Vec<NodeId> = logs
             .iter()
-            .map(|(_, log)| log.last_epoch)
-            .filter(|epoch| *epoch < self.leader_epoch)
-            .max();
-        for (_, log) in logs
-            .iter_mut()
-            .filter(|(_, log)| log.last_epoch >= self.leader_epoch)
-        {
+            .filter(|(_, log)| is_corrupt(log))
+            .map(|(node, _)| *node)
+            .collect();
+        let credible = logs.iter().filter(|(node, _)| !corrupt.contains(node));
+        let latest = credible.map(|(_, log)| log.last_epoch).max();
+        for (_, log) in logs.iter_mut().filter(|(node, _)| corrupt.contains(node)) {
             log.last_epoch = latest.unwrap_or(-1);
         }
         logs

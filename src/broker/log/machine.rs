@@ -146,6 +146,8 @@ pub struct Log {
     lacks_derived_files: bool,
     /// Loading it may have added an entry to the quarantine.
     pub(crate) has_quarantined: bool,
+    /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
+    pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
 }
@@ -293,6 +295,7 @@ impl Log {
             keeps_tombstones: false,
             lacks_derived_files: false,
             has_quarantined: false,
+            doubted_batch: None,
             is_sole_replica: false,
         };
         log.settle(log_start, log.high, log_end);
@@ -393,6 +396,15 @@ impl Log {
         }
         let last = self.epochs.epoch_of(Offset(self.log_end.0 - 1));
         last.unwrap_or(LeaderEpoch::UNKNOWN)
+    }
+
+    /// The base offset of the last batch, if nothing but its own header speaks for its epoch.
+    pub(crate) fn doubted_batch(&self) -> Option<Offset> {
+        let batch = self
+            .doubted_batch
+            .as_ref()
+            .filter(|it| it.end == self.log_end);
+        batch.map(|batch| batch.start)
     }
 
     /// Notes that the load could not write all indexes, snapshots or epochs.

@@ -225,6 +225,8 @@ struct Read {
     indexes: Indexes,
     aborted: Vec<Aborted>,
     first_timestamp: Option<Timestamp>,
+    /// The last batch, unless the one before is known to have the same epoch.
+    lone_batch: Option<Header>,
     fault: Option<Fault>,
 }
 
@@ -319,6 +321,14 @@ impl Loading<'_> {
             epochs,
             (producers, aborted.into()),
         );
+        let stored = self.files.epochs.as_deref().and_then(Epochs::parse);
+        let doubted = last.lone_batch.filter(|batch| {
+            let known = stored
+                .as_ref()
+                .and_then(|stored| stored.epoch_of(batch.base_offset));
+            known.is_some_and(|known| known < batch.leader_epoch)
+        });
+        log.doubted_batch = doubted.map(|batch| batch.base_offset..batch.next_offset());
         self.mark_transaction_starts(&mut log, &begun)?;
         let mut rebuilt = std::mem::take(&mut self.rebuilt);
         rebuilt.retain(|it| it.base != last.segment.base || !self.has(it));
@@ -645,6 +655,7 @@ impl Loading<'_> {
             indexes: Indexes::default(),
             aborted: Vec::new(),
             first_timestamp: None,
+            lone_batch: None,
             fault: None,
         };
         let before = epochs
@@ -706,6 +717,7 @@ impl Loading<'_> {
                 let following = following.map_err(failed(base, FileKind::Log))?;
                 following.is_some_and(|following| has_stray_epoch(&header, epoch, &following))
             };
+            read.lone_batch = (header.leader_epoch != epoch).then_some(header);
             epoch = if is_stray { epoch } else { header.leader_epoch };
             let mut derived = Derived {
                 tail: &mut tail,
@@ -934,7 +946,7 @@ impl Loading<'_> {
         let start = index.last().map_or(0, |last| last.position);
         let mut position = start;
         let mut expected = index.last().map(|last| last.offset);
-        let mut end = base;
+        let (mut end, mut epoch, mut lone_batch) = (base, LeaderEpoch::UNKNOWN, None);
         while position < segment.size {
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
             let Some(header) = header.filter(|header| {
@@ -954,7 +966,8 @@ impl Loading<'_> {
                 segment.max_timestamp = time;
                 segment.max_timestamp_offset = header.last_offset();
             }
-            end = header.next_offset();
+            lone_batch = (header.leader_epoch != epoch).then_some(header);
+            (end, epoch) = (header.next_offset(), header.leader_epoch);
             position += header.size() as u64;
         }
         Ok(Some(Read {
@@ -963,6 +976,7 @@ impl Loading<'_> {
             indexes,
             aborted: self.trusted_aborted(at)?,
             first_timestamp: first.map(|header| header.max_timestamp),
+            lone_batch,
             fault: None,
         }))
     }

@@ -25,6 +25,8 @@ pub(crate) enum Flaw {
     Offsets,
     /// The records themselves are intact.
     Epoch,
+    /// The segment ends before the next begins. No bytes are corrupt.
+    Missing,
 }
 
 impl Flaw {
@@ -34,6 +36,7 @@ impl Flaw {
             Flaw::Crc => "a batch fails its CRC",
             Flaw::Offsets => "a batch has wrong offsets",
             Flaw::Epoch => "a batch has a wrong leader epoch",
+            Flaw::Missing => "the file ends",
         }
     }
 }
@@ -73,6 +76,8 @@ pub(crate) struct Verifier {
     /// The index that the batches so far give, and the position of its last entry. Only a pass from the start has one.
     rebuilt: Option<(Indexes, u64)>,
     is_index_wrong: bool,
+    /// It has passed messages of an old format, whose offsets need not follow each other.
+    has_legacy: bool,
     /// Needs `rebuilt`.
     times: Option<TimeCheck>,
 }
@@ -132,6 +137,7 @@ impl Log {
             index_interval_bytes: self.config.index_interval_bytes,
             rebuilt: Some(Default::default()),
             is_index_wrong: false,
+            has_legacy: false,
             times: None,
         }
     }
@@ -170,6 +176,19 @@ impl Verifier {
     /// Whether the batches up to that offset have been verified.
     pub(crate) fn has_passed(&self, offset: Offset) -> bool {
         self.cursor.next > offset || self.cursor.position >= self.size
+    }
+
+    /// The offsets between the last batch and the next segment, once the pass has reached the end.
+    pub(crate) fn missing(&self) -> Option<Corruption> {
+        let Cursor { position, next, .. } = self.cursor;
+        (position >= self.size && next < self.offsets.end && !self.has_legacy).then_some(
+            Corruption {
+                segment: self.offsets.start,
+                bytes: self.size..self.size,
+                offsets: next..self.offsets.end,
+                flaw: Flaw::Missing,
+            },
+        )
     }
 
     /// Has a pass from the start check this time index too.
@@ -323,6 +342,7 @@ impl Verifier {
                 entry.position < position || entry.offset < next && !header.is_legacy();
             self.entry += 1;
         }
+        self.has_legacy |= header.is_legacy();
         let is_far = header.last_offset().0.abs_diff(self.offsets.start.0) > i32::MAX as u64;
         self.rebuilt.take_if(|_| header.is_legacy() || is_far);
         // These headers do not tell when their records were written.
@@ -434,6 +454,24 @@ impl Cursor {
 }
 
 impl Corruption {
+    /// The gapless, intact batches with which another replica's records begin to fill [`Flaw::Missing`] offsets: their
+    /// bytes, and the offset behind them.
+    pub(crate) fn filling(&self, records: &[u8], epochs: &Epochs) -> Option<(usize, Offset)> {
+        let (mut length, mut next) = (0, self.offsets.start);
+        while let Some(header) = Header::find(&records[length..])
+            && let Some(batch) = records[length..].get(..header.size())
+            && (header.base_offset, header.is_legacy()) == (next, false)
+            && header.last_offset() < self.offsets.end
+            && header.crc_holds(batch)
+            && epochs
+                .epoch_of(next)
+                .is_none_or(|epoch| epoch == header.leader_epoch)
+        {
+            (length, next) = (length + batch.len(), header.next_offset());
+        }
+        (length > 0).then_some((length, next))
+    }
+
     /// How much of another replica's records, fetched from the first corrupt offset, may overwrite the corrupt bytes, and
     /// the offset behind that.
     ///

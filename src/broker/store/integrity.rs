@@ -60,8 +60,8 @@ impl Store {
         let mut corruptions: Vec<Corruption> = self.corruptions().cloned().collect();
         let overlaps = |old: &Corruption| {
             old.segment == new.segment
-                && old.bytes.start < new.bytes.end
-                && new.bytes.start < old.bytes.end
+                && (old.bytes == new.bytes
+                    || old.bytes.start < new.bytes.end && new.bytes.start < old.bytes.end)
         };
         if corruptions.iter().any(overlaps)
             || corruptions.len() >= CORRUPTIONS_MAX
@@ -92,7 +92,7 @@ impl Store {
         }
         integrity
             .corruptions
-            .retain(|corruption| !corruption.bytes.is_empty());
+            .retain(|corruption| !corruption.bytes.is_empty() || corruption.flaw == Flaw::Missing);
         self.integrity
             .take_if(|integrity| integrity.corruptions.is_empty());
         if matches!(self.cleaning, Cleaning::Barred)
@@ -103,6 +103,16 @@ impl Store {
         {
             self.cleaning = Cleaning::Idle;
         }
+    }
+
+    pub(super) fn forget_missing(&mut self, segment: Offset) {
+        if let Some(integrity) = &mut self.integrity {
+            integrity
+                .corruptions
+                .retain(|it| (it.segment, it.flaw) != (segment, Flaw::Missing));
+        }
+        self.integrity
+            .take_if(|integrity| integrity.corruptions.is_empty());
     }
 
     /// Compaction has rewritten these segments.
@@ -130,6 +140,7 @@ impl Store {
     /// Consumers do not depend on leader epochs, but replicas do.
     fn obstacles(&self, isolation: Isolation) -> impl Iterator<Item = &Corruption> {
         self.corruptions()
+            .filter(|it| it.flaw != Flaw::Missing)
             .filter(move |it| it.flaw != Flaw::Epoch || isolation == Isolation::Replica)
     }
 

@@ -281,8 +281,18 @@ fn open_cut(
         && remembered.high_watermark <= Offset(0)
         && loaded.log.config().compact
         && !loaded.drop_segments.is_empty();
+    // The checkpoint lags, so acknowledged records may follow a corrupt batch that lies beyond it.
+    let has_bad_batch = loaded.found.iter().any(|found| {
+        matches!(
+            found,
+            log::Found::Cut {
+                fault: log::Fault::Crc | log::Fault::Offsets,
+                ..
+            }
+        )
+    });
     if let Some(reason) = committed_loss(remembered, cut, loaded.log.log_end())
-        .or(is_uncertain.then_some(Reason::Damaged))
+        .or((is_uncertain || has_bad_batch).then_some(Reason::Damaged))
     {
         loaded.log.has_quarantined =
             quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)?;

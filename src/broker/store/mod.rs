@@ -34,6 +34,7 @@ pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
 pub(crate) mod full_disk;
+pub(crate) mod gaps;
 pub(crate) mod integrity;
 pub(crate) mod jobs;
 mod lazy_files;
@@ -323,6 +324,7 @@ pub struct Store {
     directory: PathBuf,
     /// The log directory whose threads run its jobs.
     log_dir: Option<LogDirIndex>,
+    gaps: Option<Box<gaps::Gaps>>,
     log: Log,
     active: File,
     sealed: SortedMap<Offset, File>,
@@ -400,6 +402,7 @@ impl Store {
             replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
             touched: log.lacks_derived_files(),
             log_dir: None,
+            gaps: None,
             owes_epochs: log.lacks_derived_files(),
             has_read_fault: false,
             integrity: None,

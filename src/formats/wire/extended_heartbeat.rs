@@ -43,6 +43,8 @@ message! {
         committed_end:     i64   [0+];
         /// The log is shorter than its checkpoints say, so the replica must leave the ELR.
         has_lost_records:  bool  [0+];
+        /// Only the header of the last batch, where no CRC covers it, speaks for `last_epoch`.
+        is_epoch_doubted:  bool  [0+];
     }
 }
 

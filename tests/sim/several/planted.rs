@@ -126,6 +126,7 @@ const HEALTH: &[Search] = &[
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
+    search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 357).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 9694)
         .among(has_clock_ahead)
         .with_harm("is committed"),

@@ -175,6 +175,28 @@ fn an_impossible_epoch_does_not_win() {
 }
 
 #[test]
+fn a_doubted_epoch_does_not_win_over_committed_records() {
+    // An epoch beyond doubt wins, and the loss has the election wait for broker 3.
+    for (is_epoch_doubted, committed_end, leader) in [(true, 59, 2), (true, 38, 1), (false, 59, -1)]
+    {
+        let (mut world, mut elections) = without_clean_candidate();
+        let log = ReplicaLog {
+            topic_id: world.image.topic("t").unwrap().id,
+            leader_epoch: world.partition().leader_epoch.0,
+            last_epoch: 1,
+            log_end: 39,
+            is_epoch_doubted,
+            ..Default::default()
+        };
+        elections.add(&world.image, NodeId(1), world.epoch(1), &[log]);
+        assert_eq!(
+            world.report(&mut elections, 2, (0, 59, committed_end)),
+            leader
+        );
+    }
+}
+
+#[test]
 fn a_complete_replica_that_dies_after_its_report_is_waited_for_until_the_timeout() {
     let (mut world, mut elections) = without_clean_candidate();
     world.restart(3, 1);

@@ -106,7 +106,9 @@ impl Shard {
                 let before = &partition.store;
                 let directory = before.directory().to_owned();
                 let (log_end, was) = (opened.log.log_end(), before.log().log_end());
-                tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
+                if cut.at() <= was || matches!(cut, Cut::All(_)) {
+                    tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
+                }
                 self.install_store(slot, directory, opened, out);
                 self.lower_high_watermark_checkpoint(slot, out);
             }

@@ -1,7 +1,7 @@
 //! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
 
 use crate::io::Pieces;
-use crate::log::{Corruption, Misplaced};
+use crate::log::{Corruption, Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metrics::Replicated;
 use crate::replica::{EpochEnd, Marks, Position};
@@ -183,6 +183,22 @@ impl Shard {
             .flat_map(|partition| partition.store.corruptions())
             .cloned()
             .collect()
+    }
+
+    /// Opens a log again whose gap has been filled, and lets readers pass one that none of the `sources` can fill.
+    pub(crate) fn review_gaps(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        sources: &[NodeId],
+        out: &mut Outbox,
+    ) {
+        if !self.partitions.env().is_stopping()
+            && let Some(end) = self.partitions.review_gaps(now, id, sources)
+        {
+            // Behind the end nothing is cut, not even an epoch without records.
+            let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);
+        }
     }
 
     /// Another replica has sent these records for a corrupt range.

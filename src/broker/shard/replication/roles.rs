@@ -7,6 +7,7 @@
 use super::following::position;
 use super::isr::{leadership_config, take_followers};
 use crate::config::Address;
+use crate::log::Cut;
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
@@ -136,6 +137,16 @@ impl Shard {
         {
             return;
         }
+        // No leader accepts a fetch behind a batch of an epoch that has not begun.
+        if matches!(partition.turn, Some(Turn::Follow(..)))
+            && log.last_fetched_epoch() > partition.epoch
+            && let Some(base) = log.doubted_batch()
+        {
+            let (id, directory) = (partition.id, partition.store.directory().display());
+            tracing::warn!(%directory, "the last batch has a leader epoch that cannot be, and is fetched again");
+            let _ = self.truncate_log(id, Cut::From(base), out);
+            return;
+        }
         let is_unclean =
             matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
         if is_unclean && self.restore_outdated_log(slot, out) {
@@ -204,6 +215,7 @@ impl Shard {
             log_end: log_end.0,
             committed_end: lost_end.unwrap_or(log.high_watermark()).0,
             has_lost_records: lost_end.is_some(),
+            is_epoch_doubted: log.doubted_batch().is_some(),
         };
         let (from, ask) = (
             Desk::Cluster.of(self.id()),

@@ -319,6 +319,9 @@ impl Scrubber {
             self.current = Some((id, verification));
             return;
         }
+        if let Some(gap) = verification.verifier.missing() {
+            partitions.add_gap(slot, gap);
+        }
         let indexes = verification.verifier.correct_indexes();
         if !indexes.is_empty() {
             rewrite_indexes(partitions, slot, offsets.start, indexes, out);

@@ -1,11 +1,13 @@
 //! Records corrupt ranges, and overwrites them with what another replica has sent (`cluster::repairs`).
 
 use super::Partitions;
-use crate::log::Corruption;
+use crate::log::{Corruption, Flaw};
 use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
+use crate::store::gaps::{AddSegment, GapVerdict};
 use crate::store::integrity::Overwrite;
+use std::io;
 
-use crate::types::{Few, NodeId, Now, PartitionId};
+use crate::types::{Few, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
 use std::collections::VecDeque;
@@ -59,6 +61,42 @@ impl Partitions {
         }
     }
 
+    /// A closed segment ends before the next begins.
+    pub(crate) fn add_gap(&mut self, slot: u32, gap: Corruption) {
+        let partition = self.slot(slot);
+        let (id, store) = (partition.id, &mut partition.store);
+        if !store.suspects_gap_behind(gap.segment) || gap.offsets.end <= store.log().log_start() {
+            store.accept_gap(gap.segment);
+        } else if store.add_corruption(gap) {
+            self.want_repair(id);
+        }
+    }
+
+    /// Ends the inquiries into a log's gaps that are over. Returns where the log ends, if it has to be opened again.
+    pub(crate) fn review_gaps(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        sources: &[NodeId],
+    ) -> Option<Offset> {
+        let timeout_ms = self.env.config.unclean_recovery_timeout_ms();
+        let (_, partition) = self.find(id).filter(|(_, it)| it.may_be_repaired())?;
+        loop {
+            match partition.store.review_gaps(now, sources, timeout_ms)? {
+                GapVerdict::Filled => return Some(partition.store.log().next_offset()),
+                GapVerdict::Accepted(gap) => tracing::warn!(
+                    directory = %partition.store.directory().display(),
+                    "offsets {} to {} of {}-{} are missing, and no other replica has sent them: consumers skip them. \
+                     Unless the topic was compacted once, a segment has been lost",
+                    gap.offsets.start,
+                    gap.offsets.end.0 - 1,
+                    partition.topic,
+                    id.index
+                ),
+            }
+        }
+    }
+
     /// Begins to repair a range with another replica's records, if those fit it.
     pub(crate) fn repair(
         &mut self,
@@ -84,53 +122,81 @@ impl Partitions {
             partition.store.log().epochs(),
             partition.config.cleanup_policy.compact,
         );
-        let Some((length, next)) = corruption.usable_part(&records, epochs, is_compacted) else {
+        let is_gap = corruption.flaw == Flaw::Missing;
+        let part = match is_gap {
+            true => corruption.filling(&records, epochs),
+            false => corruption.usable_part(&records, epochs, is_compacted),
+        };
+        let Some((length, next)) = part else {
+            if is_gap {
+                partition.store.gap_lacked_by(now, &corruption, source);
+            }
             return;
         };
         partition.is_being_repaired = true;
         let directory = partition.store.directory().to_owned();
-        let job = Overwrite {
-            directory,
-            corruption: corruption.clone(),
-            batches: records.slice(..length),
-            now: now.wall,
-        };
-        env.submit_in(
+        let (log_dir, batches, range) = (
             partition.log_dir,
-            job,
-            out,
-            move |partitions: &mut Partitions, settled: &mut Few<u32>, now, result, out| {
-                settled.push(slot);
-                let partition = partitions.slot(slot);
-                partition.is_being_repaired = false;
-                QuarantineEvent::Admitted.send(out);
-                let range = OffsetRange {
-                    topic: partition.topic.to_string(),
-                    partition: id.index.0,
-                    first: corruption.offsets.start.0,
-                    last: next.0 - 1,
-                };
-                if let Err(error) = result {
-                    // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
-                    tracing::error!("failed to repair {range}: {error}");
-                    return;
-                }
-                partition.store.repaired(&corruption, length as u64, next);
-                tracing::warn!(
-                    "repaired {range} from broker {source}; the corrupt bytes are in quarantine"
-                );
-                partitions.want_repair(id);
-                let repairs = &mut partitions.repairs;
-                repairs.count += 1;
-                if repairs.recent.len() == REPAIRS_MAX {
-                    repairs.recent.pop_front();
-                }
-                repairs.recent.push_back(Repair {
-                    range,
-                    source: source.0,
-                    at_ms: now.wall.0,
-                });
-            },
+            records.slice(..length),
+            corruption.clone(),
         );
+        let then = move |partitions: &mut Partitions,
+                         settled: &mut Few<u32>,
+                         now: Now,
+                         result: io::Result<()>,
+                         out: &mut Outbox| {
+            settled.push(slot);
+            let partition = partitions.slot(slot);
+            partition.is_being_repaired = false;
+            QuarantineEvent::Admitted.send(out);
+            let range = OffsetRange {
+                topic: partition.topic.to_string(),
+                partition: id.index.0,
+                first: corruption.offsets.start.0,
+                last: next.0 - 1,
+            };
+            if let Err(error) = result {
+                // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
+                tracing::error!("failed to repair {range}: {error}");
+                return;
+            }
+            match is_gap {
+                true => partition.store.gap_filled_to(now, &corruption, next),
+                false => partition.store.repaired(&corruption, length as u64, next),
+            }
+            tracing::warn!("repaired {range} from broker {source}");
+            partitions.want_repair(id);
+            let repairs = &mut partitions.repairs;
+            repairs.count += 1;
+            if repairs.recent.len() == REPAIRS_MAX {
+                repairs.recent.pop_front();
+            }
+            repairs.recent.push_back(Repair {
+                range,
+                source: source.0,
+                at_ms: now.wall.0,
+            });
+        };
+        if is_gap {
+            let base = range.offsets.start;
+            env.submit_in(
+                log_dir,
+                AddSegment {
+                    directory,
+                    base,
+                    batches,
+                },
+                out,
+                then,
+            );
+        } else {
+            let job = Overwrite {
+                directory,
+                corruption: range,
+                batches,
+                now: now.wall,
+            };
+            env.submit_in(log_dir, job, out, then);
+        }
     }
 }

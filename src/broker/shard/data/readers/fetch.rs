@@ -12,7 +12,7 @@ use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
 use crate::store::jobs::Sift;
-use crate::store::{Found, SCAN_BYTES, Slice, Want};
+use crate::store::{Found, SCAN_BYTES, Scan, Slice, Want};
 use crate::types::{Few, NodeId, Now, Offset, PartitionId, ReturnTo};
 use crate::wire::ErrorCode;
 use bytes::BytesMut;
@@ -64,6 +64,10 @@ impl LookUp {
             emptied: None,
             is_for_any_replica: false,
         }
+    }
+
+    fn is_of_repair(&self) -> bool {
+        self.is_for_any_replica && self.is_of_follower()
     }
 
     fn is_of_follower(&self) -> bool {
@@ -237,7 +241,7 @@ impl Readers {
         out: &mut Outbox,
     ) -> Option<(u32, LookUp)> {
         // A follower of an earlier epoch must not be sent a former leader's records and high watermark.
-        let serving = if lookup.is_of_follower() && !lookup.is_for_any_replica {
+        let serving = if lookup.is_of_follower() && !lookup.is_of_repair() {
             partitions.leading(id)
         } else {
             partitions.serving(id)
@@ -321,6 +325,22 @@ impl Readers {
                 if self.header_buffers.len() < SPARE_HEADER_BUFFERS_MAX {
                     bytes.clear();
                     self.header_buffers.push(bytes);
+                }
+                let has_left_segment = match &found {
+                    Found::Slice(Slice { segment, .. })
+                    | Found::ReadHeaders(Scan { segment, .. })
+                    | Found::Opening(segment) => *segment > scan.segment,
+                    _ => false,
+                };
+                if has_left_segment
+                    && !lookup.is_of_repair()
+                    && store.suspects_gap_behind(scan.segment)
+                {
+                    return self.verify_gap(partitions, slot, lookup, scan.segment, out);
+                }
+                // The newest batches are found without a scan, and have hardly had time to rot.
+                if scan.segment == store.log().active_segment().base && !lookup.is_of_follower() {
+                    self.sample(partition.id, lookup.want.offset);
                 }
                 match found {
                     Found::Slice(slice) if is_suspect => {

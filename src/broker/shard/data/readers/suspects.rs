@@ -1,8 +1,8 @@
 //! Keeps corrupt batches from replicas, and names the reads that the scrubber is to check.
 //!
 //! Records go from the file to the socket unread. A follower that catches up gets only verified batches, because it could
-//! not tell a wrong base offset from a gap. Consumers check CRCs themselves, so a sample of what they read from closed
-//! segments is verified afterwards.
+//! not tell a wrong base offset from a gap. Consumers check CRCs themselves, so a sample of what they read, other than
+//! the newest batches, is verified afterwards.
 
 use super::Readers;
 use super::fetch::LookUp;
@@ -35,7 +35,7 @@ impl Readers {
         self.suspects.pop_front()
     }
 
-    /// A consumer has read from a closed segment. A repeated read is checked only once.
+    /// A consumer has read older batches. A repeated read is checked only once.
     #[inline]
     pub(super) fn sample(&mut self, id: PartitionId, offset: Offset) {
         if self.last_sample != Some(Suspect { id, offset }) {
@@ -166,6 +166,46 @@ impl Readers {
             ReadResult::refused(ErrorCode::CORRUPT_MESSAGE)
         };
         self.read_done(partitions, &lookup, result, out);
+    }
+
+    /// The wanted offset lies behind the last batch of that closed segment. The reader tries again, and passes once the
+    /// gap is filled or accepted.
+    #[cold]
+    pub(super) fn verify_gap(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: LookUp,
+        segment: Offset,
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, offset) = (partition.id, lookup.want.offset.max(segment));
+        let job = VerifyOffset {
+            verification: partition.store.verify_from(offset),
+            offset,
+        };
+        let then = move |readers: &mut Readers,
+                         partitions: &mut Partitions,
+                         _,
+                         verified: Verified,
+                         out: &mut Outbox| {
+            if let Some((slot, partition)) = partitions.find(id)
+                && partition.store.is_subject_of(&verified.verification)
+            {
+                match (verified.found, verified.verification.verifier.missing()) {
+                    (Err(error), _) => {
+                        return readers.verification_failed(partitions, slot, &lookup, &error, out);
+                    }
+                    (Ok(Some(corruption)), _) => partitions.add_corruption(slot, corruption),
+                    (Ok(None), Some(gap)) => partitions.add_gap(slot, gap),
+                    (Ok(None), None) => partition.store.accept_gap(segment),
+                }
+            }
+            let result = ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+            readers.read_done(partitions, &lookup, result, out);
+        };
+        env.submit_in(partition.log_dir, job, out, then);
     }
 
     fn verification_failed(
