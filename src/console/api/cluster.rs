@@ -10,7 +10,7 @@ use millstream::types::NodeId;
 use millstream::wire::QuorumReplica;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, LogDir, PartitionState, address};
+use millstream_client::internal::{AdminClient, LogDir, PartitionState, To, address};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -24,6 +24,8 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let log_dirs = view.log_dirs(None);
     let diagnostics = view.diagnostics(view.brokers.keys().copied(), Sections::LOG_DIRS, None);
     let health = health(&view);
+    let answering = diagnostics.keys().map(|node| (*node, ())).collect();
+    let integrity = view.query_each(&answering, |admin, node, ()| admin.health(To::Node(node)));
 
     // Leaders, replicas, and replicas outside the ISR.
     let mut counts: BTreeMap<i32, [usize; 3]> = BTreeMap::new();
@@ -53,6 +55,11 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
             },
             "version": diagnostics.map(|broker| &broker.version),
             "connections": shards.map(|shards| shards.iter().map(|shard| shard.connections).sum::<u64>()),
+            "scrub": integrity.get(&node).and_then(Option::as_ref).map(|it| json!({
+                "oldest_at_ms": it.oldest_scrub_at_ms,
+                "unscrubbed_logs": it.unscrubbed_logs,
+                "corrupt_ranges": it.corrupt.len(),
+            })),
             "leaders": leaders,
             "replicas": replicas,
             "out_of_sync": out_of_sync,

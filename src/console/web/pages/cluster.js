@@ -11,8 +11,10 @@ import { badge, banner, card, empty, header, link, meter, replicas, size, table,
 /**
  * @typedef {{path: string, online: boolean, total_bytes: number | null, free_bytes: number | null, log_bytes: number,
  *   bytes_per_day: number | null, full_at_ms: number | null}} Disk
+ * @typedef {{oldest_at_ms: number | null, unscrubbed_logs: number, corrupt_ranges: number}} Scrub
  * @typedef {{id: number, address: string, rack: string | null, state: string, version: string | null,
- *   connections: number | null, leaders: number, replicas: number, out_of_sync: number, disks: Disk[]}} Broker
+ *   connections: number | null, leaders: number, replicas: number, out_of_sync: number, disks: Disk[],
+ *   scrub: Scrub | null}} Broker
  * @typedef {{topic: string, partition: number, leader: number | null, replicas: number[], isr: number[],
  *   below_min_isr: boolean}} Trouble
  * @typedef {{offline: number, under_replicated: number, below_min_isr: number, total: number, worst: Trouble[]}} Health
@@ -110,7 +112,15 @@ function brokerTable(brokers, controller) {
     { title: "Replicas", class: "number", cell: (broker) => count(broker.replicas) },
     { title: "Out of sync", class: "number", cell: ({ out_of_sync: behind }) => (behind ? badge("warn", count(behind)) : "0") },
     { title: "Connections", class: "number optional", cell: (broker) => count(broker.connections) },
+    { title: "Last scrub", class: "optional", cell: ({ scrub }) => (scrub ? lastScrub(scrub) : UNKNOWN) },
   ], brokers);
+}
+
+/** @param {Scrub} scrub */
+function lastScrub({ oldest_at_ms: oldest, unscrubbed_logs: unscrubbed, corrupt_ranges: corrupt }) {
+  if (corrupt) return badge("bad", plural(corrupt, "corrupt range"));
+  if (unscrubbed) return `${plural(unscrubbed, "log")} to go`;
+  return oldest === null ? UNKNOWN : dateTime(oldest);
 }
 
 /** @param {Health} health */
