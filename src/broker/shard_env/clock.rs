@@ -85,6 +85,11 @@ impl ExpiryClock {
         (before_ms == 0 && behind_ms > 0).then_some(behind_ms)
     }
 
+    /// How far the time for new stamps, the latest of the clocks, was ahead of the expiry time when that was last read.
+    pub(crate) fn stamps_ahead_ms(&self) -> u64 {
+        self.ahead_ms.saturating_add(self.last_behind_ms)
+    }
+
     pub(crate) fn last_behind_ms(&self) -> u64 {
         self.last_behind_ms
     }

@@ -147,7 +147,7 @@ impl Cleaner {
         let assigned = partitions.env().newest_image.partition(id.topic, id.index);
         let is_isr_complete =
             assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
-        let time = (now, partitions.env().clock.ahead_ms());
+        let time = (now, partitions.env().clock.stamps_ahead_ms());
         let partition = partitions.slot(slot);
         // A leader learns of a smaller ISR before the image has it.
         let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());

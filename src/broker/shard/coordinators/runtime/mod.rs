@@ -290,9 +290,17 @@ impl Coordinators {
         let runtime = partition
             .runtime_mut()
             .expect("the partition has a coordinator");
+        // Offsets with an early stamp would expire as soon as the clock is corrected. Transactions time out by the clock.
+        let is_of_groups = (&*runtime.machine as &dyn Any).is::<Coordinator>();
+        let behind_ms = if is_of_groups {
+            env.clock.behind_ms(now)
+        } else {
+            0
+        };
+        let wall = Timestamp(now.wall.0.saturating_add(behind_ms));
         let random = &mut env.random;
         let mut context = Context {
-            now,
+            now: Now { wall, ..now },
             image: &env.image,
             image_offset: env.image_offset,
             members: self.members,
@@ -475,10 +483,8 @@ impl Coordinators {
             while let Some(late) = runtime.replies.pop_front_if(is_late) {
                 runtime.fail(late.replies, ErrorCode::COORDINATOR_NOT_AVAILABLE, out);
             }
-            let ahead_ms = now
-                .wall
-                .0
-                .abs_diff(partitions.env_mut().expiry_time(now).wall.0);
+            partitions.env_mut().expiry_time(now);
+            let ahead_ms = partitions.env().clock.stamps_ahead_ms();
             let machine: &mut dyn Any = &mut *runtime_of(partitions, slot).machine;
             if let Some(groups) = machine.downcast_mut::<Coordinator>() {
                 groups.set_clock_ahead(ahead_ms);
