@@ -61,6 +61,7 @@ impl ActiveController {
         };
         ActiveController {
             lowest_producer_id,
+            log_elections: LogElections::new(&state.image, now),
             rules,
             sessions,
             state,
@@ -75,7 +76,6 @@ impl ActiveController {
             other_controllers: Vec::new(),
             shortage: Shortage::default(),
             statuses: Statuses::new(),
-            log_elections: LogElections::default(),
         }
     }
 

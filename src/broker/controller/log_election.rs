@@ -27,7 +27,7 @@ const COMMON_OUTAGE_US: u64 = 30_000_000;
 pub(crate) struct LogElections {
     partitions: SortedMap<PartitionId, Reports>,
     prune_us: u64,
-    /// When this controller last fenced each broker for its silence, in microseconds.
+    /// When this controller last fenced each broker for its silence, or found it fenced, in microseconds.
     fenced_us: SortedMap<NodeId, u64>,
 }
 
@@ -38,6 +38,8 @@ struct Reports {
     logs: SortedMap<NodeId, (i64, ReplicaLog)>,
     /// Since when only the timeout has been holding the election back, in microseconds.
     waiting_since_us: Option<u64>,
+    /// When the logs were first compared, in microseconds.
+    compared_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
     awaited: Vec<NodeId>,
 }
@@ -164,6 +166,15 @@ impl LogElections {
         }
     }
 
+    /// For a controller that takes over: an outage that has deposed its predecessor may have hit the fenced brokers too.
+    pub(super) fn new(image: &Image, now: Now) -> LogElections {
+        let fenced = image.brokers().filter(|broker| broker.fenced);
+        LogElections {
+            fenced_us: fenced.map(|broker| (broker.id, now.monotonic_us)).collect(),
+            ..LogElections::default()
+        }
+    }
+
     pub(super) fn note_fenced(&mut self, nodes: &[NodeId], now: Now) {
         self.fenced_us
             .extend(nodes.iter().map(|node| (*node, now.monotonic_us)));
@@ -216,6 +227,7 @@ impl LogElections {
         {
             return None;
         }
+        let compared_us = *reports.compared_us.get_or_insert(now.monotonic_us);
         let topic = image.topic_by_id(id.topic)?;
         let mut change = PartitionChange::new(image, topic, id.index, partition);
         let logs = reports.current(image, partition);
@@ -229,7 +241,9 @@ impl LogElections {
             || former.iter().all(|node| partition.has_lost_log(*node));
         // It has left the ISR only because it was fenced first, and may have synced what the others have lost.
         let fell_with_former = |node: &NodeId| {
-            let mut others = former.iter().filter_map(|other| self.fenced_us.get(other));
+            let mut others = former
+                .iter()
+                .map(|other| self.fenced_us.get(other).unwrap_or(&compared_us));
             let fenced_us = self.fenced_us.get(node);
             fenced_us
                 .is_some_and(|us| others.any(|other_us| other_us.abs_diff(*us) < COMMON_OUTAGE_US))

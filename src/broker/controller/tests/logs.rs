@@ -147,6 +147,14 @@ fn a_replica_that_fell_together_with_the_last_known_elr_is_waited_for_until_the_
 }
 
 #[test]
+fn a_new_controller_waits_for_a_replica_that_its_predecessor_has_fenced() {
+    let (mut world, _) = without_clean_candidate();
+    let mut elections = LogElections::new(&world.image, world.now);
+    world.report(&mut elections, 1, (0, 10, 10));
+    assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), -1);
+}
+
+#[test]
 fn a_report_ends_with_the_process_that_made_it() {
     let (mut world, mut elections) = without_clean_candidate();
     world.report(&mut elections, 1, (0, 200, 10));
