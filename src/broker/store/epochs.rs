@@ -29,7 +29,14 @@ impl Store {
         self.submit_background(Background::Epochs, task, out);
     }
 
-    /// A write that has failed is tried again when a segment is sealed.
+    /// Repeats a write that has failed.
+    pub(crate) fn retry_epochs(&mut self, out: &mut Operations) {
+        if self.owes_epochs && !self.is_shut && self.unopened.is_none() {
+            self.write_epochs(out);
+        }
+    }
+
+    /// A write that has failed is tried again when retention is checked or a segment is sealed.
     pub(super) fn epochs_written(&mut self, result: io::Result<()>, out: &mut Operations) {
         match result {
             Ok(()) if self.owes_epochs && !self.offline => self.write_epochs(out),

@@ -68,12 +68,12 @@ impl Store {
         if self.is_shut {
             return Err(FetchFault::Unavailable);
         }
-        let batches = take_apart(
-            records,
-            leader,
-            self.log.next_offset(),
-            self.log.last_fetched_epoch(),
-        )?;
+        // An emptied log names an epoch that no batch has.
+        let epoch = match self.log.log_start() < self.log.log_end() {
+            true => self.log.last_fetched_epoch(),
+            false => LeaderEpoch::UNKNOWN,
+        };
+        let batches = take_apart(records, leader, self.log.next_offset(), epoch)?;
         let mut fetched = Fetched {
             next: self.log.next_offset(),
             bytes: 0,

@@ -140,6 +140,9 @@ impl Retention {
         self.due_us = Some(due_us);
         for slot in first..end {
             self.trim(partitions, slot, now, out);
+            if let Some(partition) = partitions.get_mut(slot) {
+                partition.store.retry_epochs(&mut out.operations);
+            }
         }
     }
 
