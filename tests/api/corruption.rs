@@ -230,22 +230,7 @@ fn fill_segments(broker: &Broker, topic: &Topic) -> Vec<PathBuf> {
 
 #[test]
 fn a_lost_and_a_shortened_segment_are_copied_before_a_consumer_passes_them() {
-    let mut three = Three::start(&[SEGMENT_BYTES]);
-    let topic = three.topic_on("t", &[2, 3]);
-    let segments = fill_segments(three.broker(2), &topic);
-    three.take(3).stop();
-    three.take(2).stop();
-    fs::remove_file(&segments[1]).unwrap();
-    let size = batch(&[&"x".repeat(10_000)]).len() as u64;
-    OpenOptions::new()
-        .write(true)
-        .open(&segments[3])
-        .unwrap()
-        .set_len(7 * size)
-        .unwrap();
-    three.start_broker(2);
-    three.start_broker(3);
-    three.wait_for_leader(&topic, 2);
+    let three = with_lost_segments(0);
     assert_eq!(
         three
             .run("consume t --from 0 --exit", "")
@@ -258,7 +243,41 @@ fn a_lost_and_a_shortened_segment_are_copied_before_a_consumer_passes_them() {
         three.broker(2).said().matches("repaired offsets").count(),
         2
     );
-    three.client(2).append(&topic, 0, batch(&["afterwards"]));
+    three.run("produce t", "afterwards\n").ok();
+}
+
+#[test]
+fn a_segment_that_ends_in_the_middle_of_a_batch_is_completed() {
+    let three = with_lost_segments(500);
+    let consumed = || {
+        three
+            .run("consume t --from 0 --exit", "")
+            .out
+            .lines()
+            .count()
+    };
+    until(consumed, |count| *count == 3 * BATCHES);
+}
+
+/// Leader 2 has lost a segment, and all of another but seven batches and so many bytes.
+fn with_lost_segments(torn_bytes: u64) -> Three {
+    let mut three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segments = fill_segments(three.broker(2), &topic);
+    three.take(3).stop();
+    three.take(2).stop();
+    fs::remove_file(&segments[1]).unwrap();
+    let size = batch(&[&"x".repeat(10_000)]).len() as u64;
+    OpenOptions::new()
+        .write(true)
+        .open(&segments[3])
+        .unwrap()
+        .set_len(7 * size + torn_bytes)
+        .unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 2);
+    three
 }
 
 #[test]
@@ -326,4 +345,26 @@ fn corruption_that_a_consumer_meets_in_the_active_segment_is_repaired() {
     flip(&first_segment(three.broker(2), &topic), 5 * size + 500, 1);
     three.client(2).fetch(&topic, 0, 5);
     until(|| three.log(2, &topic) == intact, |is_equal| *is_equal);
+}
+
+#[test]
+fn an_emptied_segment_gets_new_indexes_with_its_records() {
+    let mut three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segment = fill_segments(three.broker(2), &topic).swap_remove(1);
+    three.take(3).stop();
+    three.take(2).stop();
+    let index = fs::read(segment.with_extension("index")).unwrap();
+    fs::write(&segment, "").unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    assert_eq!(
+        three
+            .run("consume t --from 0 --exit", "")
+            .ok()
+            .lines()
+            .count(),
+        3 * BATCHES
+    );
+    assert!(fs::read(segment.with_extension("index")).unwrap() == index);
 }

@@ -118,7 +118,10 @@ impl Log {
         let roll_first = is_far || ahead.size > 0 && is_due;
         self.roll_due = false;
         if roll_first {
-            self.ahead = Tail::new(&self.config, batch.first(next), now);
+            // A gap lies inside the new segment if it can: between two segments it would look like a lost one.
+            let is_near = last_offset.0 - next.0 <= i64::from(i32::MAX);
+            let base = if is_near { next } else { batch.first(next) };
+            self.ahead = Tail::new(&self.config, base, now);
         }
         let added = self.ahead.add(&self.config, size, last_offset, time);
         self.staged.push_back(StagedBatch {

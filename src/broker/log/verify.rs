@@ -76,8 +76,8 @@ pub(crate) struct Verifier {
     /// The index that the batches so far give, and the position of its last entry. Only a pass from the start has one.
     rebuilt: Option<(Indexes, u64)>,
     is_index_wrong: bool,
-    /// It has passed messages of an old format, whose offsets need not follow each other.
-    has_legacy: bool,
+    /// It has passed signs of compaction, or messages of an old format, whose offsets need not follow each other.
+    expects_gaps: bool,
     /// Needs `rebuilt`.
     times: Option<TimeCheck>,
 }
@@ -137,7 +137,7 @@ impl Log {
             index_interval_bytes: self.config.index_interval_bytes,
             rebuilt: Some(Default::default()),
             is_index_wrong: false,
-            has_legacy: false,
+            expects_gaps: false,
             times: None,
         }
     }
@@ -181,7 +181,7 @@ impl Verifier {
     /// The offsets between the last batch and the next segment, once the pass has reached the end.
     pub(crate) fn missing(&self) -> Option<Corruption> {
         let Cursor { position, next, .. } = self.cursor;
-        (position >= self.size && next < self.offsets.end && !self.has_legacy).then_some(
+        (position >= self.size && next < self.offsets.end && !self.expects_gaps).then_some(
             Corruption {
                 segment: self.offsets.start,
                 bytes: self.size..self.size,
@@ -342,7 +342,11 @@ impl Verifier {
                 entry.position < position || entry.offset < next && !header.is_legacy();
             self.entry += 1;
         }
-        self.has_legacy |= header.is_legacy();
+        let span = header.next_offset().0 - header.base_offset.0;
+        self.expects_gaps |= header.is_legacy()
+            || header.base_offset > next
+            || i64::from(header.record_count) < span
+            || header.delete_horizon().is_some();
         let is_far = header.last_offset().0.abs_diff(self.offsets.start.0) > i32::MAX as u64;
         self.rebuilt.take_if(|_| header.is_legacy() || is_far);
         // These headers do not tell when their records were written.

@@ -5,6 +5,7 @@
 //! when it is opened again.
 
 use super::{Store, files};
+use crate::io::OpenMode;
 use crate::job::jobs;
 use crate::log::{self, Corruption, FileKind, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
@@ -19,6 +20,8 @@ pub(super) struct Gaps {
     /// Those that no replica can fill.
     accepted: SortedSet<Offset>,
     open: SortedMap<Offset, Inquiry>,
+    /// The files of the log have changed.
+    is_to_reopen: bool,
 }
 
 struct Inquiry {
@@ -26,7 +29,8 @@ struct Inquiry {
     /// The replicas that lack what is still missing.
     lacking: Vec<NodeId>,
     has_new_segments: bool,
-    is_filled: bool,
+    /// A replica has not answered in time. Consumers pass, but followers, which would copy the gap, do not.
+    is_overdue: bool,
 }
 
 /// What has become of a gap.
@@ -34,8 +38,8 @@ struct Inquiry {
 pub(crate) enum GapVerdict {
     /// There are new segments, and the log has to be opened again.
     Filled,
-    /// No replica that has answered has these offsets.
-    Accepted(Corruption),
+    /// No replica that has answered has these offsets, and consumers pass.
+    Unfilled(Corruption),
 }
 
 impl Store {
@@ -47,6 +51,29 @@ impl Store {
                 .gaps
                 .as_ref()
                 .is_none_or(|gaps| !gaps.accepted.contains(&segment))
+    }
+
+    /// Whether the other replicas are being asked about the gap behind that segment.
+    pub(crate) fn is_gap_known(&self, segment: Offset) -> bool {
+        self.corruptions()
+            .any(|it| (it.segment, it.flaw) == (segment, Flaw::Missing))
+    }
+
+    /// Whether consumers have waited long enough at the gap behind that segment.
+    pub(crate) fn is_gap_overdue(&self, segment: Offset) -> bool {
+        let inquiry = self.gaps.as_ref().and_then(|gaps| gaps.open.get(&segment));
+        inquiry.is_some_and(|inquiry| inquiry.is_overdue)
+    }
+
+    /// Whether a corrupt range may be what is left of a closed segment that was cut in the middle of a batch.
+    pub(crate) fn may_be_torn(&self, corruption: &Corruption) -> bool {
+        let mut closed = self
+            .log
+            .segments()
+            .filter(|it| it.base < self.log.active_segment().base);
+        corruption.flaw == Flaw::Length
+            && self.suspects_gap_behind(corruption.segment)
+            && closed.any(|it| (it.base, it.size) == (corruption.segment, corruption.bytes.end))
     }
 
     pub(crate) fn accept_gap(&mut self, segment: Offset) {
@@ -62,7 +89,7 @@ impl Store {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
             has_new_segments: false,
-            is_filled: false,
+            is_overdue: false,
         })
     }
 
@@ -79,29 +106,42 @@ impl Store {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
             has_new_segments: true,
-            is_filled: next == gap.offsets.end,
+            is_overdue: false,
         };
+        // What a torn batch has left of a gap is found when the log is open again.
+        self.gaps.get_or_insert_default().is_to_reopen |=
+            next == gap.offsets.end || gap.flaw != Flaw::Missing;
         self.repaired(gap, 0, next);
     }
 
-    /// Ends an inquiry in which all `sources` have answered, or which has waited `timeout_ms` for them.
+    /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
+    /// holding consumers up.
     pub(crate) fn review_gaps(
         &mut self,
         now: Now,
         sources: &[NodeId],
         timeout_ms: u64,
     ) -> Option<GapVerdict> {
+        if self.gaps.as_ref().is_some_and(|gaps| gaps.is_to_reopen) {
+            return Some(GapVerdict::Filled);
+        }
         let gaps = self.corruptions().filter(|it| it.flaw == Flaw::Missing);
         for gap in gaps.cloned().collect::<Vec<_>>() {
             let inquiry = self.inquiry(now, gap.segment);
-            let is_over = inquiry.is_filled
-                || sources.iter().all(|node| inquiry.lacking.contains(node))
-                || (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
-            if is_over && inquiry.has_new_segments {
+            let is_answered = sources.iter().all(|node| inquiry.lacking.contains(node));
+            let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
+            if !is_answered && !is_late {
+                continue;
+            }
+            if inquiry.has_new_segments {
                 return Some(GapVerdict::Filled);
-            } else if is_over {
+            }
+            let is_news = !std::mem::replace(&mut inquiry.is_overdue, true);
+            if is_answered {
                 self.accept_gap(gap.segment);
-                return Some(GapVerdict::Accepted(gap));
+            }
+            if is_news {
+                return Some(GapVerdict::Unfilled(gap));
             }
         }
         None
@@ -109,8 +149,17 @@ impl Store {
 }
 
 jobs! {
-    /// Writes a segment without its indexes, which opening the log builds.
-    AddSegment(disk, directory: PathBuf, base: Offset, batches: Bytes) in Bulk -> io::Result<()> {
-        files::replace(disk, &directory.join(log::file_name(base, FileKind::Log)), &batches)
+    /// Writes the start of a gap as a segment, and removes a torn batch before it. Opening the log builds its indexes.
+    AddSegment(disk, directory: PathBuf, gap: Corruption, batches: Bytes) in Bulk -> io::Result<()> {
+        let (base, path) = (gap.offsets.start, |base, kind| directory.join(log::file_name(base, kind)));
+        // An emptied file of that name has indexes, which know none of these batches.
+        files::unlink_if_there(disk, &path(base, FileKind::Index))?;
+        files::replace(disk, &path(base, FileKind::Log), &batches)?;
+        if gap.bytes.is_empty() || base == gap.segment {
+            return Ok(());
+        }
+        let torn = disk.open(&path(gap.segment, FileKind::Log), OpenMode::Write)?;
+        disk.truncate(&torn, gap.bytes.start)?;
+        disk.sync(&torn)
     }
 }

@@ -239,6 +239,13 @@ impl Store {
             .then_some(verification)
     }
 
+    /// A verification of all of that segment.
+    pub(crate) fn verify_segment(&self, segment: Offset) -> Box<Verification> {
+        let mut verification = self.verify_from(segment);
+        verification.from = None;
+        verification
+    }
+
     /// A verification that begins shortly before the offset.
     pub(crate) fn verify_from(&self, offset: Offset) -> Box<Verification> {
         let mut verifier = self.log.verifier(offset);

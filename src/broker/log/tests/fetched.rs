@@ -357,3 +357,20 @@ fn a_log_that_begins_anew_has_nothing_of_before() {
         assert_eq!(store.disk.files.len(), 1);
     }
 }
+
+#[test]
+fn a_gap_at_a_roll_lies_inside_the_new_segment() {
+    let size = batch(2, 10, NOW.0).len() as u64;
+    let mut store = Store::new(LogConfig {
+        segment_bytes: size,
+        ..config()
+    });
+    for offset in [0, 50] {
+        store
+            .append_fetched(&placed(&batch(2, 10, NOW.0), Offset(offset), EPOCH))
+            .unwrap();
+    }
+    let bases: Vec<i64> = store.log.segments().map(|it| it.base.0).collect();
+    assert_eq!(bases, [0, 2]);
+    assert_eq!(store.find(Offset(2)), Ok(Offset(50)));
+}

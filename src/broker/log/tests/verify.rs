@@ -124,3 +124,20 @@ fn both_batches_that_overlap_behind_a_gap_are_repaired() {
     let usable = corruption.usable_part(&intact[size..], store.log.epochs(), true);
     assert_eq!(usable, Some((2 * size, Offset(14))));
 }
+
+#[test]
+fn a_gap_behind_a_segment_with_signs_of_compaction_is_no_loss() {
+    for (second, missing) in [(2, Some(Offset(4)..Offset(90))), (3, None)] {
+        let mut store = Store::new(config());
+        for offset in [0, second] {
+            store
+                .append_fetched(&placed(&batch(2, 5, NOW.0), Offset(offset), EPOCH))
+                .unwrap();
+        }
+        let mut disk = store.close();
+        disk.files.insert((Offset(90), FileKind::Log), Vec::new());
+        let mut verifier = disk.load(config(), 90, true).log.verifier(Offset(0));
+        assert_eq!(verifier.step(&Bytes(disk.log(0)), 1 << 20).unwrap(), None);
+        assert_eq!(verifier.missing().map(|gap| gap.offsets), missing);
+    }
+}

@@ -84,7 +84,7 @@ impl Partitions {
         loop {
             match partition.store.review_gaps(now, sources, timeout_ms)? {
                 GapVerdict::Filled => return Some(partition.store.log().next_offset()),
-                GapVerdict::Accepted(gap) => tracing::warn!(
+                GapVerdict::Unfilled(gap) => tracing::warn!(
                     directory = %partition.store.directory().display(),
                     "offsets {} to {} of {}-{} are missing, and no other replica has sent them: consumers skip them. \
                      Unless the topic was compacted once, a segment has been lost",
@@ -122,13 +122,18 @@ impl Partitions {
             partition.store.log().epochs(),
             partition.config.cleanup_policy.compact,
         );
-        let is_gap = corruption.flaw == Flaw::Missing;
-        let part = match is_gap {
-            true => corruption.filling(&records, epochs),
-            false => corruption.usable_part(&records, epochs, is_compacted),
+        let in_place = corruption.usable_part(&records, epochs, is_compacted);
+        let is_torn = |(length, _): &(usize, Offset)| {
+            *length as u64 > corruption.bytes.end - corruption.bytes.start
+                && partition.store.may_be_torn(&corruption)
+        };
+        let (is_gap, part) = match (corruption.flaw, in_place) {
+            (Flaw::Missing, _) => (true, corruption.filling(&records, epochs)),
+            (_, Some(part)) => (false, Some(part)),
+            (_, None) => (true, corruption.filling(&records, epochs).filter(is_torn)),
         };
         let Some((length, next)) = part else {
-            if is_gap {
+            if corruption.flaw == Flaw::Missing {
                 partition.store.gap_lacked_by(now, &corruption, source);
             }
             return;
@@ -178,12 +183,11 @@ impl Partitions {
             });
         };
         if is_gap {
-            let base = range.offsets.start;
             env.submit_in(
                 log_dir,
                 AddSegment {
                     directory,
-                    base,
+                    gap: range,
                     batches,
                 },
                 out,

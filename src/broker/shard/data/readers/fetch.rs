@@ -335,6 +335,7 @@ impl Readers {
                 if has_left_segment
                     && !lookup.is_of_repair()
                     && store.suspects_gap_behind(scan.segment)
+                    && (lookup.is_of_follower() || !store.is_gap_overdue(scan.segment))
                 {
                     return self.verify_gap(partitions, slot, lookup, scan.segment, out);
                 }

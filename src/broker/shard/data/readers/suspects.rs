@@ -180,9 +180,14 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
+        let unavailable = || ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+        if partition.store.is_gap_known(segment) {
+            return self.read_done(partitions, &lookup, unavailable(), out);
+        }
+        // Signs of compaction may lie anywhere in the segment.
         let (id, offset) = (partition.id, lookup.want.offset.max(segment));
         let job = VerifyOffset {
-            verification: partition.store.verify_from(offset),
+            verification: partition.store.verify_segment(segment),
             offset,
         };
         let then = move |readers: &mut Readers,
@@ -202,8 +207,7 @@ impl Readers {
                     (Ok(None), None) => partition.store.accept_gap(segment),
                 }
             }
-            let result = ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
-            readers.read_done(partitions, &lookup, result, out);
+            readers.read_done(partitions, &lookup, unavailable(), out);
         };
         env.submit_in(partition.log_dir, job, out, then);
     }
