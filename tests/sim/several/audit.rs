@@ -2,17 +2,18 @@
 //! happened to them.
 
 use super::cluster::{CONTROLLER, registered_machine};
-use super::elections::{Elections, compares_logs};
-use super::ledger::{Ledger, View};
+use super::elections::Elections;
+use super::ledger::{Ledger, PartitionKey, View};
 use super::metadata_log::MetadataLog;
 use super::plan::Plan;
 use super::quorum::{self, incidents::Trigger};
 use super::replicas::{Replicas, describe, partitions};
-use super::{COMPACTED, TOPIC, stored};
+use super::stored::{self, Stored};
+use super::{COMPACTED, TOPIC};
 use crate::disk::SimDisk;
 use crate::world::World;
 use millstream::internal::Round;
-use millstream::metadata::{Image, OFFSETS_TOPIC_NAME};
+use millstream::metadata::{Image, OFFSETS_TOPIC_NAME, Partition};
 use millstream::server::Worker;
 use millstream::types::{NodeId, PartitionIndex};
 use std::cell::RefCell;
@@ -224,31 +225,12 @@ impl Audit {
             } else {
                 self.replicas(world).records(partition.leader, key)
             };
-            if let Some((_, old)) = before.partition(key.0, PartitionIndex(key.1))
-                && let Some(survivors) = &survivors
-                && topic == TOPIC
-                && before.keeps_elr()
-                && compares_logs(old)
-                && !self.ledger.borrow().allows_unclean_election(topic, key.1)
+            let is_asked_for = self.ledger.borrow().allows_unclean_election(topic, key.1);
+            if let Some(survivors) = survivors
+                .as_ref()
+                .filter(|_| topic == TOPIC && before.keeps_elr() && !is_asked_for)
             {
-                let replicas = self.replicas(world);
-                let is_heard = |node: &&NodeId| {
-                    old.last_known_elr.contains(node)
-                        || before
-                            .broker(**node)
-                            .is_some_and(|broker| broker.is_active())
-                };
-                for node in old.replicas.iter().filter(is_heard) {
-                    let records = replicas.records(*node, key).unwrap_or_default();
-                    self.ledger
-                        .borrow_mut()
-                        .promises(key)
-                        .check_not_given_up(&records, survivors, node.0);
-                }
-                self.ledger
-                    .borrow_mut()
-                    .counts
-                    .add("elections by damaged logs", 1);
+                self.check_no_copy_remains(world, key, partition, survivors);
             }
             let mut ledger = self.ledger.borrow_mut();
             let lost = ledger
@@ -269,6 +251,27 @@ impl Audit {
         if !expanded.is_empty() {
             self.check_contents(world, |topic| expanded.contains(&topic));
         }
+    }
+
+    /// Checks that an election gives up no committed record that is intact on any replica's disk, running or not.
+    fn check_no_copy_remains(
+        &self,
+        world: &World<Round>,
+        key: PartitionKey,
+        partition: &Partition,
+        survivors: &[Stored],
+    ) {
+        let mut ledger = self.ledger.borrow_mut();
+        for node in &partition.replicas {
+            let machine = registered_machine(&ledger.image, *node);
+            if let Some(machine) = machine.filter(|machine| !self.impostors.contains(machine)) {
+                let records = stored::read_intact(&world.machines[machine].disk, TOPIC, key.1);
+                ledger
+                    .promises(key)
+                    .check_not_given_up(&records, survivors, node.0);
+            }
+        }
+        ledger.counts.add("elections by damaged logs", 1);
     }
 
     fn update_views(&mut self, world: &World<Round>) {

@@ -51,7 +51,7 @@ pub struct Committer {
 enum What {
     Coordinator,
     Commit(i64, Recipient),
-    Fetch,
+    Fetch(Recipient),
 }
 
 impl Committer {
@@ -127,16 +127,17 @@ impl Committer {
             }],
             ..Default::default()
         };
+        let what = (5_000_000, What::Commit(offset, self.recipient(node)));
+        self.brokers.ask(node, stage, 8, &request, what);
+    }
+
+    fn recipient(&self, node: i32) -> Recipient {
         let ledger = self.ledger.borrow();
         let topic = ledger
             .image
             .topic(OFFSETS_TOPIC_NAME)
             .expect("there is a coordinator");
-        let what = (
-            5_000_000,
-            What::Commit(offset, ledger.recipient(node, (topic.id, 0))),
-        );
-        self.brokers.ask(node, stage, 8, &request, what);
+        ledger.recipient(node, (topic.id, 0))
     }
 
     fn fetch(&mut self, node: i32, stage: &mut Stage<'_>) {
@@ -152,7 +153,8 @@ impl Committer {
             }],
             ..Default::default()
         };
-        self.brokers.ask(node, stage, 8, &request, (0, What::Fetch));
+        let what = (0, What::Fetch(self.recipient(node)));
+        self.brokers.ask(node, stage, 8, &request, what);
     }
 
     fn answered(&mut self, answer: &Answer<Question<What>>) {
@@ -177,7 +179,7 @@ impl Committer {
                     ledger.counts.add("offset commits", 1);
                 }
             }
-            What::Fetch => {
+            What::Fetch(recipient) => {
                 let body: OffsetFetchResponse<'_> = answer.body();
                 let group = &body.groups[0];
                 if !self.is_well(group.error_code) {
@@ -185,6 +187,16 @@ impl Committer {
                 }
                 let found = &group.topics[0].partitions[0];
                 if !self.is_well(found.error_code) {
+                    return;
+                }
+                // As in Kafka, a deposed coordinator responds from its own state until it learns of its successor.
+                let is_deposed = {
+                    let mut ledger = self.ledger.borrow_mut();
+                    let epoch = ledger.response_epoch(*recipient);
+                    ledger.promises(recipient.key).is_superseded(epoch)
+                };
+                if is_deposed {
+                    self.coordinator = None;
                     return;
                 }
                 let offset = found.committed_offset;

@@ -315,7 +315,7 @@ impl fmt::Display for Change<'_> {
 }
 
 /// Whether the partition's next leader is chosen by comparing logs.
-pub fn compares_logs(partition: &Partition) -> bool {
+fn compares_logs(partition: &Partition) -> bool {
     partition.replicas.len() > 1
         && candidates(partition).next().is_none()
         && !partition.last_known_elr.is_empty()

@@ -4,8 +4,8 @@
 //!
 //! # The rule
 //!
-//! - An acknowledged record stays, except in the elections listed below (`promises.rs`, `elections.rs`). Where bits flip
-//!   or one machine is sick, no election may lose one.
+//! - An acknowledged record that any replica's disk holds intact is served, whether that replica runs or not. The losses
+//!   that remain are listed below (`promises.rs`, `elections.rs`). Where bits flip or one machine is sick, there are none.
 //! - While one machine is sick, every partition takes a write within [`PAUSE_US_MAX`].
 //! - No broker forgets an ACL (`guard.rs`).
 //! - After a time of faults and mistakes all is repaired. Within [`HEALED_US_MAX`] every replica must be in sync and equal
@@ -34,10 +34,12 @@
 //! be lost only in these elections:
 //!
 //! 1. An unclean election that the operator asked for or enabled.
-//! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966). The record must then be
-//!    missing from every replica that is active or in the last known ELR. Without the ELR feature logs are not compared:
-//!    the last member of the ISR is the only candidate, and yields to the intact replicas only if its log is gone.
+//! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966).
 //! 3. The first election after `cluster recover`, if every candidate is damaged.
+//!
+//! In the last two the record must be missing from every replica's disk, unless the operator has disabled the ELR
+//! feature. Logs are then not compared: the last member of the ISR is the only candidate, and yields to the intact
+//! replicas only if its log is gone.
 //!
 //! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
 //! topics are released from all earlier promises, because a lost record may have displaced one that survives.
@@ -110,6 +112,7 @@ const COVERAGE: &[&str] = &[
     "added voters",
     "crashes in a write",
     "elections",
+    "elections by damaged logs",
     "erased journals",
     "erased metadata directories",
     "erased voters",

@@ -56,7 +56,12 @@ impl Replicas {
     ) -> Replicas {
         let mut logs = BTreeMap::new();
         for machine in machines {
-            for log in world.logs(machine) {
+            // A log that could not be opened is reported without segments.
+            for log in world
+                .logs(machine)
+                .into_iter()
+                .filter(|log| log.segments > 0 || !log.is_offline)
+            {
                 logs.insert((machine, (log.topic_id, log.partition)), log);
             }
         }

@@ -68,12 +68,39 @@ pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
 
 /// The records between the log's start and end offsets.
 pub fn read(disk: &SimDisk, log: &LogReport) -> Vec<Stored> {
-    let bytes = segments(disk, log);
+    let mut stored = decode(&log.topic, &segments(disk, log));
+    stored.retain(|record| (log.log_start.0..log.log_end.0).contains(&record.offset));
+    stored
+}
+
+/// What a disk holds of a partition without compaction or deletions, up to the first damage. No process need run.
+pub fn read_intact(disk: &SimDisk, topic: &str, index: i32) -> Vec<Stored> {
+    let copies = LOG_DIRS.iter().map(|log_dir| {
+        let directory = Path::new(log_dir).join(format!("{topic}-{index}"));
+        let names = disk.names(&directory).unwrap_or_default();
+        let (mut intact, mut next) = (Vec::new(), 0);
+        for name in names.iter().filter(|name| name.ends_with(".log")) {
+            let bytes = disk.content(&directory.join(name)).expect("a file");
+            for (position, header) in scan(&bytes) {
+                let batch = &bytes[position..position + header.size()];
+                if header.base_offset.0 != next || verify(batch).is_err() {
+                    break;
+                }
+                next = header.next_offset().0;
+                intact.extend_from_slice(batch);
+            }
+        }
+        decode(topic, &intact)
+    });
+    copies.max_by_key(Vec::len).unwrap_or_default()
+}
+
+fn decode(topic: &str, bytes: &[u8]) -> Vec<Stored> {
     let mut stored = Vec::new();
-    for (position, header) in scan(&bytes) {
+    for (position, header) in scan(bytes) {
         let batch = &bytes[position..position + header.size()];
-        verify(batch).unwrap_or_else(|fault| panic!("{}: {fault:?} {header:?}", log.topic));
-        let is_from_client = !header.is_control() && !log.topic.starts_with("__");
+        verify(batch).unwrap_or_else(|fault| panic!("{topic}: {fault:?} {header:?}"));
+        let is_from_client = !header.is_control() && !topic.starts_with("__");
         stored.extend(records(&batch[HEADER_BYTES..]).map(|record| {
             let record = record.expect("a valid record");
             let key = record.key.and_then(|key| key.try_into().ok());
@@ -85,7 +112,6 @@ pub fn read(disk: &SimDisk, log: &LogReport) -> Vec<Stored> {
             }
         }));
     }
-    stored.retain(|record| (log.log_start.0..log.log_end.0).contains(&record.offset));
     stored
 }
 
