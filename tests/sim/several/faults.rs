@@ -88,6 +88,13 @@ impl Fault {
         Fault::Disk(random.below(plan.log_dirs as u64) as usize, symptom, us)
     }
 
+    /// Changes the machine at the far end of a network fault.
+    pub fn map_target(&mut self, map: impl FnOnce(usize) -> usize) {
+        if let Fault::Cut(to, _) | Fault::Detour(to, ..) | Fault::Filter { to, .. } = self {
+            *to = map(*to);
+        }
+    }
+
     /// A firewall rule against any port of that machine.
     pub fn of_firewall(to: usize, us: u64, random: &mut Random) -> Fault {
         let (port, rejects) = (
@@ -132,6 +139,7 @@ pub fn draw(plan: &Plan, random: &mut Random) -> Vec<(u64, usize, Fault)> {
     let mut schedule = Schedule {
         plan,
         random,
+        directions: Random::new(plan.seed).fork("directions"),
         faults: Vec::new(),
     };
     for theme in &plan.themes {
@@ -186,6 +194,8 @@ fn back((here, there): Way) -> Way {
 struct Schedule<'a> {
     plan: &'a Plan,
     random: &'a mut Random,
+    /// Decides in which directions the links of a sick machine fail.
+    directions: Random,
     faults: Vec<(u64, usize, Fault)>,
 }
 
@@ -411,8 +421,16 @@ impl Schedule<'_> {
             1 => {
                 let fault = Fault::of_firewall(machine, us, self.random);
                 let is_total = self.random.one_in(2);
-                for (_, from) in ways_from(machine, self.plan.brokers.end) {
+                let is_outbound = self.directions.one_in(2);
+                for (_, other) in ways_from(machine, self.plan.brokers.end) {
                     if is_total || self.random.one_in(2) {
+                        let (from, to) = if is_outbound {
+                            (machine, other)
+                        } else {
+                            (other, machine)
+                        };
+                        let mut fault = fault;
+                        fault.map_target(|_| to);
                         self.add(at_us, from, fault);
                     }
                 }
@@ -429,7 +447,15 @@ impl Schedule<'_> {
         let (at_us, machine) = (self.early_time() + 2 * SECOND_US, self.any_machine());
         match self.random.below(6) {
             // Clients still reach it.
-            0 => self.cut(at_us, self.isolation(machine), SICK_US),
+            0 => {
+                let mut ways = self.isolation(machine);
+                match self.directions.below(3) {
+                    0 => ways.retain(|(from, _)| *from == machine),
+                    1 => ways.retain(|(_, to)| *to == machine),
+                    _ => {}
+                }
+                self.cut(at_us, ways, SICK_US);
+            }
             1 => self.restart(at_us, machine, SICK_US),
             _ => self.sickness(at_us, machine, SICK_US),
         }

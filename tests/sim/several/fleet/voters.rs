@@ -54,10 +54,7 @@ impl<'a> Fleet<'a> {
         let index = roles.iter().position(|machine| *machine == first);
         roles.swap(0, index.expect("every machine has a role"));
         for (after_us, role, mut fault) in incident.faults.iter().copied() {
-            if let Fault::Cut(to, _) | Fault::Detour(to, ..) | Fault::Filter { to, .. } = &mut fault
-            {
-                *to = roles[*to];
-            }
+            fault.map_target(|role| roles[role]);
             self.schedule(after_us, Step::Begin(roles[role], fault));
         }
     }
