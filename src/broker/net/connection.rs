@@ -557,6 +557,8 @@ impl Connection {
     #[inline]
     fn reserve(&self, length: usize, budget: &mut Budget) -> Option<Reservation> {
         if self.is_logging_in() {
+            // A frame that came whole may have queued it already.
+            budget.cancel(self.id);
             return Some(Reservation::NOTHING);
         }
         budget

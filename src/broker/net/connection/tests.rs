@@ -994,6 +994,23 @@ fn who_holds_the_budget_with_half_a_frame_gives_way_to_others() {
 }
 
 #[test]
+fn login_is_read_without_queueing_for_an_exhausted_budget() {
+    let mut shard = Shard::new(100_000);
+    let mut holder = shard.connection(1, SETTINGS);
+    let mut newcomer = shard.connection(2, SETTINGS);
+    newcomer.secure(None, Some(1_000), u64::MAX);
+    shard.operations.clear();
+    let mut half = 100_000i32.to_be_bytes().to_vec();
+    half.resize(30_000, 0);
+    shard.deliver(&mut holder, &half);
+    assert_eq!(shard.budget.free(), 0);
+
+    shard.deliver(&mut newcomer, &framed(&[7; 20]));
+    assert_eq!(shard.frames[0].pieces.to_vec(), [7; 20]);
+    assert_eq!(shard.budget.waiting(), 0);
+}
+
+#[test]
 fn a_thousand_announced_giants_take_no_budget() {
     let mut shard = Shard::new(1_000_000);
     let mut connections: Vec<Connection> =
