@@ -14,7 +14,7 @@ use millstream::log::Epochs;
 use millstream::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Partition};
 use millstream::metrics::LogReport;
 use millstream::store::files::LEADER_EPOCHS;
-use millstream::types::NodeId;
+use millstream::types::{NodeId, Offset};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -199,8 +199,14 @@ impl Replicas {
                 ledger.counts.add("records compacted", removed as u64);
                 continue;
             }
-            // Each replica drops deleted records in its own time.
-            let starts = partition.replicas.iter().map(|node| open(node).1.log_start);
+            // Each replica drops deleted records, and compacts committed offsets, in its own time.
+            let starts = partition.replicas.iter().map(|node| {
+                let (disk, log) = open(node);
+                match topic {
+                    OFFSETS_TOPIC_NAME => uncompacted_from(disk, log),
+                    _ => log.log_start,
+                }
+            });
             let start = starts.max().unwrap_or_default();
             let retained = |node: &NodeId| {
                 let (disk, log) = open(node);
@@ -225,4 +231,15 @@ impl Replicas {
             }
         }
     }
+}
+
+/// The offset after the last record that compaction has removed.
+fn uncompacted_from(disk: &SimDisk, log: &LogReport) -> Offset {
+    let records = stored::read(disk, log);
+    let contiguous = records
+        .iter()
+        .rev()
+        .zip(1..)
+        .take_while(|(record, back)| record.offset == log.log_end.0 - back);
+    Offset(log.log_end.0 - contiguous.count() as i64)
 }
