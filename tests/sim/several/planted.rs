@@ -47,7 +47,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        6969,
+        11569,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
@@ -76,12 +76,12 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::EmptiedLogNamesNoEpoch),
         Theme::UncleanElections,
-        98,
+        374,
     ),
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        2055,
+        3067,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 146),
