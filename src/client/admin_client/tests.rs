@@ -87,6 +87,8 @@ impl Broker {
         let (mut body, version) = self.respond(&FindCoordinatorResponse {
             error_code,
             node_id,
+            host: "127.0.0.1".into(),
+            port: self.port,
             ..Default::default()
         });
         let request = FindCoordinatorRequest::decode(&mut body, version).unwrap();
