@@ -15,6 +15,7 @@ mod absent;
 mod assignment;
 mod controllers;
 mod copy_writer;
+mod debug_fetch;
 mod decisions;
 mod directories;
 mod fetch_errors;

@@ -1,30 +1,22 @@
 //! Fetches corrupt ranges from the other replicas in turn, leader or follower, one range at a time.
-//!
-//! The fetch has Kafka's replica id for debugging, which any replica answers.
 
-use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
+use super::{Question, debug_fetch};
 use crate::batch::HEADER_BYTES;
 use crate::io::Pieces;
 use crate::log::{Corruption, Flaw};
 use crate::mutation::bug::Bug;
-
 use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
-use crate::types::{Few, NodeId, Offset, PartitionId};
-use crate::wire::{
-    ErrorCode, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse, FetchTopic, Records,
-    decode_response,
-};
+use crate::types::{NodeId, Offset, PartitionId};
+use crate::wire::{ErrorCode, FetchPartition, FetchRequest, Records};
 use bytes::Bytes;
 
-pub(super) const FETCH: i16 = 17;
-pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 /// The most bytes of one fetch, except for a larger first batch.
 const FETCH_BYTES_MAX: u64 = 8 << 20;
 /// The first and the longest pause between two attempts for a partition, in microseconds.
 const PAUSE_US: (u64, u64) = (100_000, 30_000_000);
-
+/// The longest pause while readers wait at a gap, in microseconds.
 const GAP_PAUSE_US_MAX: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -83,7 +75,6 @@ impl Repairs {
             shard.review_gaps(context.now, id, &sources, context.out);
             let (corruptions, image, config) =
                 (shard.corruptions(id), shard.image(), shard.config());
-            // Readers wait at a gap, so its verdict does not.
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
             let pause_us_max = if has_gap {
                 GAP_PAUSE_US_MAX
@@ -144,21 +135,17 @@ impl Repairs {
             partition_max_bytes: bytes_max,
             ..Default::default()
         };
-        let topic = FetchTopic {
-            topic_id: id.topic,
-            partitions: Few::from_buf([partition]),
-            ..Default::default()
-        };
         let request = FetchRequest {
-            replica_state: FetchReplicaState {
-                replica_id: DEBUGGING_REPLICA_ID,
-                replica_epoch: 0,
-            },
             max_bytes: bytes_max,
-            topics: Few::from_buf([topic]),
-            ..Default::default()
+            ..debug_fetch::request(id.topic, partition, 0)
         };
-        peers.ask(peer, FETCH, &request, Question::Repair, context);
+        peers.ask(
+            peer,
+            debug_fetch::VERSION,
+            &request,
+            Question::Repair,
+            context,
+        );
     }
 
     /// Ends the attempt on that connection, with its response if there is one.
@@ -188,8 +175,7 @@ impl Repairs {
 
 /// Empty if the source has no records there, and nothing if it cannot tell.
 fn records_of(frame: &Pieces) -> Option<Bytes> {
-    let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH).ok()?;
-    let partition = response.responses.first()?.partitions.first()?;
+    let partition = debug_fetch::partition_of(frame)?;
     match (partition.error_code, &partition.records) {
         (ErrorCode::NONE, &Records::Range { start, length }) => {
             Some(Bytes::from(frame.to_vec()).slice(start..start + length))

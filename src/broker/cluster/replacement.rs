@@ -5,18 +5,14 @@
 //! cluster. So it asks each silent broker about a partition. Only this controller issues leader epochs, and a broker that
 //! knows a later one proves that there is another.
 
-use super::Question;
 use super::peers::{PeerContext, PeerId, Peers};
-use super::repairs::{DEBUGGING_REPLICA_ID, FETCH};
+use super::{Question, debug_fetch};
 use crate::io::Pieces;
 use crate::metadata::Image;
 use crate::shard::{Shard, address_of};
 use crate::sorted::SortedMap;
-use crate::types::{Few, LeaderEpoch, NodeId, Now, PartitionId};
-use crate::wire::{
-    ErrorCode, FetchPartition, FetchReplicaState, FetchRequest, FetchResponse, FetchTopic,
-    decode_response,
-};
+use crate::types::{LeaderEpoch, NodeId, Now, PartitionId};
+use crate::wire::{ErrorCode, FetchPartition};
 
 /// The first and the longest pause between two questions to a broker, in microseconds.
 const PAUSE_US: (u64, u64) = (250_000, 4_000_000);
@@ -111,19 +107,14 @@ impl Replacement {
             current_leader_epoch: inquiry.epoch.0.saturating_add(1),
             ..Default::default()
         };
-        let request = FetchRequest {
-            replica_state: FetchReplicaState {
-                replica_id: DEBUGGING_REPLICA_ID,
-                replica_epoch: -1,
-            },
-            topics: Few::from_buf([FetchTopic {
-                topic_id: inquiry.id.topic,
-                partitions: Few::from_buf([partition]),
-                ..Default::default()
-            }]),
-            ..Default::default()
-        };
-        peers.ask(peer, FETCH, &request, Question::Replacement, context);
+        let request = debug_fetch::request(inquiry.id.topic, partition, -1);
+        peers.ask(
+            peer,
+            debug_fetch::VERSION,
+            &request,
+            Question::Replacement,
+            context,
+        );
     }
 
     /// Ends the inquiry on that connection, with its response if there is one.
@@ -146,7 +137,8 @@ impl Replacement {
         // This controller may have raised the epoch itself since it asked.
         let current = shard.committed_image().partition(id.topic, id.index);
         if let Some((topic, _)) = current.filter(|(_, it)| it.leader_epoch == epoch)
-            && frame.and_then(error_of) == Some(ErrorCode::FENCED_LEADER_EPOCH)
+            && let Some(partition) = frame.and_then(debug_fetch::partition_of)
+            && partition.error_code == ErrorCode::FENCED_LEADER_EPOCH
         {
             let why = format!(
                 "this controller has been replaced or is outdated: broker {node} knows a later leader epoch of {}-{} \
@@ -173,9 +165,4 @@ fn subject(image: &Image, node: NodeId, attempt: u32) -> Option<(PartitionId, Le
         })
     };
     firsts().nth((attempt as usize).checked_rem(firsts().count())?)
-}
-
-fn error_of(frame: &Pieces) -> Option<ErrorCode> {
-    let (_, response) = decode_response::<FetchResponse<'_>>(frame.chunks(), FETCH).ok()?;
-    Some(response.responses.first()?.partitions.first()?.error_code)
 }

@@ -4,8 +4,7 @@
 //! carried out and reported back ([`Fetcher::appended`], [`Fetcher::moved`], [`Fetcher::offsets_answered`], or
 //! [`Fetcher::set_aside`] if the log fails). No request goes out while records of the last answer are being appended:
 //! a fetch says what the log has. Only if that takes long, as on a disk that hangs, do the other partitions go on alone.
-//! A partition is followed anew only when its log has finished what earlier steps
-//! asked for.
+//! [`Fetcher::follow`] is called only when no append or truncation of that partition is in flight.
 //!
 //! The leader's session remembers what each partition asks for. A request names only partitions that have moved, and
 //! an answer only those with news, so idle partitions cost nothing. A partition that does not fetch for a while is
@@ -186,7 +185,7 @@ enum Phase {
     Fetching,
     /// Its records are being appended.
     Appending,
-    /// The same, but the other partitions no longer wait for it.
+    /// Its append has exceeded [`APPENDS_WAIT_US`], and the other partitions fetch without it.
     AppendingLate,
     /// Its log is being cut or begun anew.
     Moving,

@@ -5,12 +5,11 @@ use crate::log::{Corruption, Flaw};
 use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
 use crate::store::gaps::{AddSegment, GapVerdict};
 use crate::store::integrity::Overwrite;
-use std::io;
-
 use crate::types::{Few, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
 use std::collections::VecDeque;
+use std::io;
 
 /// The newest repairs that a shard remembers.
 const REPAIRS_MAX: usize = 100;
