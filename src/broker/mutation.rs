@@ -112,6 +112,12 @@ pub(crate) mod bug {
         CorruptionNotRepaired,
         /// Records expire by the wall clock, whatever it shows.
         ClockTrusted,
+        /// A broker whose machine does not answer keeps its session.
+        DeadMachineAwaited,
+        /// A leader waits `replica.lag.time.max.ms` for followers that cannot reach it.
+        SilentFollowerAwaited,
+        /// The intact batches after a corrupt one stay in quarantine.
+        TailNotSalvaged,
     }
 
     #[cfg(feature = "mutations")]

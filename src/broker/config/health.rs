@@ -12,6 +12,11 @@ impl BrokerConfig {
         self.number("millstream.unclean.recovery.timeout.ms")
     }
 
+    /// Whether that timeout also ends the wait for committed records that are known to be missing.
+    pub(crate) fn accepts_loss_after_timeout(&self) -> bool {
+        self.is_set("millstream.unclean.recovery.timeout.ms")
+    }
+
     /// The heartbeat interval under a controller of Millstream.
     pub(crate) fn quick_heartbeat_interval_ms(&self) -> u64 {
         if self.is_set("broker.heartbeat.interval.ms") {
@@ -23,7 +28,12 @@ impl BrokerConfig {
 
     /// Whether a broker whose machine is unreachable is fenced before its session ends.
     pub(crate) fn detects_dead_machines(&self) -> bool {
-        !self.is_set("broker.session.timeout.ms")
+        !self.is_set("broker.session.timeout.ms") && !Bug::DeadMachineAwaited.is_planted()
+    }
+
+    /// Whether a leader acts on followers that do not fetch at all before they count as lagging.
+    pub(crate) fn detects_silent_followers(&self) -> bool {
+        !self.is_set("replica.lag.time.max.ms") && !Bug::SilentFollowerAwaited.is_planted()
     }
 
     /// The time between two scrubs of a log; `None` if logs are not scrubbed.

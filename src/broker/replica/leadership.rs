@@ -201,6 +201,8 @@ struct Follower {
     session: Option<LastFetch>,
     /// The controller has refused it; it is not proposed before.
     refused_until_us: u64,
+    /// At how many checks in a row it was behind and had not fetched.
+    silent_checks: u8,
 }
 
 impl Follower {
@@ -221,6 +223,7 @@ impl Follower {
             last_fetch: None,
             session: None,
             refused_until_us: 0,
+            silent_checks: 0,
         }
     }
 
@@ -586,6 +589,38 @@ impl Leadership {
         }
         followers.change = Progress::Asked(change.clone());
         Some(change)
+    }
+
+    /// The same check for single followers. One that has held records up for [`SILENT_CHECKS`] while another fetches
+    /// counts as lagging at once, if the partition can spare it. Returns whether there is one.
+    pub(crate) fn expire_silent_followers(&mut self, heard: &SortedSet<NodeId>) -> bool {
+        let min_insync = self.min_insync();
+        let Some(followers) = self.followers.as_deref_mut() else {
+            return false;
+        };
+        let staying = 1 + followers
+            .all
+            .iter()
+            .filter(|it| it.in_sync && heard.contains(&it.id))
+            .count();
+        let is_dispensable = staying >= min_insync.max(2)
+            && 2 * staying + followers.adding_count > followers.all.len();
+        let mut has_expired = false;
+        for follower in &mut followers.all {
+            let holds_up = (follower.in_sync || follower.awaited)
+                && follower.end < self.end
+                && !heard.contains(&follower.id);
+            follower.silent_checks = if holds_up {
+                follower.silent_checks.saturating_add(1)
+            } else {
+                0
+            };
+            if is_dispensable && follower.silent_checks >= SILENT_CHECKS {
+                follower.caught_up_us = None;
+                has_expired = true;
+            }
+        }
+        has_expired
     }
 
     /// Whether a follower has all that is committed, and keeps up. What lies before this leader's epoch may have been

@@ -582,3 +582,30 @@ fn isr_is_kept_for_a_while_when_a_resignation_fails() {
     let change = leader.change_wanted(at_ms(5_000)).unwrap();
     assert_eq!(ids(&change), [(0, 100)]);
 }
+
+#[test]
+fn silent_follower_leaves_the_isr_early_only_if_it_holds_records_up_and_can_be_spared() {
+    for (min_insync, heard, end, leaves) in [
+        (2, &[2][..], 5, true),
+        (2, &[2], 0, false),
+        (3, &[2], 5, false),
+        (1, &[], 5, false),
+    ] {
+        let mut leader = lead(&partition(&[0, 1, 2]), 0, 0);
+        leader.configure(
+            at_ms(0),
+            LeadershipConfig {
+                min_insync,
+                ..CONFIG
+            },
+        );
+        leader.fetched(at_ms(1), fetch(1, 0)).unwrap();
+        leader.appended(at_ms(1), Offset(end));
+        leader.fetched(at_ms(2), fetch(2, end)).unwrap();
+        let heard = heard.iter().copied().map(NodeId).collect();
+        let check = (1..=10).find(|_| leader.expire_silent_followers(&heard));
+        assert_eq!(check, leaves.then_some(SILENT_CHECKS));
+        let isr = leader.change_wanted(at_ms(3)).map(|change| ids(&change));
+        assert_eq!(isr, leaves.then(|| vec![(0, 100), (2, 102)]));
+    }
+}

@@ -2,7 +2,7 @@
 //! it here, so the timers need to visit no others.
 
 use super::slot_set::SlotSet;
-use crate::config::{BrokerConfig, Replication};
+use crate::config::BrokerConfig;
 use crate::replica::SILENT_CHECKS;
 use crate::types::Now;
 
@@ -56,13 +56,13 @@ impl ReplicaTimers {
     }
 
     /// Begins an ISR check, and returns the partitions that it visits.
-    pub(crate) fn take_isr_checks(&mut self, config: &Replication) -> Vec<u32> {
+    pub(crate) fn take_isr_checks(&mut self, config: &BrokerConfig) -> Vec<u32> {
         self.followers_due_us = self.silence_due_us(config);
         self.isr_checks.take()
     }
 
     /// Begins the check for silent followers if it is due, and returns the time of the previous one.
-    pub(crate) fn take_silence_check(&mut self, now: Now, config: &Replication) -> Option<u64> {
+    pub(crate) fn take_silence_check(&mut self, now: Now, config: &BrokerConfig) -> Option<u64> {
         self.silence_due_us(config)
             .filter(|due_us| *due_us <= now.monotonic_us)?;
         self.silence_checked_us.take()
@@ -74,10 +74,12 @@ impl ReplicaTimers {
     }
 
     /// When the next check for silent followers is due, in microseconds. The checks end before followers would leave the ISR.
-    fn silence_due_us(&self, config: &Replication) -> Option<u64> {
+    fn silence_due_us(&self, config: &BrokerConfig) -> Option<u64> {
+        let (is_quick, config) = (config.detects_silent_followers(), &config.replication);
+        let patience_ms = if is_quick { 0 } else { config.lag_ms_max / 2 };
         let long_poll_ms = u64::from(config.fetch_wait_ms_max.unsigned_abs());
         let pause_ms = long_poll_ms.saturating_add(config.fetch_backoff_ms);
-        let silence_ms = (config.lag_ms_max / 2)
+        let silence_ms = patience_ms
             .max(pause_ms.saturating_mul(2))
             .max(SILENCE_MS_MIN);
         let interval_us = silence_ms.saturating_mul(1000) / u64::from(SILENT_CHECKS);

@@ -62,10 +62,7 @@ pub(crate) fn meet_brokers(partitions: &mut Partitions, now: Now, image: &Image,
 pub(crate) fn look_after_followers(partitions: &mut Partitions, now: Now, out: &mut Outbox) {
     check_silence(partitions, now);
     let config = partitions.env().config.clone();
-    for slot in partitions
-        .replica_timers_mut()
-        .take_isr_checks(&config.replication)
-    {
+    for slot in partitions.replica_timers_mut().take_isr_checks(&config) {
         let Some(partition) = partitions.get_mut(slot) else {
             continue;
         };

@@ -2,6 +2,7 @@
 //!
 //! Such a leader still sends heartbeats, so nothing fences it, and it can commit nothing. It asks the controller to
 //! elect one of the followers instead ([`crate::replica::Leadership::check_followers`]).
+//! A single follower that cannot reach it leaves the ISR.
 
 use crate::mail::ReplicaNews;
 use crate::shard::data::{Leadership, Partitions};
@@ -13,7 +14,7 @@ pub(super) fn check_silence(partitions: &mut Partitions, now: Now) {
     let config = partitions.env().config.clone();
     let Some(since_us) = partitions
         .replica_timers_mut()
-        .take_silence_check(now, &config.replication)
+        .take_silence_check(now, &config)
     else {
         return;
     };
@@ -25,6 +26,7 @@ pub(super) fn check_silence(partitions: &mut Partitions, now: Now) {
             heard.extend(leadership.followers_heard_since(since_us));
         }
     }
+    let expires_followers = config.detects_silent_followers();
     for slot in led {
         partitions.replica_timers_mut().continue_silence_checks(now);
         let partition = partitions.slot(slot);
@@ -32,6 +34,7 @@ pub(super) fn check_silence(partitions: &mut Partitions, now: Now) {
             continue;
         };
         let (id, is_resigning) = (partition.id, leadership.is_resigning());
+        let has_expired = expires_followers && leadership.expire_silent_followers(&heard);
         if let Some(change) = leadership.check_followers(&heard) {
             partitions
                 .env_mut()
@@ -39,7 +42,7 @@ pub(super) fn check_silence(partitions: &mut Partitions, now: Now) {
                 .push(ReplicaNews::Change { id, change });
         }
         // The ISR may shrink again after this check.
-        if is_resigning {
+        if is_resigning || has_expired {
             partitions
                 .replica_timers_mut()
                 .schedule_isr_check(now, slot, u64::MAX);
