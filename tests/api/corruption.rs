@@ -7,6 +7,7 @@ use crate::command_line::run_at;
 use crate::members::until;
 use crate::records::{batch, builder, now_ms};
 use crate::three::Three;
+use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::batch::Header;
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
@@ -15,6 +16,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const SEGMENT_BYTES: &str = "log.segment.bytes=1048576";
+const UNVERIFIED: &str = "transaction.partition.verification.enable=false";
 const BATCHES: usize = 150;
 
 /// Closes the first segment, and returns the size of each batch.
@@ -218,6 +220,10 @@ fn a_repair_is_sent_the_batches_without_records_that_consumers_are_spared() {
 /// Closes four segments, and returns the files of all.
 fn fill_segments(broker: &Broker, topic: &Topic) -> Vec<PathBuf> {
     (0..3).for_each(|_| _ = fill(broker, topic));
+    segments(broker, topic)
+}
+
+fn segments(broker: &Broker, topic: &Topic) -> Vec<PathBuf> {
     let files = fs::read_dir(broker.partition(topic, 0))
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -367,4 +373,156 @@ fn an_emptied_segment_gets_new_indexes_with_its_records() {
         3 * BATCHES
     );
     assert!(fs::read(segment.with_extension("index")).unwrap() == index);
+}
+
+fn consumed(three: &Three) -> usize {
+    three
+        .run("consume t --from 0 --exit", "")
+        .ok()
+        .lines()
+        .count()
+}
+
+#[test]
+fn replicas_that_all_crash_with_corrupt_batches_combine_their_logs() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let intact = three.log(2, &topic);
+    // Records, a length and a format.
+    for (id, positions) in [
+        (2, [500, 130 * size + 8]),
+        (3, [20 * size + 16, 140 * size + 500]),
+    ] {
+        let segment = first_segment(three.broker(id), &topic);
+        three.take(id).kill();
+        positions
+            .iter()
+            .for_each(|position| flip(&segment, *position, 1));
+    }
+    // The second start finds the records in quarantine.
+    three.start_broker(2);
+    three.take(2).kill();
+    three.start_broker(2);
+    three.start_broker(3);
+    wait_for_isr(&three, &topic, 2);
+    assert!(three.log(2, &topic) == intact && three.log(3, &topic) == intact);
+}
+
+#[test]
+fn a_follower_takes_from_its_quarantine_what_is_corrupt_on_its_leader() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let size = fill(three.broker(2), &topic);
+    let (intact, segment) = (three.log(2, &topic), first_segment(three.broker(3), &topic));
+    three.take(3).kill();
+    flip(&segment, 10 * size + 500, 1);
+    flip(&first_segment(three.broker(2), &topic), 50 * size + 500, 1);
+    three.start_broker(3);
+    until(
+        || [2, 3].map(|id| three.log(id, &topic) == intact),
+        |are_equal| *are_equal == [true; 2],
+    );
+}
+
+/// Restarts both replicas. Leader 2 comes back without these files of a segment, and serves before its follower does.
+fn lose(three: &mut Three, segment: &Path, extensions: &[&str], meanwhile: impl FnOnce(&Three)) {
+    three.take(3).stop();
+    three.take(2).stop();
+    for extension in extensions {
+        fs::remove_file(segment.with_extension(extension)).unwrap();
+    }
+    three.start_broker(2);
+    three.take(2).stop();
+    three.start_broker(2);
+    meanwhile(three);
+    three.start_broker(3);
+}
+
+#[test]
+fn a_lost_first_segment_is_copied_instead_of_deleted_everywhere() {
+    for extensions in [&["log"][..], &["log", "index", "timeindex"]] {
+        let mut three = Three::start(&[SEGMENT_BYTES]);
+        let topic = three.topic_on("t", &[2, 3]);
+        fill(three.broker(2), &topic);
+        let segment = first_segment(three.broker(2), &topic);
+        lose(&mut three, &segment, extensions, |_| {});
+        assert_eq!(consumed(&three), BATCHES);
+    }
+}
+
+#[test]
+fn a_lost_segment_of_a_compacted_topic_is_copied() {
+    for lost in [0, 1] {
+        let mut three = Three::start(&[SEGMENT_BYTES, "log.cleanup.policy=compact"]);
+        let topic = three.topic_on("t", &[2, 3]);
+        let mut client = three.client(2);
+        for key in 0..2 * BATCHES {
+            let mut batch = builder();
+            batch.push(
+                Timestamp(now_ms()),
+                Some(key.to_string().as_bytes()),
+                Some(&[b'x'; 10_000]),
+                &[],
+            );
+            client.append(&topic, 0, batch.finish());
+        }
+        let segment = segments(three.broker(2), &topic).swap_remove(lost);
+        lose(&mut three, &segment, &["log"], |_| {});
+        assert_eq!(consumed(&three), 2 * BATCHES);
+    }
+}
+
+/// Producer 7 writes at offset 0, and aborts in the second segment, which is returned.
+fn with_aborted_transaction(broker: &Broker, topic: &Topic) -> PathBuf {
+    let mut client = broker.client();
+    open_transaction(&mut client, topic, (7, 0));
+    fill(broker, topic);
+    write(&mut client, &marker(topic, (7, 0), false));
+    fill(broker, topic);
+    segments(broker, topic).swap_remove(1)
+}
+
+#[test]
+fn read_committed_waits_for_the_markers_of_a_lost_segment() {
+    let mut three = Three::start(&[SEGMENT_BYTES, UNVERIFIED]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segment = with_aborted_transaction(three.broker(2), &topic);
+    let read = |three: &Three| {
+        let fetched = read_committed(&mut three.client(2), &topic, 0);
+        (fetched.response.error_code, aborted(&fetched))
+    };
+    lose(&mut three, &segment, &["log"], |three| {
+        three.wait_for_leader(&topic, 2);
+        assert_eq!(read(three).0, ErrorCode::KAFKA_STORAGE_ERROR);
+    });
+    assert_eq!(
+        until(|| read(&three), |(error, _)| error.is_none()).1,
+        [(7, 0)]
+    );
+}
+
+#[test]
+fn the_scrubber_rebuilds_a_lost_transaction_index() {
+    let directory = Directory::new();
+    let settings = [
+        SEGMENT_BYTES,
+        UNVERIFIED,
+        "millstream.scrub.interval.ms=100",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("t", 1);
+    let path = with_aborted_transaction(&broker, &topic).with_extension("txnindex");
+    broker.stop();
+    let intact = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    let broker = Broker::start(&directory, &settings);
+    until(
+        || fs::read(&path).unwrap_or_default(),
+        |index| *index == intact,
+    );
+    assert_eq!(
+        aborted(&read_committed(&mut broker.client(), &topic, 0)),
+        [(7, 0)]
+    );
 }

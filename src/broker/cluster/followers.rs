@@ -324,11 +324,15 @@ impl Followers {
             let (answers, sets) = take_apart(&response);
             (response.error_code, response.session_id, answers, sets)
         };
+        let mut corrupt = Vec::new();
         let results = answers
             .iter()
             .map(|answer| (Some(answer.id), ErrorCode(answer.error)));
         for (id, error) in results.chain([(None, error)]) {
             let is_followed = || id.is_none_or(|id| led.fetcher.follows(id));
+            if error == ErrorCode::CORRUPT_MESSAGE && is_followed() {
+                corrupt.extend(id);
+            }
             if (error == ErrorCode::NONE || is_followed()) && led.errors.record(now, id, error) {
                 let subject = id.map_or("records".into(), |id| partition_name(shard, id));
                 let (leader, code, cause) = (peers.address(peer), error.name(), error.message());
@@ -339,6 +343,11 @@ impl Followers {
         }
         let epochs = |id, epoch| shard.epoch_end_here(id, epoch);
         let steps = led.fetcher.answered(now, error.0, session, answers, epochs);
+        for id in corrupt {
+            if let Some(leader) = self.followed.get(&id) {
+                shard.salvage_for_leader(id, *leader, peers.address(peer).clone(), context.out);
+            }
+        }
         let mut records = cut_out(frame, sets);
         for step in steps {
             let taken = match step {

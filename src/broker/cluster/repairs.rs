@@ -1,4 +1,5 @@
 //! Fetches corrupt ranges from the other replicas in turn, leader or follower, one range at a time.
+//! The batches that a salvage lacks (`shard::replication::salvage`) count as one more range.
 
 use super::peers::{PeerContext, PeerId, Peers};
 use super::{Question, debug_fetch};
@@ -14,9 +15,11 @@ use bytes::Bytes;
 
 /// The most bytes of one fetch, except for a larger first batch.
 const FETCH_BYTES_MAX: u64 = 8 << 20;
+/// The same for a salvage.
+const SALVAGE_BYTES_MAX: u64 = 1 << 20;
 /// The first and the longest pause between two attempts for a partition, in microseconds.
 const PAUSE_US: (u64, u64) = (100_000, 30_000_000);
-/// The longest pause while readers wait at a gap, in microseconds.
+/// The longest pause while readers wait at a gap or an election waits for a salvage, in microseconds.
 const GAP_PAUSE_US_MAX: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -27,7 +30,9 @@ pub(super) struct Repairs {
 }
 
 struct Attempt {
-    range: (PartitionId, Corruption),
+    id: PartitionId,
+    /// `None` for a salvage.
+    corruption: Option<Corruption>,
     /// The first corrupt offset that is not deleted.
     offset: Offset,
     source: NodeId,
@@ -76,17 +81,19 @@ impl Repairs {
             let (corruptions, image, config) =
                 (shard.corruptions(id), shard.image(), shard.config());
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
-            let pause_us_max = if has_gap {
+            let is_salvaging = shard.is_salvage_fetching(id);
+            let ranges = corruptions.len() + usize::from(is_salvaging);
+            let pause_us_max = if has_gap || is_salvaging {
                 GAP_PAUSE_US_MAX
             } else {
                 PAUSE_US.1
             };
-            if corruptions.is_empty() || Bug::CorruptionNotRepaired.is_planted() {
+            if ranges == 0 || Bug::CorruptionNotRepaired.is_planted() {
                 self.schedule.remove(&id);
                 continue;
             }
             // Every source is tried for every range before the pause grows.
-            let round = attempts / (corruptions.len() * sources.len()).max(1);
+            let round = attempts / (ranges * sources.len()).max(1);
             let pause_us = (PAUSE_US.0 << round.min(16)).min(pause_us_max);
             self.schedule.insert(id, (now_us + pause_us, attempts + 1));
             let source = sources.get(attempts % sources.len().max(1)).copied();
@@ -94,10 +101,15 @@ impl Repairs {
                 source.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced))
                 && let Some(address) = address_of(image, source, &config.inter_broker_listener)
             {
-                let corruption = corruptions[attempts / sources.len() % corruptions.len()].clone();
-                self.attempt = Some(Attempt {
-                    offset: corruption.offsets.start.max(log_start),
-                    range: (id, corruption),
+                let corruption = corruptions.get(attempts / sources.len() % ranges).cloned();
+                let offset = match &corruption {
+                    Some(corruption) => Some(corruption.offsets.start.max(log_start)),
+                    None => shard.salvage_offset(id, source),
+                };
+                self.attempt = offset.map(|offset| Attempt {
+                    id,
+                    corruption,
+                    offset,
                     source,
                     peer: peers.add(address, context),
                 });
@@ -116,7 +128,8 @@ impl Repairs {
             .as_ref()
             .filter(|attempt| attempt.peer == peer && peers.is_connected(peer));
         let Some(Attempt {
-            range: (id, corruption),
+            id,
+            corruption,
             offset,
             ..
         }) = attempt
@@ -124,9 +137,10 @@ impl Repairs {
             return;
         };
         // The header behind the range shows whether the source has more of its offsets.
-        let bytes_max = match corruption.flaw {
-            Flaw::Missing => FETCH_BYTES_MAX,
-            _ => FETCH_BYTES_MAX
+        let bytes_max = match corruption {
+            None => SALVAGE_BYTES_MAX,
+            Some(gap) if gap.flaw == Flaw::Missing => FETCH_BYTES_MAX,
+            Some(corruption) => FETCH_BYTES_MAX
                 .min(corruption.bytes.end - corruption.bytes.start + HEADER_BYTES as u64),
         } as i32;
         let partition = FetchPartition {
@@ -161,14 +175,18 @@ impl Repairs {
             return;
         };
         peers.remove(peer, context);
-        if let Some(records) = frame.and_then(records_of) {
-            shard.repair(
-                context.now,
-                attempt.range,
-                attempt.source,
-                records,
-                context.out,
-            );
+        let Some(records) = frame.and_then(records_of) else {
+            return;
+        };
+        let Attempt {
+            id, offset, source, ..
+        } = attempt;
+        if let Some(corruption) = attempt.corruption {
+            shard.repair(context.now, (id, corruption), source, records, context.out);
+        } else if shard.salvage_fetched(context.now, id, (source, offset), &records, context.out)
+            && let Some((due_us, attempts)) = self.schedule.get_mut(&id)
+        {
+            (*due_us, *attempts) = (0, attempts.saturating_sub(1));
         }
     }
 }

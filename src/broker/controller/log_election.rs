@@ -1,13 +1,17 @@
 //! Elects the replica with the most complete log when a partition has no clean candidate (KIP-966's unclean recovery).
 //!
 //! Brokers report the logs of their leaderless partitions with every heartbeat, so a new controller needs no memory of
-//! earlier reports. A report holds for one process of its broker and one leader epoch: without a leader no log changes.
+//! earlier reports. A report holds for one process of its broker and one leader epoch: without a leader a log changes
+//! only by a salvage, which its report announces and the election waits for.
 //!
 //! | Replica without a report | Is waited for |
 //! |---|---|
 //! | In the last known ELR | Until it reports. If its log is offline and another member has reported: until the timeout |
 //! | Any other, on a running broker | Until the timeout, unless its log is offline |
-//! | Any other | Until the timeout, if committed records are known to be missing from every reported log, or if it was fenced together with the last known ELR |
+//! | Any other | Until the timeout, if it was fenced together with the last known ELR |
+//!
+//! If committed records are known to be missing from every log that can lead, all replicas are waited for, and the timeout
+//! applies only if the operator has set it.
 
 use super::{Draft, Record, Sessions};
 use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
@@ -21,6 +25,17 @@ const PRUNE_US: u64 = 10_000_000;
 
 /// Brokers that are fenced within this time of each other may have lost power together, in microseconds.
 const COMMON_OUTAGE_US: u64 = 30_000_000;
+
+/// How long a salvage is waited for while no report changes, in microseconds. Logs that have diverged cannot be combined.
+const SALVAGE_US: u64 = 30_000_000;
+
+/// `millstream.unclean.recovery.timeout.ms`.
+#[derive(Clone, Copy)]
+pub(super) struct Timeout {
+    pub(super) ms: u64,
+    /// It also ends the wait for committed records that are known to be missing.
+    pub(super) accepts_loss: bool,
+}
 
 /// The reports of all leaderless partitions.
 #[derive(Default)]
@@ -40,6 +55,8 @@ struct Reports {
     waiting_since_us: Option<u64>,
     /// When the logs were first compared, in microseconds.
     compared_us: Option<u64>,
+    /// Since when a salvage has been holding the election back without a new report, in microseconds.
+    salvage_since_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
     awaited: Vec<NodeId>,
 }
@@ -161,7 +178,11 @@ impl LogElections {
                         ..Reports::default()
                     };
                 }
-                reports.logs.insert(node, (broker_epoch, log.clone()));
+                let report = (broker_epoch, log.clone());
+                if reports.logs.get(&node) != Some(&report) {
+                    reports.logs.insert(node, report);
+                    reports.salvage_since_us = None;
+                }
             }
         }
     }
@@ -215,7 +236,7 @@ impl LogElections {
         sessions: &Sessions,
         id: PartitionId,
         now: Now,
-        timeout_ms: u64,
+        timeout: Timeout,
     ) -> Option<Record> {
         let reports = self.partitions.get_mut(&id)?;
         let partition = leaderless(image, id, reports.leader_epoch)?;
@@ -235,6 +256,16 @@ impl LogElections {
         let (leader, best) = available
             .map(|(node, log)| (*node, completeness(log)))
             .max_by_key(|(_, it)| *it)?;
+        let may_grow =
+            |log: &ReplicaLog| log.is_salvaging || log.has_later_records && log.log_end < best.1;
+        if logs
+            .iter()
+            .any(|(node, log)| may_grow(log) && change.may_lead(*node))
+            && now.monotonic_us
+                < *reports.salvage_since_us.get_or_insert(now.monotonic_us) + SALVAGE_US
+        {
+            return None;
+        }
         let has_loss = logs
             .iter()
             .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
@@ -249,8 +280,11 @@ impl LogElections {
                 .is_some_and(|us| others.any(|other_us| other_us.abs_diff(*us) < COMMON_OUTAGE_US))
         };
         let may_have_more = |node: &&NodeId| {
-            logs.iter()
-                .all(|(other, log)| other != *node || completeness(log) > best)
+            logs.iter().all(|(other, log)| {
+                other != *node
+                    || completeness(log) > best
+                    || may_grow(log) && !change.may_lead(*other)
+            })
         };
         let ends: Vec<String> = logs
             .iter()
@@ -284,9 +318,10 @@ impl LogElections {
             .collect();
         let is_waiting = match waits.iter().map(|(_, wait)| *wait).max() {
             Some(Wait::UntilReport) => true,
+            Some(_) if has_loss && !timeout.accepts_loss => true,
             Some(_) => {
                 let since_us = *reports.waiting_since_us.get_or_insert(now.monotonic_us);
-                now.monotonic_us < since_us.saturating_add(timeout_ms.saturating_mul(1000))
+                now.monotonic_us < since_us.saturating_add(timeout.ms.saturating_mul(1000))
             }
             None => false,
         };
@@ -318,10 +353,14 @@ fn leaderless(image: &Image, id: PartitionId, leader_epoch: i32) -> Option<&Part
 }
 
 impl Draft {
-    /// An eligible replica that has lost committed records is no better than one that has shut down uncleanly.
+    /// An eligible replica that has lost committed records is no better than one that has shut down uncleanly. Without the
+    /// ELR feature, the eligible replicas of an offline partition are its ISR.
     pub(super) fn revoke_eligibility(&mut self, node: NodeId, id: PartitionId) {
         if let Some((topic, partition)) = self.image.partition(id.topic, id.index)
-            && partition.elr.contains(&node)
+            && (partition.elr.contains(&node)
+                || partition.leader == NO_LEADER
+                    && partition.isr.contains(&node)
+                    && elects_by_logs(&self.image, partition))
         {
             let change = PartitionChange::new(&self.image, topic, id.index, partition);
             let record = change.after(BrokerEvent::StoppedUncleanly(node)).record();

@@ -3,7 +3,7 @@
 //! A status reaches the controller just before its heartbeat, whose decision then includes what follows from it.
 
 use super::active::ActiveController;
-use super::log_election::partition_of;
+use super::log_election::{Timeout, partition_of};
 use super::{Answer, Cluster, Draft};
 use crate::config::BrokerConfig;
 use crate::metadata::{Broker, LOG_REPORTS};
@@ -117,14 +117,17 @@ impl ActiveController {
         draft.add(decision.records);
         self.log_elections
             .add(&draft.image, node, request.broker_epoch, &logs);
-        let timeout_ms = config.unclean_recovery_timeout_ms();
+        let timeout = Timeout {
+            ms: config.unclean_recovery_timeout_ms(),
+            accepts_loss: config.accepts_loss_after_timeout(),
+        };
         for log in &logs {
             let record = self.log_elections.elect(
                 &draft.image,
                 &self.sessions,
                 partition_of(log),
                 now,
-                timeout_ms,
+                timeout,
             );
             draft.add(record);
         }

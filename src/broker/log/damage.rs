@@ -3,6 +3,16 @@
 use super::names::FileKind;
 use crate::types::Offset;
 use std::fmt;
+use std::path::PathBuf;
+
+/// What a replica lacks after its log was opened.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Damage {
+    /// Where the records are that recovery has truncated.
+    pub(crate) quarantine_entry: Option<PathBuf>,
+    /// The offsets of lost segments.
+    pub(crate) gaps: Vec<super::Corruption>,
+}
 
 /// Something that was not as it should be.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -146,6 +146,8 @@ pub struct Log {
     lacks_derived_files: bool,
     /// Loading it may have added an entry to the quarantine.
     pub(crate) has_quarantined: bool,
+    /// What loading it has left for the other replicas to repair.
+    pub(crate) damage: Option<Box<super::Damage>>,
     /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
     /// The high watermark follows [`Log::replica_end`] by itself.
@@ -295,6 +297,7 @@ impl Log {
             keeps_tombstones: false,
             lacks_derived_files: false,
             has_quarantined: false,
+            damage: None,
             doubted_batch: None,
             is_sole_replica: false,
         };

@@ -35,11 +35,13 @@ mod proven;
 mod recent;
 mod recovery;
 mod retention;
+mod salvage;
 mod scan;
 mod segment;
 mod time;
 mod time_check;
 mod transactions;
+mod txn_check;
 mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
@@ -51,6 +53,7 @@ pub use compaction::{
     Cleaner, CompactionPlan, CompactionRules, CompactionSource, Fate, OffsetMap, Replacement,
     Rewriting, Stretch, TakeBatch, Unreadable, each_batch,
 };
+pub(crate) use damage::Damage;
 pub use damage::{Fault, Found};
 pub use epochs::{EpochStart, Epochs};
 pub use fetched::{FetchedBatch, Misplaced};
@@ -67,6 +70,7 @@ pub use producers::ProducerState;
 pub(crate) use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
 pub use retention::{AgeClock, RetentionRules};
+pub(crate) use salvage::{Continuation, TailCursor, has_intact_batch};
 pub(crate) use scan::Walk;
 pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;

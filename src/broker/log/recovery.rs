@@ -770,6 +770,8 @@ impl Loading<'_> {
     /// What is there may be valid: then nothing is.
     fn to_cut(&self, at: usize, read: &Read) -> Result<Option<Fault>, LoadError> {
         match read.fault {
+            // No CRC covers the format. A replica quarantines the batch, and fetches it again.
+            Some(Fault::Format(_)) if self.files.is_replicated => Ok(read.fault),
             Some(fault) if fault.may_be_valid() => {
                 let position = read.segment.size;
                 let why = format!("at {position}: {fault}; nothing of the partition was changed");
@@ -1119,7 +1121,11 @@ fn is_far(header: &Header, base: Offset) -> bool {
 }
 
 /// How a transaction ended, if the batch says so.
-fn marker(walk: &mut Walk<'_>, position: u64, header: &Header) -> io::Result<Option<Marker>> {
+pub(super) fn marker(
+    walk: &mut Walk<'_>,
+    position: u64,
+    header: &Header,
+) -> io::Result<Option<Marker>> {
     match header.is_control() && header.has_producer() {
         true => Ok(Marker::parse(walk.control_body(position, header)?)),
         false => Ok(None),

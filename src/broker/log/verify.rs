@@ -4,9 +4,11 @@
 //! is found by contradicting its neighbours, because gaps between offsets are normal in a log that was ever compacted.
 
 use super::index::Indexes;
+use super::recovery::marker;
 use super::scan::{Source, Walk};
 use super::time_check::TimeCheck;
-use super::{Epochs, FileKind, Log, OffsetEntry, OffsetIndex, TimeIndex};
+use super::txn_check::TxnCheck;
+use super::{Epochs, FileKind, Log, OffsetEntry, OffsetIndex, TimeIndex, parse_aborted};
 use crate::batch::Header;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -80,6 +82,8 @@ pub(crate) struct Verifier {
     expects_gaps: bool,
     /// Needs `rebuilt`.
     times: Option<TimeCheck>,
+    /// Needs `rebuilt`.
+    transactions: Option<TxnCheck>,
 }
 
 /// The intact batches at the start of a range of bytes.
@@ -139,7 +143,24 @@ impl Log {
             is_index_wrong: false,
             expects_gaps: false,
             times: None,
+            transactions: None,
         }
+    }
+
+    /// Has a pass from the start check the transaction index too, after [`Verifier::load_transactions`].
+    pub(crate) fn check_transactions(&self, verifier: &mut Verifier) {
+        let base = verifier.offsets.start;
+        verifier.transactions = Some(TxnCheck::new(
+            base,
+            self.log_start,
+            self.config.compact || self.may_hold_emptied(base),
+        ));
+    }
+
+    /// Takes the transactions that were aborted in a sealed segment from its corrected transaction index.
+    pub(crate) fn correct_aborted(&mut self, base: Offset, index: &[u8]) {
+        let end = self.first_of_next(base).unwrap_or(self.log_end);
+        self.replace_aborted(base..end, &parse_aborted(base, index).unwrap_or_default());
     }
 
     /// The offset index of the active segment, which has no file yet.
@@ -196,6 +217,13 @@ impl Verifier {
         self.times = Some(TimeCheck::new(self.offsets.start, stored));
     }
 
+    /// Takes the segment's transaction index, and the producer snapshot at its base.
+    pub(crate) fn load_transactions(&mut self, index: &[u8], snapshot: &[u8]) {
+        if let Some(transactions) = &mut self.transactions {
+            transactions.load(index, snapshot);
+        }
+    }
+
     /// The indexes that replace wrong ones, after a complete pass without corruption.
     pub(crate) fn correct_indexes(&mut self) -> Vec<(FileKind, Vec<u8>)> {
         let Some((indexes, _)) = self.rebuilt.take_if(|_| self.cursor.position >= self.size) else {
@@ -205,9 +233,11 @@ impl Verifier {
             .is_index_wrong
             .then_some((FileKind::Index, indexes.offsets));
         let times = self.times.take().and_then(TimeCheck::finish);
+        let aborted = self.transactions.take().and_then(TxnCheck::finish);
         offsets
             .into_iter()
             .chain(times.map(|times| (FileKind::TimeIndex, times)))
+            .chain(aborted.map(|aborted| (FileKind::TxnIndex, aborted)))
             .collect()
     }
 
@@ -247,7 +277,13 @@ impl Verifier {
         }
         while self.cursor.position < until {
             match self.check(&mut walk, self.cursor)? {
-                Ok(header) => self.advance(&header),
+                Ok(header) => {
+                    if let Some(transactions) = &mut self.transactions {
+                        transactions
+                            .pass(&header, marker(&mut walk, self.cursor.position, &header)?);
+                    }
+                    self.advance(&header);
+                }
                 Err(flaw) => return self.skip(log, flaw).map(Some),
             }
         }
@@ -458,17 +494,23 @@ impl Cursor {
 }
 
 impl Corruption {
-    /// The gapless, intact batches with which another replica's records begin to fill [`Flaw::Missing`] offsets: their
-    /// bytes, and the offset behind them.
-    pub(crate) fn filling(&self, records: &[u8], epochs: &Epochs) -> Option<(usize, Offset)> {
+    /// The intact batches with which another replica's records begin to fill [`Flaw::Missing`] offsets: their bytes, and the
+    /// offset behind them. They have no gap unless `may_skip`.
+    pub(crate) fn filling(
+        &self,
+        records: &[u8],
+        epochs: &Epochs,
+        may_skip: bool,
+    ) -> Option<(usize, Offset)> {
         let (mut length, mut next) = (0, self.offsets.start);
         while let Some(header) = Header::find(&records[length..])
             && let Some(batch) = records[length..].get(..header.size())
-            && (header.base_offset, header.is_legacy()) == (next, false)
+            && (header.base_offset == next || may_skip && header.base_offset > next)
+            && !header.is_legacy()
             && header.last_offset() < self.offsets.end
             && header.crc_holds(batch)
             && epochs
-                .epoch_of(next)
+                .epoch_of(header.base_offset)
                 .is_none_or(|epoch| epoch == header.leader_epoch)
         {
             (length, next) = (length + batch.len(), header.next_offset());

@@ -114,7 +114,7 @@ impl<'a> PartitionChange<'a> {
             self.isr = self.without_removed(&before.isr);
         }
         let last_known = match leader {
-            _ if !keeps_elr => Vec::new(),
+            _ if !keeps_elr || leader != NO_LEADER && !self.image.keeps_elr() => Vec::new(),
             _ if elects_by_logs(self.image, before) => self.former_candidates(leader),
             NO_LEADER if before.last_known_elr.is_empty() && before.leader != NO_LEADER => {
                 vec![before.leader]
@@ -190,11 +190,16 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Whether the ELR rules apply. A partition that was offline when the feature was disabled has no ISR to elect from,
-    /// so it keeps its ELR until it has a leader.
+    /// so it keeps its ELR until it has a leader. They also apply from the unclean shutdown of the ISR's last member until the
+    /// logs have been compared.
     fn keeps_elr(&self) -> bool {
         let before = self.before;
         let has_candidates = !before.elr.is_empty() || !before.last_known_elr.is_empty();
-        self.image.keeps_elr() || before.isr.is_empty() && has_candidates
+        let is_exhausted =
+            matches!(self.event, Some(BrokerEvent::StoppedUncleanly(id)) if before.isr == [id]);
+        self.image.keeps_elr()
+            || before.isr.is_empty() && has_candidates
+            || is_exhausted && elects_by_logs(self.image, before)
     }
 
     /// Ends a reassignment when all that it adds is in sync. One that reduces the replicas waits for all
@@ -358,12 +363,12 @@ impl<'a> PartitionChange<'a> {
     }
 }
 
-/// Whether the partition's logs are compared when it has no clean candidate. That takes the ELR feature, and brokers
-/// that report their logs.
+/// Whether the partition's logs are compared when it has no clean candidate. That takes a `metadata.version` with the
+/// last known ELR, and brokers that report their logs.
 pub(crate) fn elects_by_logs(image: &Image, partition: &Partition) -> bool {
     let mut brokers = partition.replicas.iter().filter_map(|id| image.broker(*id));
     partition.replicas.len() > 1
-        && image.keeps_elr()
+        && image.metadata_version() >= ELR
         && brokers.all(|broker| broker.features.iter().any(|(name, ..)| name == LOG_REPORTS))
 }
 

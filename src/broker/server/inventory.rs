@@ -36,15 +36,18 @@ pub(super) fn remember_partitions(
             let path = path.join(&entry.name);
             if let Some(name) = EntryName::parse(&entry.name) {
                 shard.note_quarantine_entry();
-                if let Some((since, Reason::Outdated)) = name.admitted
+                if let Some((since, reason @ (Reason::Outdated | Reason::Damaged))) = name.admitted
                     && let Ok(Some(topic)) = files::topic_of(disk, &path)
-                    && let Some(log) = OutdatedLog::read(disk, path, since)
                 {
                     let id = PartitionId {
                         topic,
                         index: name.partition,
                     };
-                    shard.note_outdated_log(id, &log);
+                    if reason == Reason::Damaged {
+                        shard.note_damaged_entry(id, path);
+                    } else if let Some(log) = OutdatedLog::read(disk, path, since) {
+                        shard.note_outdated_log(id, &log);
+                    }
                 }
                 continue;
             }

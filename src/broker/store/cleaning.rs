@@ -65,6 +65,8 @@ impl Store {
     /// The share of dirty bytes, if a pass is due and none is under way.
     pub fn compaction_due(&self, rules: &CompactionRules, now: Now) -> Option<f64> {
         match self.cleaning {
+            // It would merge the segments on both sides, and drop tombstones of keys that are about to return.
+            _ if self.known_gaps().next().is_some() => None,
             // A pass covers what is flushed, and a late seal would overwrite the indexes that it writes.
             Cleaning::Idle if !self.offline && self.log.flushed() < self.first_unsealed_end() => {
                 self.log.compaction_due(rules, now.wall)

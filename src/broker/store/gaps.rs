@@ -1,4 +1,5 @@
-//! Offsets that are missing at the end of a closed segment, in a log that is not compacted.
+//! Offsets that are missing at the end of a closed segment, in a log that is not compacted or that has lost a segment
+//! (`load::lost_segments`).
 //!
 //! Either a file has been lost or shortened, or the topic was compacted once. Only the other replicas can tell, so readers
 //! wait at such a gap until those have been asked. What one of them has of it becomes new segments, which the log takes in
@@ -51,12 +52,34 @@ impl Store {
                 .gaps
                 .as_ref()
                 .is_none_or(|gaps| !gaps.accepted.contains(&segment))
+            || self.is_gap_known(segment)
+    }
+
+    /// The gaps that the other replicas are being asked about.
+    pub(super) fn known_gaps(&self) -> impl Iterator<Item = &Corruption> {
+        self.corruptions().filter(|it| it.flaw == Flaw::Missing)
+    }
+
+    /// Whether a gap that is still to be filled may have the marker of a transaction at or after that offset.
+    pub(crate) fn may_lack_markers_after(&self, offset: Offset) -> bool {
+        self.known_gaps()
+            .any(|gap| gap.offsets.end > offset && !self.is_gap_overdue(gap.segment))
+    }
+
+    pub(crate) fn take_damage(&mut self) -> Option<Box<log::Damage>> {
+        self.log.damage.take()
+    }
+
+    /// Has compaction read the keys from that offset on again. Returns whether it had passed it.
+    pub(crate) fn mark_dirty_from(&mut self, offset: Offset) -> bool {
+        let cleaned = self.log.cleaned();
+        self.log.set_cleaned(cleaned.min(offset));
+        offset < cleaned
     }
 
     /// Whether the other replicas are being asked about the gap behind that segment.
     pub(crate) fn is_gap_known(&self, segment: Offset) -> bool {
-        self.corruptions()
-            .any(|it| (it.segment, it.flaw) == (segment, Flaw::Missing))
+        self.known_gaps().any(|it| it.segment == segment)
     }
 
     /// Whether consumers have waited long enough at the gap behind that segment.
@@ -125,8 +148,7 @@ impl Store {
         if self.gaps.as_ref().is_some_and(|gaps| gaps.is_to_reopen) {
             return Some(GapVerdict::Filled);
         }
-        let gaps = self.corruptions().filter(|it| it.flaw == Flaw::Missing);
-        for gap in gaps.cloned().collect::<Vec<_>>() {
+        for gap in self.known_gaps().cloned().collect::<Vec<_>>() {
             let inquiry = self.inquiry(now, gap.segment);
             let is_answered = sources.iter().all(|node| inquiry.lacking.contains(node));
             let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
@@ -150,10 +172,14 @@ impl Store {
 
 jobs! {
     /// Writes the start of a gap as a segment, and removes a torn batch before it. Opening the log builds its indexes.
-    AddSegment(disk, directory: PathBuf, gap: Corruption, batches: Bytes) in Bulk -> io::Result<()> {
+    AddSegment(disk, directory: PathBuf, gap: Corruption, batches: Bytes, next: Offset) in Bulk -> io::Result<()> {
         let (base, path) = (gap.offsets.start, |base, kind| directory.join(log::file_name(base, kind)));
-        // An emptied file of that name has indexes, which know none of these batches.
-        files::unlink_if_there(disk, &path(base, FileKind::Index))?;
+        // An offset index without its segment tells the next start what is still missing.
+        if next < gap.offsets.end && gap.flaw == Flaw::Missing {
+            files::note(disk, &path(next, FileKind::Index), &[])?;
+        }
+        // An emptied file of that name has indexes, which know none of these batches. Without one, all are rebuilt.
+        files::unlink_if_there(disk, &path(base, FileKind::TimeIndex))?;
         files::replace(disk, &path(base, FileKind::Log), &batches)?;
         if gap.bytes.is_empty() || base == gap.segment {
             return Ok(());

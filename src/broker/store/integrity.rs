@@ -129,8 +129,13 @@ impl Store {
         self.uncleanable_segment
     }
 
-    pub(crate) fn correct_largest_time(&mut self, segment: Offset, time_index: &[u8]) {
-        self.log.correct_largest_time(segment, time_index);
+    /// Corrects what the log has taken from a wrong index.
+    pub(crate) fn correct_by_index(&mut self, segment: Offset, kind: FileKind, index: &[u8]) {
+        match kind {
+            FileKind::TimeIndex => self.log.correct_largest_time(segment, index),
+            FileKind::TxnIndex => self.log.correct_aborted(segment, index),
+            FileKind::Index | FileKind::Log | FileKind::Snapshot => {}
+        }
     }
 
     pub(crate) fn index_repaired(&mut self, segment: Offset) {
@@ -233,6 +238,7 @@ impl Store {
     pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
         let mut verification = self.verify_from(offset);
         (verification.from, verification.is_scrub) = (None, true);
+        self.log.check_transactions(&mut verification.verifier);
         let end = verification.verifier.offsets().end;
         let is_sealed = offset < self.log.active_segment().base && end < self.first_unsealed_end();
         (is_sealed && verification.verifier.offsets().start < self.log.active_segment().base)
@@ -277,12 +283,14 @@ impl Verification {
         let base = verifier.offsets().start;
         let file = disk.open(&path_of(&segment, base, FileKind::Log), OpenMode::Read)?;
         if verifier.index.is_none() {
-            let index = files::read_if_there(disk, &path_of(&segment, base, FileKind::Index))?;
-            verifier.index = Some(index.unwrap_or_default().into());
+            let read = |kind| {
+                files::read_if_there(disk, &path_of(&segment, base, kind))
+                    .map(Option::unwrap_or_default)
+            };
+            verifier.index = Some(read(FileKind::Index)?.into());
             if self.is_scrub {
-                let times =
-                    files::read_if_there(disk, &path_of(&segment, base, FileKind::TimeIndex))?;
-                verifier.check_time_index(times.unwrap_or_default().into());
+                verifier.check_time_index(read(FileKind::TimeIndex)?.into());
+                verifier.load_transactions(&read(FileKind::TxnIndex)?, &read(FileKind::Snapshot)?);
             }
         }
         if self.is_scrub {

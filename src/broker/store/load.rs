@@ -1,6 +1,8 @@
 //! Opens a partition's directory: lets `log` decide about what is there and makes the files agree
 //! with what it decided. Runs at start, off the shards.
 
+mod lost_segments;
+
 use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::written_or_removed;
 use super::lazy_files::{LazyFile, LazyFiles};
@@ -228,7 +230,22 @@ fn open_cut(
     } = remembered;
     let lazy_files = LazyFiles::new(disk, directory);
     let mut sources: SortedMap<(Offset, FileKind), LazyFile<'_>> = SortedMap::new();
-    for name in tidy(disk, directory)? {
+    let epochs = files::read_if_there(disk, &directory.join(LEADER_EPOCHS))?;
+    let epochs = epochs.map(|text| String::from_utf8_lossy(&text).into_owned());
+    let mut names = names_in(disk, directory)?;
+    let mut lost = Vec::new();
+    if is_replicated {
+        let is_clean_start = clean && cut.is_none();
+        lost = lost_segments::find(
+            disk,
+            directory,
+            &mut names,
+            epochs.as_deref(),
+            log_start,
+            is_clean_start,
+        )?;
+    }
+    for name in tidy(disk, directory, names, &lost)? {
         if let Some((base, kind, Stage::Live)) = log::parse_file_name(&name) {
             let mode = if kind == FileKind::Log {
                 OpenMode::Write
@@ -254,11 +271,10 @@ fn open_cut(
         .iter()
         .filter(|((_, kind), _)| *kind == FileKind::Snapshot)
         .map(|((offset, _), source)| (*offset, source as &dyn log::Source));
-    let epochs = files::read_if_there(disk, &directory.join(LEADER_EPOCHS))?;
     let found = log::Files {
         segments: segments.collect(),
         snapshots: snapshots.collect(),
-        epochs: epochs.map(|text| String::from_utf8_lossy(&text).into_owned()),
+        epochs,
         recovery_point,
         log_start,
         clean,
@@ -282,25 +298,22 @@ fn open_cut(
         && loaded.log.config().compact
         && !loaded.drop_segments.is_empty();
     // The checkpoint lags, so acknowledged records may follow a corrupt batch that lies beyond it.
-    let has_bad_batch = loaded.found.iter().any(|found| {
-        matches!(
-            found,
-            log::Found::Cut {
-                fault: log::Fault::Crc | log::Fault::Offsets,
-                ..
-            }
-        )
+    let has_bad_batch = loaded.found.iter().any(|found| match found {
+        log::Found::Cut { fault, .. } => {
+            is_replicated || matches!(fault, log::Fault::Crc | log::Fault::Offsets)
+        }
+        _ => false,
     });
     if let Some(reason) = committed_loss(remembered, cut, loaded.log.log_end())
         .or((is_uncertain || has_bad_batch).then_some(Reason::Damaged))
     {
-        loaded.log.has_quarantined =
-            quarantine::save_truncated(disk, directory, &loaded, recovery_point, reason, now)?;
+        quarantine::save_truncated(disk, directory, &mut loaded, recovery_point, reason, now)?;
     }
     if !apply(disk, directory, &loaded)? {
         tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
         loaded.log.note_unwritten_files();
     }
+    lost_segments::note_gaps(disk, directory, &lost, &mut loaded.log)?;
     let active = match active {
         Some(file) if !loaded.drop_segments.contains(&active_base) => file,
         _ => {
@@ -361,16 +374,22 @@ pub(super) fn behind(log: &mut Log, recovery_point: Offset) -> Range<u64> {
     from..log.active_segment().size
 }
 
-/// Finishes or undoes what a crash interrupted. Returns the names that are there then.
-fn tidy(disk: &dyn Disk, directory: &Path) -> Result<Vec<String>, LoadFault> {
-    let names = names_in(disk, directory)?;
+/// Finishes or undoes what a crash interrupted. Returns the names that are there then. The offset indexes of
+/// `lost` segments stay.
+fn tidy(
+    disk: &dyn Disk,
+    directory: &Path,
+    names: Vec<String>,
+    lost: &[Offset],
+) -> Result<Vec<String>, LoadFault> {
     let mut ends = SortedMap::new();
     for base in log::swaps_to_finish(&names) {
         let name = format!("{}.swap", log::file_name(base, FileKind::Log));
         let file = disk.open(&directory.join(name), OpenMode::Read)?;
         ends.insert(base, log::next_offset(base, &FileSource::new(disk, file)?)?);
     }
-    let plan = log::plan_tidy(&names, &ends);
+    let mut plan = log::plan_tidy(&names, &ends);
+    plan.unlink.retain(|name| !matches!(log::parse_file_name(name), Some((base, FileKind::Index, Stage::Live)) if lost.contains(&base)));
     for name in &plan.unlink {
         // Retention may be unlinking its `.deleted` files at the same time.
         files::unlink_if_there(disk, &directory.join(name))?;

@@ -45,6 +45,10 @@ message! {
         has_lost_records:  bool  [0+];
         /// Only the header of the last batch, where no CRC covers it, speaks for `last_epoch`.
         is_epoch_doubted:  bool  [0+];
+        /// The replica is appending records from its quarantine, and reports again.
+        is_salvaging:      bool  [0+];
+        /// Its quarantine has later records, which it appends once another replica has sent those in between.
+        has_later_records: bool  [0+];
     }
 }
 

@@ -1,7 +1,7 @@
 //! Elections by logs, and replicas that step aside.
 
 use super::*;
-use crate::controller::log_election::LogElections;
+use crate::controller::log_election::{LogElections, Timeout};
 use crate::controller::partition_of;
 use crate::metadata::{LOG_REPORTS, STEP_ASIDE_DIRECTORY};
 use crate::types::PartitionId;
@@ -51,12 +51,25 @@ impl World {
         (last_epoch, log_end, committed_end): (i32, i64, i64),
     ) -> i32 {
         let log = ReplicaLog {
-            topic_id: self.image.topic("t").unwrap().id,
-            leader_epoch: self.partition().leader_epoch.0,
             last_epoch,
             log_end,
             committed_end,
             ..Default::default()
+        };
+        self.report_log(elections, id, log, true)
+    }
+
+    fn report_log(
+        &mut self,
+        elections: &mut LogElections,
+        id: i32,
+        log: ReplicaLog,
+        accepts_loss: bool,
+    ) -> i32 {
+        let log = ReplicaLog {
+            topic_id: self.image.topic("t").unwrap().id,
+            leader_epoch: self.partition().leader_epoch.0,
+            ..log
         };
         elections.add(
             &self.image,
@@ -69,7 +82,10 @@ impl World {
             &self.sessions,
             partition_of(&log),
             self.now,
-            TIMEOUT_MS,
+            Timeout {
+                ms: TIMEOUT_MS,
+                accepts_loss,
+            },
         );
         self.apply(Decision {
             records: Vec::from_iter(record),
@@ -214,4 +230,47 @@ fn a_complete_replica_that_dies_after_its_report_is_waited_for_until_the_timeout
     assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), -1);
     world.now.monotonic_us += TIMEOUT_MS * 1000;
     assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), 2);
+}
+
+#[test]
+fn the_default_timeout_gives_up_no_records_that_are_known_to_be_missing() {
+    let (mut world, mut elections) = without_clean_candidate();
+    let short = ReplicaLog {
+        log_end: 20,
+        committed_end: 200,
+        ..Default::default()
+    };
+    for id in [1, 2, 1, 2] {
+        assert_eq!(
+            world.report_log(&mut elections, id, short.clone(), false),
+            -1
+        );
+        world.now.monotonic_us += TIMEOUT_MS * 1000;
+    }
+    world.restart(3, 1);
+    assert_eq!(world.report(&mut elections, 3, (0, 200, 190)), 3);
+}
+
+#[test]
+fn a_salvage_is_waited_for_while_it_can_make_progress() {
+    let blocked = |log_end| ReplicaLog {
+        log_end,
+        has_later_records: true,
+        ..Default::default()
+    };
+    for (pause_us, log_end, leader) in [
+        (29_000_000, 10, -1),
+        (30_000_000, 10, 2),
+        (30_000_000, 20, -1),
+        (0, 60, 1),
+    ] {
+        let (mut world, mut elections) = without_clean_candidate();
+        world.report(&mut elections, 2, (0, 50, 0));
+        assert_eq!(world.report_log(&mut elections, 1, blocked(10), false), -1);
+        world.now.monotonic_us += pause_us;
+        assert_eq!(
+            world.report_log(&mut elections, 1, blocked(log_end), false),
+            leader
+        );
+    }
 }

@@ -1,8 +1,10 @@
 //! A compacted segment takes the place of those that it was made of, in the log's memory.
 
 use super::rewriting::Replacement;
+use crate::log::Aborted;
 use crate::log::machine::Log;
 use crate::types::Offset;
+use std::ops::Range;
 
 impl Log {
     /// Puts a segment in the place of others. Offsets, watermarks and producers stay; whatever knew a place
@@ -30,16 +32,21 @@ impl Log {
         self.indexes.put(base, replacement.index.clone());
         self.recent.forget_segments_below(end);
         self.open.retain(|_, mark| mark.segment >= end);
-        let first = self.aborted.partition_point(|it| it.marker < base);
-        let behind = self.aborted.partition_point(|it| it.marker < end);
-        let rest = self.aborted.split_off(behind);
-        self.aborted.truncate(first);
-        self.aborted.extend(&replacement.aborted);
-        self.aborted.extend(rest);
+        self.replace_aborted(base..end, &replacement.aborted);
         self.emptied_below = self.emptied_below.max(end);
         if self.high.segment < end {
             self.high = self.mark(self.high.offset);
         }
+    }
+
+    /// Replaces the aborted transactions whose markers are in that range.
+    pub(in crate::log) fn replace_aborted(&mut self, markers: Range<Offset>, aborted: &[Aborted]) {
+        let first = self.aborted.partition_point(|it| it.marker < markers.start);
+        let behind = self.aborted.partition_point(|it| it.marker < markers.end);
+        let rest = self.aborted.split_off(behind);
+        self.aborted.truncate(first);
+        self.aborted.extend(aborted);
+        self.aborted.extend(rest);
     }
 
     /// The segments before this offset have been compacted, as `cleaner-offset-checkpoint` says.

@@ -141,3 +141,147 @@ fn a_gap_behind_a_segment_with_signs_of_compaction_is_no_loss() {
         assert_eq!(verifier.missing().map(|gap| gap.offsets), missing);
     }
 }
+
+#[test]
+fn a_salvage_finds_every_batch_but_the_one_with_a_flipped_bit() {
+    let (log, intact, size) = written();
+    for bit in 8 * 2 * size..8 * 3 * size {
+        let mut tail = intact.clone();
+        tail[bit / 8] ^= 1 << (bit % 8);
+        let (mut cursor, mut restored, mut fetched) =
+            (TailCursor::default(), intact[..size].to_vec(), Vec::new());
+        loop {
+            let end = Offset(2 * (restored.len() / size) as i64);
+            let epoch = log.epochs().epoch_of(Offset(end.0 - 1)).unwrap();
+            match cursor
+                .continuation(&Bytes(&tail), Offset(0), end, epoch)
+                .unwrap()
+            {
+                Continuation::Batches(batches) => restored.extend(batches),
+                Continuation::Later => {
+                    fetched.push(end.0);
+                    restored.extend(&intact[restored.len()..][..size]);
+                }
+                Continuation::None => break,
+            }
+        }
+        assert!(
+            restored == intact && fetched == [4],
+            "bit {bit}: {fetched:?}"
+        );
+    }
+}
+
+#[test]
+fn a_salvage_appends_nothing_of_another_history() {
+    let (_, tail, _) = written();
+    for epoch in [2, 5] {
+        let found = TailCursor::default().continuation(
+            &Bytes(&tail),
+            Offset(0),
+            Offset(12),
+            LeaderEpoch(epoch),
+        );
+        assert!(!matches!(found.unwrap(), Continuation::Batches(_)));
+    }
+}
+
+/// Three producers whose transactions overlap each other and several segments.
+fn with_transactions() -> Store {
+    let mut store = Store::new(LogConfig {
+        segment_bytes: 1_000,
+        ..config()
+    });
+    for offset in 0..60 {
+        let of = |sequence| {
+            Builder::new(Offset(offset), EPOCH)
+                .producer(ProducerId(offset % 3), ProducerEpoch(0), sequence)
+                .transactional()
+        };
+        let batch = if offset % 4 == 3 {
+            let mut marker = of(-1).control();
+            marker.push_control(NOW, (offset % 5 == 0).into(), &[0; 6]);
+            marker.finish()
+        } else {
+            fill(of(0), 1, 10, NOW.0)
+        };
+        store.append_fetched(&batch).unwrap();
+    }
+    store
+}
+
+fn corrected_txnindex(
+    store: &Store,
+    base: Offset,
+    index: &[u8],
+    has_snapshot: bool,
+) -> Option<Vec<u8>> {
+    let file = |kind| {
+        store
+            .disk
+            .files
+            .get(&(base, kind))
+            .cloned()
+            .unwrap_or_default()
+    };
+    let mut verifier = store.log.verifier(base);
+    store.log.check_transactions(&mut verifier);
+    verifier.load_transactions(
+        index,
+        &if has_snapshot {
+            file(FileKind::Snapshot)
+        } else {
+            Vec::new()
+        },
+    );
+    assert_eq!(
+        verifier
+            .step(&Bytes(&file(FileKind::Log)), 1 << 20)
+            .unwrap(),
+        None
+    );
+    verifier.correct_indexes().pop().map(|(_, index)| index)
+}
+
+#[test]
+fn a_lost_transaction_index_is_rebuilt_and_no_flipped_bit_of_one_reaches_readers() {
+    let store = with_transactions();
+    let indexes: Vec<_> = store
+        .disk
+        .files
+        .iter()
+        .filter(|((_, kind), _)| *kind == FileKind::TxnIndex)
+        .collect();
+    assert!(indexes.len() > 3);
+    for (&(base, _), intact) in indexes {
+        for has_snapshot in [true, false] {
+            assert_eq!(corrected_txnindex(&store, base, intact, has_snapshot), None);
+        }
+        assert_eq!(
+            corrected_txnindex(&store, base, &[], true).as_ref(),
+            Some(intact)
+        );
+        let expected = parse_aborted(base, intact).unwrap();
+        let hidden = |entry: &Aborted| {
+            (entry.first.0..=entry.marker.0)
+                .filter(|offset| offset % 3 == entry.producer.0)
+                .collect::<Vec<_>>()
+        };
+        for bit in 0..8 * intact.len() {
+            let mut index = intact.clone();
+            index[bit / 8] ^= 1 << (bit % 8);
+            let found = parse_aborted(
+                base,
+                &corrected_txnindex(&store, base, &index, true).unwrap_or(index),
+            )
+            .unwrap();
+            assert_eq!(found.len(), expected.len());
+            for (found, expected) in found.iter().zip(&expected) {
+                assert!(
+                    hidden(found) == hidden(expected) && found.last_stable <= expected.last_stable,
+                    "bit {bit}: {found:?}"
+                );
+            }
+        }
+    }
+}

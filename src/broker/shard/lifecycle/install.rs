@@ -91,6 +91,7 @@ impl Shard {
                 store,
             )
         });
+        self.note_damage(slot);
         self.coordinators.coordinate(&mut self.partitions, slot);
     }
 
@@ -565,6 +566,7 @@ impl Shard {
         self.upkeep.moves.forget_store(partition.id);
         self.upkeep.scrubber.forget(partition.id);
         self.replication.handovers.forget(partition.id);
+        self.replication.salvages.forget(partition.id);
         self.replication
             .health
             .forget(&mut self.partitions, partition.id);

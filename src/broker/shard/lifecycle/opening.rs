@@ -110,9 +110,10 @@ impl Shard {
         let (config, placement) = (own.config.clone(), own.placement.clone());
         let image = (own.image.clone(), own.image_offset);
         let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
-        let (found, recopies) = (
+        let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
             self.replication.recopies.clone(),
+            self.replication.salvages.clone(),
         );
         move || {
             let mut shard = Shard::new(
@@ -127,6 +128,7 @@ impl Shard {
             shard.set_start_conditions(files_max, failed_dirs);
             shard.lifecycle.found = found;
             shard.replication.recopies = recopies;
+            shard.replication.salvages = salvages;
             shard
         }
     }

@@ -54,6 +54,7 @@ impl Shard {
             *high_watermark = store.log().high_watermark();
         }
         partition.store = store;
+        self.note_damage(slot);
     }
 
     pub(crate) fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {

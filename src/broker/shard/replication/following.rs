@@ -171,6 +171,21 @@ impl Shard {
         Some(partition.store.durable_log_start())
     }
 
+    /// Begins to repair what opening a log has found.
+    pub(crate) fn note_damage(&mut self, slot: u32) {
+        let partition = self.partitions.slot(slot);
+        let (id, Some(damage)) = (partition.id, partition.store.take_damage()) else {
+            return;
+        };
+        for gap in damage.gaps {
+            self.partitions.slot(slot).store.add_corruption(gap);
+            self.partitions.want_repair(id);
+        }
+        if let Some(entry) = damage.quarantine_entry {
+            self.note_damaged_entry(id, entry);
+        }
+    }
+
     /// The partitions that have come to need a repair since the last call.
     pub(crate) fn take_wanted_repairs(&mut self) -> Vec<PartitionId> {
         self.partitions.take_wanted_repairs()

@@ -7,6 +7,7 @@ mod health;
 mod isr;
 mod recopy;
 mod roles;
+mod salvage;
 mod silence;
 
 pub(crate) use following::{follower_appended, follower_failed, follower_moved};
@@ -17,10 +18,12 @@ pub use roles::address_of;
 use handovers::Handovers;
 use health::Health;
 use recopy::Recopies;
+use salvage::Salvages;
 
 #[derive(Default)]
 pub(super) struct ReplicaState {
     pub(super) handovers: Handovers,
     pub(super) health: Health,
     pub(super) recopies: Recopies,
+    pub(super) salvages: Salvages,
 }

@@ -157,7 +157,10 @@ impl Shard {
         match partition.turn.take().expect("just seen") {
             // Nothing can be appended until the next start.
             Turn::Follow(..) | Turn::Report if partition.store.is_offline() => {}
-            Turn::Report => self.report_log(slot, epoch, None, out),
+            Turn::Report => {
+                self.continue_salvage(slot, out);
+                self.report_log(slot, epoch, None, out);
+            }
             Turn::Follow(leader, address) => {
                 let position = position(partition.store.log());
                 self.partitions
@@ -216,6 +219,8 @@ impl Shard {
             committed_end: lost_end.unwrap_or(log.high_watermark()).0,
             has_lost_records: lost_end.is_some(),
             is_epoch_doubted: log.doubted_batch().is_some(),
+            is_salvaging: self.replication.salvages.is_under_way(id, epoch),
+            has_later_records: self.replication.salvages.is_fetching(id, epoch),
         };
         let (from, ask) = (
             Desk::Cluster.of(self.id()),

@@ -345,11 +345,8 @@ fn rewrite_indexes(
         return;
     }
     partition.is_being_repaired = true;
-    if let Some((_, index)) = indexes
-        .iter()
-        .find(|(kind, _)| *kind == FileKind::TimeIndex)
-    {
-        partition.store.correct_largest_time(segment, index);
+    for (kind, index) in &indexes {
+        partition.store.correct_by_index(segment, *kind, index);
     }
     let names: Vec<String> = indexes
         .iter()

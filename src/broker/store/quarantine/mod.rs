@@ -9,6 +9,7 @@
 mod name;
 mod outdated;
 mod sweep;
+mod tail;
 mod truncation;
 
 pub(crate) use name::with_suffix;
@@ -16,6 +17,7 @@ pub use name::{EntryName, Reason};
 pub use outdated::prepare_deletion;
 pub(crate) use outdated::{OutdatedLog, Swap, SwapAndLoad};
 pub use sweep::{Evictions, Sweep};
+pub(crate) use tail::{QuarantinedTail, ReadTails};
 pub(super) use truncation::save_truncated;
 
 use super::files;

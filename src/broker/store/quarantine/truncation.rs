@@ -8,40 +8,46 @@ use super::{Reason, create_entry, length, reserve, warn};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind, Loaded};
-use crate::store::files;
+use crate::store::files::{self, FileSource};
 use crate::store::full_disk::is_disk_full;
 use crate::types::{Offset, Timestamp};
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Bytes copied at once.
 const COPY_BYTES: u64 = 1 << 20;
 
 /// The bytes that a segment loses.
 struct Removed {
+    base: Offset,
     file_name: String,
     bytes: Range<u64>,
     /// The file itself leaves the log.
     is_dropped: bool,
 }
 
-/// Quarantines what `loaded` removes from the log in `directory`. Returns whether there may be a new entry.
+/// Quarantines what `loaded` removes from the log in `directory`, and notes the entry in the log.
 pub(in crate::store) fn save_truncated(
     disk: &dyn Disk,
     directory: &Path,
-    loaded: &Loaded,
+    loaded: &mut Loaded,
     recovery_point: Offset,
     reason: Reason,
     now: Timestamp,
-) -> Result<bool> {
+) -> Result<()> {
     // A power failure tears nothing that was synced: there, intact batches may follow a damaged header.
     let may_be_torn = reason == Reason::Damaged && loaded.log.log_end() >= recovery_point;
     let saved = removed_parts(disk, directory, loaded).and_then(|parts| {
         if parts.is_empty() || may_be_torn && is_torn_tail(disk, directory, &parts)? {
-            return Ok(false);
+            return Ok(());
         }
-        save(disk, directory, &parts, reason, now).map(|()| true)
+        loaded.log.has_quarantined = true;
+        let entry = save(disk, directory, &parts, reason, now)?;
+        if reason == Reason::Damaged {
+            loaded.log.damage.get_or_insert_default().quarantine_entry = Some(entry);
+        }
+        Ok(())
     });
     match saved {
         Err(error) if is_disk_full(&error) => {
@@ -49,7 +55,7 @@ pub(in crate::store) fn save_truncated(
                 "truncating {} below its high watermark without a complete copy in quarantine: {error}",
                 directory.display()
             );
-            Ok(true)
+            Ok(())
         }
         saved => saved.inspect_err(|error| {
             let path = directory.display();
@@ -69,6 +75,7 @@ fn removed_parts(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<V
         let file_name = log::file_name(base, FileKind::Log);
         let bytes = start..length(disk, &directory.join(&file_name))?;
         parts.push(Removed {
+            base,
             file_name,
             bytes,
             is_dropped,
@@ -81,7 +88,7 @@ fn removed_parts(disk: &dyn Disk, directory: &Path, loaded: &Loaded) -> Result<V
     Ok(parts)
 }
 
-/// Whether all that goes is an end without a whole batch at its start, as a power failure leaves it.
+/// Whether all that goes is an end without a whole batch at its start or an intact one later, as a power failure leaves it.
 fn is_torn_tail(disk: &dyn Disk, directory: &Path, parts: &[Removed]) -> Result<bool> {
     let [part] = parts else {
         return Ok(false);
@@ -90,7 +97,10 @@ fn is_torn_tail(disk: &dyn Disk, directory: &Path, parts: &[Removed]) -> Result<
     let mut header = [0; HEADER_BYTES];
     let count = disk.read_at(&file, part.bytes.start, &mut header)?;
     let header = Header::find(&header[..count]);
-    Ok(header.is_none_or(|header| part.bytes.start + header.size() as u64 > part.bytes.end))
+    let is_torn =
+        header.is_none_or(|header| part.bytes.start + header.size() as u64 > part.bytes.end);
+    Ok(is_torn
+        && !log::has_intact_batch(&FileSource::new(disk, file)?, part.base, part.bytes.start)?)
 }
 
 fn save(
@@ -99,7 +109,7 @@ fn save(
     parts: &[Removed],
     reason: Reason,
     now: Timestamp,
-) -> Result<()> {
+) -> Result<PathBuf> {
     require_room(disk, directory, 0)?;
     let entry = create_entry(directory, reason, now, |entry| disk.create_directory(entry))?;
     let filled = fill(disk, directory, parts, &entry);
@@ -107,7 +117,7 @@ fn save(
     let is_missing = |error: &Error| error.kind() == ErrorKind::NotFound;
     if saved.as_ref().is_err_and(is_missing) && disk.list(&entry).as_ref().is_err_and(is_missing) {
         // A sweep or a purge has deleted the entry, as it would have once the entry was complete.
-        return Ok(());
+        return Ok(entry);
     }
     if saved.as_ref().is_err_and(|error| !is_disk_full(error)) {
         // The next attempt copies again what the log still has.
@@ -123,7 +133,7 @@ fn save(
     } else {
         warn(directory, &entry, reason);
     }
-    saved
+    saved.map(|()| entry)
 }
 
 fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> Result<()> {

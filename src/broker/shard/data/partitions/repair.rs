@@ -2,7 +2,7 @@
 
 use super::Partitions;
 use crate::log::{Corruption, Flaw};
-use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
+use crate::mail::{ControlMessage, Outbox, QuarantineEvent, ReplicaNews};
 use crate::store::gaps::{AddSegment, GapVerdict};
 use crate::store::integrity::Overwrite;
 use crate::types::{Few, NodeId, Now, Offset, PartitionId};
@@ -31,7 +31,7 @@ impl Partitions {
         std::mem::take(&mut self.repairs.wanted)
     }
 
-    fn want_repair(&mut self, id: PartitionId) {
+    pub(crate) fn want_repair(&mut self, id: PartitionId) {
         self.repairs.wanted.push(id);
         self.env.replica_news.push(ReplicaNews::LeaderRequests);
     }
@@ -121,15 +121,19 @@ impl Partitions {
             partition.store.log().epochs(),
             partition.config.cleanup_policy.compact,
         );
+        let may_skip = is_compacted || corruption.offsets.start < partition.store.log().log_start();
         let in_place = corruption.usable_part(&records, epochs, is_compacted);
         let is_torn = |(length, _): &(usize, Offset)| {
             *length as u64 > corruption.bytes.end - corruption.bytes.start
                 && partition.store.may_be_torn(&corruption)
         };
         let (is_gap, part) = match (corruption.flaw, in_place) {
-            (Flaw::Missing, _) => (true, corruption.filling(&records, epochs)),
+            (Flaw::Missing, _) => (true, corruption.filling(&records, epochs, may_skip)),
             (_, Some(part)) => (false, Some(part)),
-            (_, None) => (true, corruption.filling(&records, epochs).filter(is_torn)),
+            (_, None) => (
+                true,
+                corruption.filling(&records, epochs, false).filter(is_torn),
+            ),
         };
         let Some((length, next)) = part else {
             if corruption.flaw == Flaw::Missing {
@@ -138,6 +142,15 @@ impl Partitions {
             return;
         };
         partition.is_being_repaired = true;
+        // The source may still have values that later records here have replaced or deleted.
+        if is_gap && partition.store.mark_dirty_from(corruption.offsets.start) {
+            out.send_control(ControlMessage::Cleaned {
+                log_dir: partition.log_dir,
+                topic: partition.topic.clone(),
+                partition: id,
+                cleaned: corruption.offsets.start,
+            });
+        }
         let directory = partition.store.directory().to_owned();
         let (log_dir, batches, range) = (
             partition.log_dir,
@@ -187,6 +200,7 @@ impl Partitions {
                 AddSegment {
                     directory,
                     gap: range,
+                    next,
                     batches,
                 },
                 out,

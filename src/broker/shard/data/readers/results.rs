@@ -9,12 +9,16 @@ use crate::wire::ErrorCode;
 pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
     let log = partition.store.log();
     let end = slice.range.position + slice.range.length;
+    let aborted = match want.isolation {
+        Isolation::ReadCommitted if partition.store.may_lack_markers_after(want.offset) => {
+            return ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        Isolation::ReadCommitted => log.aborted_in(want.offset, slice.segment, end).into(),
+        Isolation::ReadUncommitted | Isolation::Replica => Box::default(),
+    };
     ReadResult {
         is_sealed: log.is_settled(slice.segment, want.isolation),
-        aborted: match want.isolation {
-            Isolation::ReadCommitted => log.aborted_in(want.offset, slice.segment, end).into(),
-            Isolation::ReadUncommitted | Isolation::Replica => Box::default(),
-        },
+        aborted,
         range: Some(slice.range),
         first_batch: slice.first_batch as u32,
         ..read_state(partition, want.isolation, ErrorCode::NONE)

@@ -1,0 +1,139 @@
+//! Finds the batches that continue a log among those that recovery has truncated after a corrupt one.
+//!
+//! Two logs with a batch of the same offsets and leader epoch are equal up to it. So a batch continues a log if it begins at
+//! the log's end, and it or its predecessor has the log's last epoch.
+
+use super::scan::{Source, Walk};
+use super::verify::has_stray_epoch;
+use crate::batch::{HEADER_BYTES, Header};
+use crate::types::{LeaderEpoch, Offset};
+use std::io;
+
+/// A continuation ends with the batch that exceeds this size.
+const STEP_BYTES: u64 = 4 << 20;
+/// A search ends after so many plausible headers whose CRC fails, each of which may cover the rest of the file.
+const FALSE_HEADERS_MAX: usize = 64;
+
+/// A place in the truncated part of a segment.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct TailCursor {
+    position: u64,
+    /// The epoch of the batch before, and the offset after it.
+    before: Option<(LeaderEpoch, Offset)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Continuation {
+    /// Intact batches of one epoch that begin at the log's end.
+    Batches(Vec<u8>),
+    /// The next intact batch begins after the log's end.
+    Later,
+    None,
+}
+
+impl TailCursor {
+    /// Moves to the start of the next segment.
+    pub(crate) fn next_file(&mut self) {
+        self.position = 0;
+    }
+
+    /// Moves past the batches that a log has, or that cannot follow it. It stays before those that it returns.
+    pub(crate) fn continuation(
+        &mut self,
+        file: &dyn Source,
+        segment: Offset,
+        end: Offset,
+        last_epoch: LeaderEpoch,
+    ) -> io::Result<Continuation> {
+        let mut walk = Walk::whole(file, file.length());
+        while let Some((position, header)) =
+            next_intact(&mut walk, file.length(), segment, self.position)?
+        {
+            if position > self.position {
+                let corrupt = Header::read(walk.window(self.position, HEADER_BYTES)?);
+                *self = TailCursor {
+                    position,
+                    before: corrupt.map(|it| (it.leader_epoch, header.base_offset)),
+                };
+            }
+            let after = position + header.size() as u64;
+            // No CRC covers the base offset and the epoch.
+            let is_contradicted = walk.header(after)?.is_some_and(|following| {
+                let is_contiguous = self
+                    .before
+                    .is_some_and(|(_, next)| next == header.base_offset);
+                !is_contiguous && following.base_offset <= header.last_offset()
+                    || has_stray_epoch(&header, last_epoch, &following)
+            });
+            if !is_contradicted && header.leader_epoch >= last_epoch {
+                if header.base_offset > end {
+                    return Ok(Continuation::Later);
+                }
+                let is_same_history = header.leader_epoch == last_epoch
+                    || self.before.is_some_and(|(epoch, _)| epoch == last_epoch);
+                if header.base_offset == end && is_same_history {
+                    return read_run(&mut walk, position, &header).map(Continuation::Batches);
+                }
+            }
+            *self = TailCursor {
+                position: after,
+                before: Some((header.leader_epoch, header.next_offset())),
+            };
+        }
+        Ok(Continuation::None)
+    }
+}
+
+/// Whether a segment has an intact batch at or after that position.
+pub(crate) fn has_intact_batch(
+    file: &dyn Source,
+    segment: Offset,
+    position: u64,
+) -> io::Result<bool> {
+    let found = next_intact(
+        &mut Walk::whole(file, file.length()),
+        file.length(),
+        segment,
+        position,
+    )?;
+    Ok(found.is_some())
+}
+
+/// Searches byte by byte, because the length of a corrupt batch may be wrong.
+fn next_intact(
+    walk: &mut Walk<'_>,
+    length: u64,
+    segment: Offset,
+    from: u64,
+) -> io::Result<Option<(u64, Header)>> {
+    let offsets = segment..=Offset(segment.0.saturating_add(i32::MAX.into()));
+    let mut false_headers = 0;
+    for position in from..length {
+        if let Some(header) = walk.header(position)?
+            && !header.is_legacy()
+            && offsets.contains(&header.base_offset)
+        {
+            if walk.crc_holds(position, &header)? {
+                return Ok(Some((position, header)));
+            }
+            false_headers += 1;
+            if false_headers == FALSE_HEADERS_MAX {
+                break;
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// An intact batch, and those of its epoch that follow it without a gap.
+fn read_run(walk: &mut Walk<'_>, start: u64, first: &Header) -> io::Result<Vec<u8>> {
+    let (mut length, mut next) = (first.size() as u64, first.next_offset());
+    while length < STEP_BYTES
+        && let Some(header) = walk.header(start + length)?
+        && (header.base_offset, header.leader_epoch) == (next, first.leader_epoch)
+        && walk.crc_holds(start + length, &header)?
+    {
+        (length, next) = (length + header.size() as u64, header.next_offset());
+    }
+    walk.window(start, length as usize).map(<[u8]>::to_vec)
+}

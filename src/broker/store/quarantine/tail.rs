@@ -1,0 +1,81 @@
+//! Reads a `damaged` entry for batches that continue its partition's log.
+
+use crate::io::{Disk, OpenMode};
+use crate::job::jobs;
+use crate::log::{self, Continuation, FileKind, Stage, TailCursor};
+use crate::store::files::FileSource;
+use crate::types::{LeaderEpoch, Offset};
+use std::io;
+use std::path::PathBuf;
+
+/// An entry, and how far it has been read.
+#[derive(Clone, Debug)]
+pub(crate) struct QuarantinedTail {
+    entry: PathBuf,
+    segment: Offset,
+    cursor: TailCursor,
+}
+
+impl QuarantinedTail {
+    pub(crate) fn new(entry: PathBuf) -> QuarantinedTail {
+        QuarantinedTail {
+            entry,
+            segment: Offset(0),
+            cursor: TailCursor::default(),
+        }
+    }
+
+    /// For a log that may have been truncated since the last read.
+    pub(crate) fn rewind(&mut self) {
+        (self.segment, self.cursor) = Default::default();
+    }
+
+    fn continuation(
+        &mut self,
+        disk: &dyn Disk,
+        end: Offset,
+        last_epoch: LeaderEpoch,
+    ) -> io::Result<Continuation> {
+        for file in disk.list(&self.entry)? {
+            if let Some((base, FileKind::Log, Stage::Live)) = log::parse_file_name(&file.name)
+                && base >= self.segment
+            {
+                if std::mem::replace(&mut self.segment, base) < base {
+                    self.cursor.next_file();
+                }
+                let source = FileSource::new(
+                    disk,
+                    disk.open(&self.entry.join(&file.name), OpenMode::Read)?,
+                )?;
+                match self.cursor.continuation(&source, base, end, last_epoch)? {
+                    Continuation::None => {}
+                    found => return Ok(found),
+                }
+            }
+        }
+        Ok(Continuation::None)
+    }
+}
+
+jobs! {
+    /// The continuation of a log in any of these entries, and the entries that may have more.
+    ReadTails(disk, tails: Vec<QuarantinedTail>, end: Offset, last_epoch: LeaderEpoch) in Bulk -> (Vec<QuarantinedTail>, Continuation) {
+        let (mut tails, mut best) = (tails, Continuation::None);
+        tails.retain_mut(|tail| {
+            if !matches!(best, Continuation::Batches(_)) {
+                best = match tail.continuation(disk, end, last_epoch) {
+                    Ok(Continuation::None) => return false,
+                    Ok(found) => found,
+                    // The entry has expired or was purged.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => return false,
+                    Err(error) => {
+                        tracing::error!("failed to read the records in {}: {error}", tail.entry.display());
+                        return false;
+                    }
+                };
+            }
+            true
+        });
+        (tails, best)
+    }
+}
