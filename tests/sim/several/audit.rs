@@ -228,7 +228,7 @@ impl Audit {
             let is_asked_for = self.ledger.borrow().allows_unclean_election(topic, key.1);
             if let Some(survivors) = survivors
                 .as_ref()
-                .filter(|_| topic == TOPIC && before.keeps_elr() && !is_asked_for)
+                .filter(|_| topic == TOPIC && !is_asked_for)
             {
                 self.check_no_copy_remains(world, key, partition, survivors);
             }

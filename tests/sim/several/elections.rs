@@ -222,7 +222,7 @@ impl History {
         }
 
         // If the last leader is intact, the most complete log has all that it has.
-        if !is_unclean_allowed && change.keeps_elr && compares_logs(change.before) {
+        if !is_unclean_allowed && compares_logs(change.before) {
             assert!(
                 self.erased != Some(leader) || change.is_empty,
                 "a replica without its log is elected over intact ones: {change}"

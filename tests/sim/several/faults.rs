@@ -461,13 +461,20 @@ impl Schedule<'_> {
         }
     }
 
-    /// Bits flip on one machine, while any machines restart, or all are killed at once.
+    /// Bits flip on one machine or on all, while any machines restart, or all are killed at once.
     fn flipped_bits(&mut self) {
         let brokers = &self.plan.brokers;
         let victim = brokers.start + self.random.below(brokers.len() as u64) as usize;
+        let victims = if Random::new(self.plan.seed).fork("victims").one_in(2) {
+            brokers.clone()
+        } else {
+            victim..victim + 1
+        };
         for _ in 0..self.random.between(1, 6) {
             let at_us = self.any_time();
-            self.add(at_us, victim, Fault::Flip);
+            victims
+                .clone()
+                .for_each(|victim| self.add(at_us, victim, Fault::Flip));
             let is_total = self.random.one_in(5);
             for machine in 0..self.plan.brokers.end {
                 let (after_us, down_us) = (

@@ -1,6 +1,7 @@
 //! What the clients and the checks share: the controller's metadata, the promises made about each partition, and the
 //! requests by which the operator has given records up. A broken promise is a panic: the run ends there.
 
+use super::member::Assignments;
 use super::promises::Promises;
 use super::stored::Stored;
 use super::{COMPACTED, SCRATCH};
@@ -94,6 +95,8 @@ pub struct Ledger {
     pub acknowledged_us: BTreeMap<i32, u64>,
     /// Partitions of which a replica has had a bit flipped.
     pub flipped: BTreeSet<i32>,
+    /// What the members of the consumer group have been assigned.
+    pub assignments: Assignments,
     partitions: BTreeMap<PartitionKey, Promises>,
     deletions: Vec<Deletion>,
 }

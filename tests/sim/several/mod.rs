@@ -7,6 +7,7 @@
 //! - An acknowledged record that any replica's disk holds intact is served, whether that replica runs or not. The losses
 //!   that remain are listed below (`promises.rs`, `elections.rs`). Where bits flip or one machine is sick, there are none.
 //! - While one machine is sick, every partition takes a write within [`PAUSE_US_MAX`].
+//! - No two members of a group get one partition in one epoch, and in the end they share all (`member.rs`).
 //! - No broker forgets an ACL (`guard.rs`).
 //! - After a time of faults and mistakes all is repaired. Within [`HEALED_US_MAX`] every replica must be in sync and equal
 //!   to the others, and no closed segment may have a flipped bit.
@@ -19,7 +20,7 @@
 //! packets for one port. The wall clock of one machine jumps by days, in either direction.
 //!
 //! **A log directory** is full, completes no write, or fails a write, a sync or a read. Bits flip in the segments and
-//! offset indexes of one machine.
+//! offset indexes of one machine or of all, but not in two copies of one batch.
 //!
 //! **The operator** starts any node with empty or restored disks, one or all; starts a second process with a broker's
 //! id; runs another cluster at the address of a broker or of the controller; reassigns partitions and cancels that;
@@ -37,9 +38,7 @@
 //! 2. Every candidate has reported an unclean shutdown, and the last leader is damaged (KIP-966).
 //! 3. The first election after `cluster recover`, if every candidate is damaged.
 //!
-//! In the last two the record must be missing from every replica's disk, unless the operator has disabled the ELR
-//! feature. Logs are then not compared: the last member of the ISR is the only candidate, and yields to the intact
-//! replicas only if its log is gone.
+//! In the last two the record must be missing from every replica's disk, with or without the ELR feature.
 //!
 //! Even then the records in the new leader's log must stay, and so must all that is committed later. Only compacted
 //! topics are released from all earlier promises, because a lost record may have displaced one that survives.
@@ -65,6 +64,7 @@ mod fleet;
 mod founder;
 mod guard;
 mod ledger;
+mod member;
 mod metadata_log;
 mod operator;
 mod owner;
@@ -122,6 +122,7 @@ const COVERAGE: &[&str] = &[
     "firewall rules",
     "flipped bits",
     "full disks",
+    "group assignments",
     "growths",
     "hanging disks",
     "other clusters at a voter's address",

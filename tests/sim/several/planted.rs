@@ -121,6 +121,13 @@ const REPLICATION: &[Search] = &[
 ];
 
 const HEALTH: &[Search] = &[
+    search(Bug::TailNotSalvaged, Theme::FlippedBits, 0).with_harm("intact"),
+    search(Bug::DeadMachineAwaited, Theme::SickMachines, 0)
+        .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Cut(..))))
+        .with_harm("has taken no write"),
+    search(Bug::SilentFollowerAwaited, Theme::SickMachines, 0)
+        .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Filter { .. })))
+        .with_harm("has taken no write"),
     search(Bug::LogsNotCompared, Theme::FlippedBits, 2128).with_harm("intact"),
     search(Bug::SickReplicaStays, Theme::SickMachines, 80)
         .among(has_stuck_disk)

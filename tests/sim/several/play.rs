@@ -7,6 +7,7 @@ use super::fleet::Fleet;
 use super::founder::Founder;
 use super::guard::Guard;
 use super::ledger::{Counts, Ledger, Phase};
+use super::member::{MEMBERS, Member};
 use super::operator::Operator;
 use super::owner::Owner;
 use super::plan::{Plan, Theme};
@@ -155,6 +156,15 @@ impl Run<'_> {
         }
         for _ in 0..plan.committers {
             self.add_client(Committer::new(self.clients, plan, self.ledger.clone()));
+        }
+        // A committer has the offsets topic created.
+        for index in (0..MEMBERS).filter(|_| plan.committers > 0) {
+            self.add_client(Member::new(
+                self.clients,
+                index == 0,
+                plan,
+                self.ledger.clone(),
+            ));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::world::World;
 use disks::Disks;
 use millstream::internal::Round;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -86,6 +86,8 @@ pub struct Fleet<'a> {
     mistakes: Mistakes,
     /// Incidents that wait for their trigger.
     armed: Vec<&'a Incident>,
+    /// The partition and the base offset of each batch that has had a bit flipped.
+    flipped_batches: BTreeSet<(i32, i64)>,
     random: Random,
 }
 
@@ -105,6 +107,7 @@ impl<'a> Fleet<'a> {
             is_growing: false,
             mistakes: Mistakes::new(plan.voters),
             armed: Vec::new(),
+            flipped_batches: BTreeSet::new(),
             random: Random::new(plan.seed).fork("fleet"),
         };
         for (machine, start_us) in plan.starts_us.iter().enumerate() {

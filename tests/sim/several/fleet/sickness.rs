@@ -78,6 +78,16 @@ impl Fleet<'_> {
         } else {
             self.random.below(content.len() as u64) as usize
         };
+        if suffix == ".log"
+            && let Some((_, header)) = scan(&content)
+                .take_while(|(start, _)| *start <= position)
+                .last()
+            && !self
+                .flipped_batches
+                .insert((*partition, header.base_offset.0))
+        {
+            return;
+        }
         let bits = 1 << self.random.below(8);
         self.world.note(format_args!(
             "disk {machine}: flip {bits:#x} at {position} of {path:?}, batches at {starts:?}"
