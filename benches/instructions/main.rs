@@ -43,9 +43,12 @@ const BENCHES: &[Bench] = &[
     ("produce-1k-16-shards", || produce(16, 1, 1, 1000)),
     ("produce-1k-10000-acls", acls::produce),
     ("produce-1k-10000-partitions", produce_to_many),
-    ("produce-64-partitions", || produce_keyed(1)),
-    ("produce-64-partitions-16-shards", || produce_keyed(16)),
-    ("produce-64-partitions-64-shards", || produce_keyed(64)),
+    ("produce-64-partitions", || produce_keyed(1, &[])),
+    ("produce-64-partitions-durable", || {
+        produce_keyed(1, &[("flush.messages", "1")])
+    }),
+    ("produce-64-partitions-16-shards", || produce_keyed(16, &[])),
+    ("produce-64-partitions-64-shards", || produce_keyed(64, &[])),
     ("produce-and-fetch-2-partitions", || several(&[0, 1])),
     ("produce-100-records", || produce(1, 1, 100, 100)),
     ("produce-64k", || produce(1, 1, 64, 1000)),
@@ -151,11 +154,11 @@ fn produce(shards: u16, connections: usize, records: usize, value_bytes: usize) 
 }
 
 /// An idempotent producer with keys: each request has one record of 1 KB for each of 64 partitions.
-fn produce_keyed(shards: u16) {
+fn produce_keyed(shards: u16, config: &[(&str, &str)]) {
     let mut machine = Machine::start(&std::env::temp_dir(), shards, &[]);
     let socket = machine.connect();
     let partitions: Vec<i32> = (0..64).collect();
-    requests::created(&machine.ask(socket, &requests::create_topic(TOPIC, 64, &[])));
+    requests::created(&machine.ask(socket, &requests::create_topic(TOPIC, 64, config)));
     let request = |sequence: usize| {
         requests::produce_to(
             TOPIC,

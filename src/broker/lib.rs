@@ -119,6 +119,7 @@ pub mod internal {
     pub use crate::mutation::bug::Bug;
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::round::{Batch, Command, Host, Round};
+    pub use crate::store::journal::{Replayed, replay_journals};
     pub use crate::sys::tls::enable_key_choice;
 
     /// A TLS client for the current stores of a loaded listener, which presents no certificate.

@@ -100,6 +100,18 @@ pub(crate) mod bug {
         Released(super::Mutation),
         /// A shard handles the messages of a batch last to first.
         BatchReversed,
+        /// A group commit is acknowledged without a sync of the journal.
+        JournalNotSynced,
+        /// The journal is overwritten without a sync of the segments that have entries in it.
+        JournalRecycledEarly,
+        /// A replay applies torn blocks.
+        JournalChecksumIgnored,
+        /// A segment's marker is used before it is durable.
+        JournalMarkerNotSynced,
+        /// A segment's marker is removed before the segment is synced.
+        JournalMarkerRemovedEarly,
+        /// A segment's marker outlives a truncation or a compaction.
+        JournalMarkerKept,
         /// A flush trims its segment to the length that it has just read, which cuts off an append in between.
         TrimmedToStaleLength,
         /// An election by logs takes the first replica that has reported.

@@ -76,6 +76,7 @@ mod http_listener;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
+mod journal;
 mod lagging_broker;
 mod leave_group;
 mod library_boot;

@@ -67,6 +67,7 @@ def source_checks(level: Level) -> Iterator[Step]:
         yield rust(name, f"--test {name}", share=HEAVY)
     seeds, fresh, clusters = [(100, 25, 23), (400, 50, 92), (1000, 1000, 10000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 40, 5000)[level]}"
+    counts += f" SIM_JOURNALS={(100, 100, 5000)[level]}"
     yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
@@ -197,6 +198,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("proofs/zero-copy", DEFAULT, HEAVY, "", "tests/proofs/zero_copy")
     yield suite("proofs/append-uring", DEFAULT, HEAVY, "", f"tests/proofs/append_uring {size(32, 512)}")
     yield suite("proofs/full-disk", DEFAULT, HEAVY, "", "tests/proofs/full_disk")
+    for file_system in ("ext4", "xfs"):
+        yield suite(f"proofs/power-cuts-{file_system}", CI, HEAVY, "xfs",
+                    f"tests/proofs/power_cuts {size(3, 50)} {file_system}")
+    yield suite("proofs/stale-journal", FULL, HEAVY, "java", "tests/clients/stale-journal.sh")
 
     yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")

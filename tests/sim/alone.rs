@@ -82,9 +82,19 @@ impl Alone {
 
     /// A shard with these log directories, each with its id.
     pub fn with_log_dirs(disk: Arc<SimDisk>, log_dirs: &[(&str, Uuid)]) -> Alone {
+        Alone::with_settings(disk, log_dirs, &[], 1)
+    }
+
+    /// The same with more settings of the broker, and the seed of the shard.
+    pub fn with_settings(
+        disk: Arc<SimDisk>,
+        log_dirs: &[(&str, Uuid)],
+        more: &[(&str, &str)],
+        seed: u64,
+    ) -> Alone {
         let paths: Vec<&str> = log_dirs.iter().map(|(path, _)| *path).collect();
         let paths = paths.join(",");
-        let settings = [("log.dirs", paths.as_str()), ("num.shards", "1")];
+        let settings = [&[("log.dirs", paths.as_str()), ("num.shards", "1")], more].concat();
         let config = BrokerConfig::of(&settings).unwrap_or_else(|error| panic!("{error}"));
         let none = |name| Checkpoint::new(name, log_dirs.iter().map(|_| Known::new()).collect());
         let checkpoints = Checkpoints::new(
@@ -107,7 +117,7 @@ impl Alone {
             placement,
             None,
             checkpoints,
-            1,
+            seed,
         );
         Alone {
             shard,

@@ -60,6 +60,7 @@ mod failed_sync;
 mod following;
 mod history;
 mod indexes;
+mod journal;
 mod log_directories;
 mod long_polls;
 mod months;

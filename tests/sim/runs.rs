@@ -263,7 +263,10 @@ fn a_stale_length_is_caught_only_with_interleaved_tasks() {
         Bug::TrimmedToStaleLength,
         |plan| {
             let mut configs = plan.wishes.iter().flat_map(|wish| &wish.configs);
+            // With a journal, few flushes sync a segment.
+            let no_journal = ("millstream.journal.bytes".into(), "0".into());
             configs.any(|(name, _)| name.starts_with("flush."))
+                && plan.settings.contains(&no_journal)
         },
         |concurrency| concurrency.interleaves_tasks = false,
     );

@@ -151,6 +151,14 @@ impl Plan {
                 settings.extend(pairs(&[("offsets.topic.num.partitions", partitions)]));
                 let backoff = Random::new(seed).fork("backoff").magnitude(10, 15_000);
                 settings.extend(pairs(&[("log.cleaner.backoff.ms", backoff)]));
+                let journal = *Random::new(seed).fork("journal").pick(&[
+                    0,
+                    16 << 10,
+                    64 << 10,
+                    256 << 10,
+                    2 << 20,
+                ]);
+                settings.extend(pairs(&[("millstream.journal.bytes", journal)]));
                 settings
             },
             wishes,
@@ -175,6 +183,18 @@ impl Plan {
             plan.records = plan.records.max(500);
         }
         plan
+    }
+
+    /// The same plan with `flush.messages=1` on more partitions, and with more power failures.
+    pub fn with_durable_topics(mut self) -> Plan {
+        for wish in &mut self.wishes {
+            wish.partitions *= 3;
+            wish.configs.retain(|(name, _)| name != "flush.messages");
+            wish.configs.push(("flush.messages".into(), "1".into()));
+        }
+        self.ends
+            .extend([End::Crash(Crash::PowerLoss), End::MidCall(Crash::PowerLoss)]);
+        self
     }
 }
 

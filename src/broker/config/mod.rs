@@ -20,6 +20,7 @@ mod dynamic;
 mod group;
 mod health;
 mod java_properties;
+mod journal;
 mod leftovers;
 mod listeners;
 mod load;

@@ -17,6 +17,7 @@ pub(crate) struct ShardReport {
     pub(crate) authentications: Authentications,
     /// Its exchanges with other shards.
     pub(crate) shard_traffic: ShardTraffic,
+    pub(crate) journal: JournalCounters,
     /// The topic and index of each partition whose compaction has failed or has had to skip a batch.
     pub(crate) uncleanable: Vec<(Arc<str>, i32)>,
     /// The broker's quarantine (shard 0).
@@ -38,6 +39,7 @@ impl From<Report> for ShardReport {
             core,
             authentications: Authentications::default(),
             shard_traffic: ShardTraffic::default(),
+            journal: JournalCounters::default(),
             uncleanable: Vec::new(),
             quarantine: None,
             controller: None,
@@ -48,6 +50,17 @@ impl From<Report> for ShardReport {
             repairs: 0,
         }
     }
+}
+
+/// Group commits since the start.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct JournalCounters {
+    pub(crate) commits: u64,
+    /// Flushes of partitions that the commits have served.
+    pub(crate) flushes: u64,
+    pub(crate) bytes: u64,
+    /// Flushes that bypassed a journal because it was full or could not be written.
+    pub(crate) overflows: u64,
 }
 
 /// One controller's view of the metadata quorum.

@@ -6,6 +6,7 @@ use crate::log::{self, Epochs, FileKind, Source as _, Stage, Walk};
 use crate::metadata::{self, MetaProperties, State};
 use crate::shard::RECOVERY_POINTS;
 use crate::store::files::{self, FileSource};
+use crate::store::journal;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, Uuid};
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -137,6 +138,9 @@ pub(super) fn read_as(
     let recovery_points = log::parse_offsets(&checkpoint).unwrap_or_default();
     let mut replicas = Vec::new();
     for entry in entries(disk, root).map_err(at(root))? {
+        if journal::is_file_name(&entry.name) {
+            warnings.push(format!("{} is not replayed: after a power failure, run `millstream log replay` on its directory first", root.join(&entry.name).display()));
+        }
         let Some((topic, index)) = partition_of(&entry) else {
             continue;
         };

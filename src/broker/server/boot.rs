@@ -1,8 +1,8 @@
 //! The log directories at start-up, and the start of a node that runs the controller.
 //!
-//! Everything that could prevent the start is checked first, so a directory that is refused is left as it was. Where
-//! no metadata say what the partitions are, the start is refused. The broker then starts like any other
-//! ([`super::member`]).
+//! Everything that could prevent the start is checked first, so a directory that is refused is left as it was, except
+//! that its journals are replayed. Where no metadata say what the partitions are, the start is refused.
+//! The broker then starts like any other ([`super::member`]).
 
 use super::directory_checks::{check_metadata_is_current, find_unknown_log, list_partitions};
 use super::member::{Node, Prepared};
@@ -232,7 +232,8 @@ pub(super) fn look_at_directories(
     let mut failed = Vec::new();
     for path in &config.log_dirs {
         let locked = make_directories(disk, path, &mut traces.directories)
-            .and_then(|()| lock(disk, path, &mut traces.locks));
+            .and_then(|()| lock(disk, path, &mut traces.locks))
+            .and_then(|()| replay_journals(disk, path));
         let is_needed = failed.len() + 1 == config.log_dirs.len()
             || *path == config.metadata_log_dir && config.is_controller();
         match locked {
@@ -410,6 +411,21 @@ fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()>
     std::mem::forget(locked?);
     if !is_there {
         made.push(file);
+    }
+    Ok(())
+}
+
+/// Restores what a power failure has taken from the segments, before anything reads them.
+fn replay_journals(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    let replayed = store::journal::replay_journals(disk, path)?;
+    if replayed.journals > 0 {
+        tracing::info!(
+            segments = replayed.segments,
+            bytes = replayed.bytes,
+            invalid_blocks = replayed.invalid_blocks,
+            "replayed the journals of {}",
+            path.display()
+        );
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::mail::Outbox;
 use crate::quorum::host::VoterHost;
 use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
-use crate::shard::data::{Partitions, Readers};
+use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};
 use crate::shard::upkeep::{Moves, Scrubber};
 use crate::shard_env::{Service, ShardEnv};
 use crate::types::{Few, Now};
@@ -36,6 +36,13 @@ services! { |shard, now, out, then|
         then(&mut shard.partitions, &mut settled, out);
         for slot in settled {
             shard.settle(now, slot, out);
+        }
+    };
+    Journals, FlushCompletions => {
+        let mut completions = Vec::new();
+        then(shard.partitions.journals_mut(), &mut completions, out);
+        for completion in completions {
+            shard.on_completion(now, completion, out);
         }
     };
     Readers, Partitions => then(&mut shard.readers, &mut shard.partitions, out);

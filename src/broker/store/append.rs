@@ -1,6 +1,6 @@
 //! A leader's appends: a batch gets its offsets and joins the write queue.
 
-use super::{Admitted, Background, Lane, Queued, Rejected, Store};
+use super::{Admitted, Lane, Queued, Rejected, Store};
 use crate::batch::{Checked, TimestampType};
 use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
@@ -35,13 +35,7 @@ impl Store {
         if !matches!(self.lane, Lane::Idle | Lane::Suspended) {
             return Some(self.lane_operation);
         }
-        let mut awaited = self
-            .background
-            .iter()
-            .filter(|_| self.log.wants_flush().is_some());
-        awaited.find_map(|(number, operation)| {
-            matches!(operation, Background::Flushing { .. }).then_some(*number)
-        })
+        self.awaited_flush()
     }
 
     /// Whether the last append has failed.

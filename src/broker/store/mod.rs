@@ -37,6 +37,7 @@ pub(crate) mod full_disk;
 pub(crate) mod gaps;
 pub(crate) mod integrity;
 pub(crate) mod jobs;
+pub(crate) mod journal;
 mod lazy_files;
 mod load;
 mod metadata_copy;
@@ -316,6 +317,7 @@ enum Background {
         to: Offset,
         names_of: Option<Offset>,
     },
+    Journal(journal::flush::Step),
 }
 
 /// One partition's files and log.
@@ -345,7 +347,7 @@ pub struct Store {
     /// A full disk has refused that file.
     lacks_space: bool,
     spare: Option<spare::Spare>,
-    /// Seals that have failed and are to be tried again, each with the offset up to which it counts.
+    /// Seals that have failed or wait for the removal of a journal marker, each with the offset up to which it counts.
     unsealed: Vec<(Arc<Seal>, Offset)>,
     /// A flush has failed and is to be tried again.
     unflushed: bool,
@@ -378,6 +380,8 @@ pub struct Store {
     replica: replica::ReplicaState,
     /// Nothing while no corruption is known.
     integrity: Option<Box<integrity::Integrity>>,
+    /// Nothing until a flush is awaited on a shard.
+    journal: Option<Box<journal::flush::FlushState>>,
 }
 
 impl Store {
@@ -406,6 +410,7 @@ impl Store {
             owes_epochs: log.lacks_derived_files(),
             has_read_fault: false,
             integrity: None,
+            journal: None,
             slot,
             directory,
             log,
@@ -603,6 +608,9 @@ impl Store {
                         None
                     }
                 }
+            }
+            (Background::Journal(step), Outcome::Done(output)) => {
+                self.on_journal_step(step, output, out)
             }
             (Background::Deleting { count }, Outcome::Done(output)) => {
                 self.deleted(count, output.of::<jobs::DeleteSegments>())
@@ -937,7 +945,11 @@ impl Store {
                 self.topic_id_synced(output.of::<jobs::SyncTopicId>())
             }
             (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
-                Ok(()) => None,
+                Ok(()) => {
+                    // Only a sync of the segment makes its truncation durable.
+                    self.require_direct_flush();
+                    None
+                }
                 Err(error) => {
                     let disk = is_of_the_disk(&error);
                     Some(self.fail_for_good("cutting a failed append", &error, disk))
@@ -1028,10 +1040,14 @@ impl Store {
     }
 
     /// Flushes what is complete, unless the replica's end waits for nothing, or for the flush that is
-    /// under way.
+    /// under way. On a shard, [`Store::advance_flushes`] does that.
     fn flush_if_awaited(&mut self, out: &mut Operations) {
         if self.log.wants_flush().is_some() {
-            self.begin_flush(out);
+            if self.log_dir.is_some() {
+                self.journal.get_or_insert_default();
+            } else {
+                self.begin_flush(out);
+            }
         }
     }
 
@@ -1043,6 +1059,14 @@ impl Store {
     /// Makes durable what is complete and not durable, unless that is being done.
     pub(crate) fn begin_flush(&mut self, out: &mut Operations) {
         self.seal_again(out);
+        self.sync_active_segment(out);
+    }
+
+    /// Returns whether a sync has begun.
+    fn sync_active_segment(&mut self, out: &mut Operations) -> bool {
+        if self.is_syncing_for_journal() {
+            return false;
+        }
         self.unflushed = false;
         let to = self.log.log_end();
         let mut others = self.background.values();
@@ -1050,7 +1074,7 @@ impl Store {
         // While a roll opens the next file there is no file of the active segment; what is complete
         // is being sealed.
         if self.offline || under_way || self.is_rolling() || to <= self.log.flushed() {
-            return;
+            return false;
         }
         let segment = self.log.active_segment().base;
         let names_of = (self.named != Some(segment)).then_some(segment);
@@ -1062,6 +1086,7 @@ impl Store {
         self.unsynced.sync_begins(to);
         let flushing = Background::Flushing { to, names_of };
         self.submit_background(flushing, task, out);
+        true
     }
 
     /// The end of the first segment whose seal has yet to write its indexes. A flush may have reached that end.
@@ -1140,6 +1165,9 @@ impl Store {
     }
 
     fn submit_seal(&mut self, seal: Arc<Seal>, next: Offset, out: &mut Operations) {
+        if self.retire_marker(seal.sealed.base, out) {
+            return self.unsealed.push((seal, next));
+        }
         let task = seal.clone();
         self.submit_background(Background::Sealing { next, seal }, task, out);
     }

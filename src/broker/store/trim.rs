@@ -147,6 +147,7 @@ impl Store {
     fn is_at_work_on(&self, base: Offset, next: Offset) -> bool {
         // Until the next file is open, the one before is all that says where the log is.
         self.unopened == Some(next)
+            || self.has_marker(base)
             || self.background.values().any(|background| match background {
                 Background::Sealing { next: sealing, .. } => *sealing == next,
                 Background::Opening { base: opening, .. } => *opening == base,
@@ -154,6 +155,7 @@ impl Store {
                 Background::Reserving { then: None }
                 | Background::Headers { .. }
                 | Background::Epochs
+                | Background::Journal(_)
                 | Background::Compacting
                 | Background::Swapping
                 | Background::RemovingCleaned { .. }

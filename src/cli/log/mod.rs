@@ -1,7 +1,7 @@
 //! `millstream log`: looks at the files of a stopped (or running) broker without it.
 //!
-//! Only `quarantine purge` writes, and nothing is locked: a log that is being appended to may end in half a batch at
-//! the moment it is read.
+//! Only `quarantine purge` and `replay` write, and only `replay` locks: a log that is being appended to may end in half
+//! a batch at the moment it is read.
 
 mod batches;
 mod describe;
@@ -9,6 +9,7 @@ mod dump;
 mod export;
 mod places;
 mod quarantine;
+mod replay;
 mod verify;
 
 use super::failure::Failure;
@@ -27,6 +28,7 @@ enum Command {
     Dump(dump::Dump),
     Verify(verify::Verify),
     Quarantine(quarantine::Quarantine),
+    Replay(replay::Replay),
 }
 
 impl LogFiles {
@@ -40,6 +42,7 @@ impl LogFiles {
             Command::Dump(dump) => dump.print(writer),
             Command::Verify(verify) => verify.print(writer),
             Command::Quarantine(quarantine) => quarantine.print(writer),
+            Command::Replay(replay) => replay.print(writer),
         }
     }
 }

@@ -950,6 +950,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.delegation.token.max.per.user",
             "millstream.delegation.token.max.total",
             "millstream.ignore.unsupported",
+            "millstream.journal.bytes",
             "millstream.login.timeout.ms",
             "millstream.metrics.listener",
             "millstream.metrics.password",

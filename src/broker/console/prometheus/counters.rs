@@ -45,6 +45,25 @@ const SHARD_TRAFFIC: [Counter; 3] = [
     ),
 ];
 
+const JOURNAL: [Counter; 4] = [
+    ("commits", "Syncs of journals.", |shard| {
+        shard.journal.commits
+    }),
+    (
+        "flushes",
+        "Flushes of partitions that went through a journal.",
+        |shard| shard.journal.flushes,
+    ),
+    ("bytes", "Bytes written to journals.", |shard| {
+        shard.journal.bytes
+    }),
+    (
+        "overflows",
+        "Flushes that bypassed a journal because it was full or could not be written.",
+        |shard| shard.journal.overflows,
+    ),
+];
+
 pub(in crate::console) fn text(said: &[Said]) -> String {
     let shards: &[&ShardReport] = &said.iter().map(|said| &said.report).collect::<Vec<_>>();
     let mut text = Text::default();
@@ -70,6 +89,7 @@ pub(in crate::console) fn text(said: &[Said]) -> String {
         &LOGINS,
     );
     per_shard("millstream", "shard", &SHARD_TRAFFIC);
+    per_shard("millstream_journal", "shard", &JOURNAL);
     let expired = shards.iter().map(|shard| shard.authentications.expired);
     text.gauge(
         "kafka_network_socketserver_expiredconnectionskilledcount",

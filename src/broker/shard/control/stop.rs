@@ -10,7 +10,8 @@ use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::metadata::CleanShutdown;
 use crate::shard_env::ShardEnv;
 use crate::store::jobs::Replace;
-use crate::types::{Now, Offset};
+use crate::store::journal;
+use crate::types::{Now, Offset, ShardId};
 
 /// What a log directory is locked by.
 pub const LOCK: &str = ".lock";
@@ -93,7 +94,6 @@ impl ControlPlane {
             if has_failed_metadata || env.failed_dirs.contains(&log_dir) {
                 continue;
             }
-            unlink.push(path.join(LOCK));
             let here = || logs.iter().filter(|log| log.log_dir == log_dir);
             let mut checkpoint = |name: &str, offset: &dyn Fn(&ClosedLog) -> Option<Offset>| {
                 let offsets: OffsetCheckpoint = here()
@@ -115,7 +115,11 @@ impl ControlPlane {
             if here().all(|log| log.remembered.clean) {
                 let text = CleanShutdown { broker_epoch }.format();
                 markers.push((path.join(CleanShutdown::NAME), text.into_bytes()));
+                unlink.extend(
+                    (0..env.shards).map(|shard| path.join(journal::file_name(ShardId(shard)))),
+                );
             }
+            unlink.push(path.join(LOCK));
         }
         files.extend(markers);
         env.submit(

@@ -16,6 +16,6 @@ pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verifica
 pub(crate) use leader_channel::{LeaderRequest, Payload, RequestKind};
 pub(crate) use leadership::Leadership;
 pub(crate) use partition::{AttachedCoordinator, CutStep, Life, MoveStep, Partition, Turn};
-pub(crate) use partitions::{Partitions, WRITE_CHECK_US};
+pub(crate) use partitions::{FlushCompletions, Journals, Partitions, WRITE_CHECK_US};
 
 pub(crate) use readers::{LookUp, Readers, To};

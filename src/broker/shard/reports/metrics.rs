@@ -65,6 +65,7 @@ impl Shard {
                 is_up: host.voter().is_up(),
                 voters: host.voter().voters().count(),
             }),
+            journal: self.partitions.journal_counters(),
             health: self.health(),
             scrubbed_bytes: self.upkeep.scrubber.bytes,
             scrub_errors: self.upkeep.scrubber.errors,

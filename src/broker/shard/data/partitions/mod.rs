@@ -2,6 +2,7 @@
 
 mod commit;
 mod flush;
+mod group_commit;
 mod markers;
 mod produce;
 mod rejections;
@@ -10,6 +11,7 @@ mod roster;
 mod verification;
 mod wake;
 
+pub(crate) use group_commit::{FlushCompletions, Journals};
 pub(super) use produce::Converting;
 
 use super::leader_channel::LeaderChannel;
@@ -48,6 +50,7 @@ pub(crate) struct Partitions {
     gathered_bytes: u64,
     /// Partitions by when `flush.ms` has them flushed.
     flushes: SortedSet<(u64, u32)>,
+    journals: Journals,
     /// Partitions by when a produce has waited for followers too long.
     late_acks: SortedSet<(u64, u32)>,
     /// When producers that have not been heard of are forgotten next.
@@ -67,6 +70,7 @@ impl Partitions {
     pub(crate) fn new(env: ShardEnv) -> Partitions {
         Partitions {
             roster: Roster::new(env.shards),
+            journals: Journals::new(&env),
             env,
             slots: Vec::new(),
             free_slots: Vec::new(),
@@ -213,9 +217,19 @@ impl Partitions {
         self.roster.of_topic(topic, first)
     }
 
-    /// Begins the appends that have gathered.
+    /// Begins the appends that have gathered, or else the commits: appends that complete at once join those.
+    #[inline]
     pub(crate) fn drive(&mut self, now: Now, out: &mut Outbox) {
         self.gathered_bytes = 0;
+        if !self.to_drive.is_empty() {
+            self.drive_stores(now, out);
+        } else if self.journals.is_due {
+            self.drive_journals(now, out);
+        }
+    }
+
+    #[inline(never)]
+    fn drive_stores(&mut self, now: Now, out: &mut Outbox) {
         for slot in self.to_drive.drain(..) {
             // It may have been closed meanwhile.
             if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
@@ -337,7 +351,7 @@ impl Partitions {
     }
 
     pub(crate) fn wants_drive(&self) -> bool {
-        !self.to_drive.is_empty()
+        !self.to_drive.is_empty() || self.journals.is_due
     }
 
     pub(crate) fn gathered_bytes(&self) -> u64 {
@@ -380,6 +394,9 @@ impl Partitions {
         let event = partition
             .store
             .on_completion(operation, outcome, &mut out.operations);
+        if partition.store.has_awaited_flushes() {
+            self.advance_flushes(slot, out);
+        }
         self.note_drive(slot);
         self.mind_flush(slot, now);
         event

@@ -165,6 +165,10 @@ impl Partitions {
             settled.push(slot);
             let partition = partitions.slot(slot);
             partition.is_being_repaired = false;
+            // A replay would bring the old bytes back.
+            partition
+                .store
+                .retire_marker(corruption.segment, &mut out.operations);
             QuarantineEvent::Admitted.send(out);
             let range = OffsetRange {
                 topic: partition.topic.to_string(),

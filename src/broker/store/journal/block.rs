@@ -1,0 +1,155 @@
+//! The journal's format: blocks of 4 KiB that are each valid on their own. Numbers are big-endian.
+//!
+//! ```text
+//! block   crc32c of the rest: u32, entries, zeros
+//! entry   marker id: u64, segment base offset: i64, position: u32, length: u16, bytes
+//! ```
+//!
+//! A commit begins a new block, so a torn write cannot damage an earlier commit. A range is split at the end of each
+//! block, so records are never taken for a header, whichever blocks have reached the disk.
+
+use super::marker::MarkerId;
+use crate::batch::crc32c;
+use crate::mutation::bug::Bug;
+use crate::types::Offset;
+use bytes::{Buf, BufMut};
+
+pub(super) const BLOCK_BYTES: usize = 4096;
+const CRC_BYTES: usize = 4;
+const ENTRY_HEADER_BYTES: usize = 22;
+
+/// Bytes of a segment, and where they belong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) marker: MarkerId,
+    pub(super) segment: Offset,
+    pub(super) position: u32,
+    pub(super) bytes: &'a [u8],
+}
+
+/// The most that a commit of so many ranges, with so many bytes in all, takes of the journal.
+pub(crate) fn space_for(ranges: usize, bytes: u64) -> u64 {
+    // A block loses at most one header to a split or to padding.
+    let usable = (BLOCK_BYTES - CRC_BYTES - ENTRY_HEADER_BYTES) as u64;
+    (bytes + (ranges * ENTRY_HEADER_BYTES) as u64).div_ceil(usable) * BLOCK_BYTES as u64
+}
+
+/// Builds the blocks of one commit.
+pub(super) struct BlockWriter(Vec<u8>);
+
+impl BlockWriter {
+    pub(super) fn with_capacity(bytes: usize) -> BlockWriter {
+        BlockWriter(Vec::with_capacity(bytes))
+    }
+
+    pub(super) fn push(&mut self, mut entry: Entry<'_>) {
+        let out = &mut self.0;
+        while !entry.bytes.is_empty() {
+            let block_end = out.len().next_multiple_of(BLOCK_BYTES);
+            let room = (block_end - out.len()).saturating_sub(ENTRY_HEADER_BYTES);
+            if room == 0 {
+                out.resize(block_end + CRC_BYTES, 0);
+                continue;
+            }
+            let (part, rest) = entry.bytes.split_at(room.min(entry.bytes.len()));
+            out.put_u64(entry.marker.0);
+            out.put_i64(entry.segment.0);
+            out.put_u32(entry.position);
+            out.put_u16(part.len() as u16);
+            out.put_slice(part);
+            entry.position += part.len() as u32;
+            entry.bytes = rest;
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        self.0.resize(self.0.len().next_multiple_of(BLOCK_BYTES), 0);
+        for block in self.0.chunks_mut(BLOCK_BYTES) {
+            let (crc, rest) = block.split_at_mut(CRC_BYTES);
+            crc.copy_from_slice(&crc32c(rest).to_be_bytes());
+        }
+        self.0
+    }
+}
+
+/// The entries of a block; `None` if it is torn, corrupt or unused.
+pub(super) fn entries(mut block: &[u8]) -> Option<impl Iterator<Item = Entry<'_>>> {
+    if block.try_get_u32().ok()? != crc32c(block) && !Bug::JournalChecksumIgnored.is_planted() {
+        return None;
+    }
+    Some(std::iter::from_fn(move || {
+        let mut header = block.split_off(..ENTRY_HEADER_BYTES)?;
+        let entry = Entry {
+            marker: MarkerId(header.get_u64()),
+            segment: Offset(header.get_i64()),
+            position: header.get_u32(),
+            bytes: block.split_off(..usize::from(header.get_u16()))?,
+        };
+        (!entry.bytes.is_empty()).then_some(entry)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(ranges: &[&[u8]]) -> Vec<u8> {
+        let mut writer = BlockWriter::with_capacity(0);
+        for (id, bytes) in (0..).zip(ranges) {
+            writer.push(Entry {
+                marker: MarkerId(id),
+                segment: Offset(7),
+                position: 100,
+                bytes,
+            });
+        }
+        writer.finish()
+    }
+
+    #[test]
+    fn ranges_round_trip_within_their_estimate_wherever_a_block_ends() {
+        let content: Vec<u8> = (0..9000).map(|at| (at % 251) as u8).collect();
+        for length in (1..70).chain(4000..4100).chain(8080..8200) {
+            let ranges = [&content[..length], &content[..1], &content[..length]];
+            let blocks = encode(&ranges);
+            assert!(
+                blocks.len() as u64 <= space_for(3, 2 * length as u64 + 1),
+                "{length}"
+            );
+            let mut decoded = [Vec::new(), Vec::new(), Vec::new()];
+            for entry in blocks
+                .chunks(BLOCK_BYTES)
+                .flat_map(|block| entries(block).unwrap())
+            {
+                let range = &mut decoded[entry.marker.0 as usize];
+                assert_eq!(
+                    (entry.segment, entry.position as usize),
+                    (Offset(7), 100 + range.len())
+                );
+                range.extend_from_slice(entry.bytes);
+            }
+            assert_eq!(decoded, ranges);
+        }
+    }
+
+    #[test]
+    fn corrupt_short_and_unused_blocks_are_rejected() {
+        let block = encode(&[b"records"]);
+        for at in 0..BLOCK_BYTES {
+            let mut corrupt = block.clone();
+            corrupt[at] ^= 1;
+            assert!(
+                entries(&corrupt).is_none() && entries(&block[..at]).is_none(),
+                "{at}"
+            );
+        }
+        assert!(entries(&[0; BLOCK_BYTES]).is_none());
+    }
+
+    #[test]
+    fn entry_longer_than_its_block_ends_the_block() {
+        let mut block = encode(&[b"records"]);
+        block[CRC_BYTES + ENTRY_HEADER_BYTES - 2] = 0xff;
+        assert_eq!(entries(&BlockWriter(block).finish()).unwrap().count(), 0);
+    }
+}

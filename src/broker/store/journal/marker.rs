@@ -1,0 +1,78 @@
+//! The empty file in a partition's directory that lets journal entries apply to its active segment.
+//!
+//! It is named like a deleted transaction index, with a random number for the offset. Apache Kafka and every release
+//! of Millstream remove such files when they open a log, before they change it. So no entry applies to a log that
+//! was truncated, re-created, moved, or opened by a broker that knows no journal.
+
+use crate::io::{Disk, File, OpenMode};
+use crate::job::jobs;
+use crate::log::{self, FileKind, Stage};
+use crate::mutation::bug::Bug;
+use crate::random::Random;
+use crate::store::files;
+use crate::types::Offset;
+use std::io::Result;
+use std::path::{Path, PathBuf};
+
+/// Ids lie between this and its double, far above the offsets of real segments.
+const ID_MIN: u64 = 1 << 61;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct MarkerId(pub(super) u64);
+
+impl MarkerId {
+    pub(super) fn draw(random: &mut Random) -> MarkerId {
+        MarkerId(ID_MIN + random.draw() % ID_MIN)
+    }
+
+    pub(super) fn path(self, directory: &Path) -> PathBuf {
+        let name = log::staged_file_name(Offset(self.0 as i64), FileKind::TxnIndex, Stage::Deleted);
+        directory.join(name + planted_suffix())
+    }
+
+    /// The markers in a partition's directory.
+    pub(super) fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<MarkerId>> {
+        let parse = |name: &str| match log::parse_file_name(name.strip_suffix(planted_suffix())?)? {
+            (Offset(id), FileKind::TxnIndex, Stage::Deleted) if id as u64 >= ID_MIN => {
+                Some(MarkerId(id as u64))
+            }
+            _ => None,
+        };
+        Ok(disk
+            .list(directory)?
+            .iter()
+            .filter_map(|entry| parse(&entry.name))
+            .collect())
+    }
+}
+
+fn planted_suffix() -> &'static str {
+    if Bug::JournalMarkerKept.is_planted() {
+        ".kept"
+    } else {
+        ""
+    }
+}
+
+jobs! {
+    /// Creates a marker, durably.
+    CreateMarker(disk, path: PathBuf) in Disk -> Result<()> {
+        disk.open(&path, OpenMode::Create)?;
+        if Bug::JournalMarkerNotSynced.is_planted() {
+            return Ok(());
+        }
+        files::sync_parent(disk, &path)
+    }
+
+    /// Syncs a segment, which then needs none of its journal entries, and removes that marker. The seal or truncation
+    /// that follows makes the removal durable.
+    SyncSegment(disk, file: File, remove: Option<PathBuf>) in Disk -> Result<()> {
+        if remove.is_none() || !Bug::JournalMarkerRemovedEarly.is_planted() {
+            files::write_again(disk, &file, 0..0)?;
+        }
+        match remove {
+            Some(marker) if !Bug::JournalMarkerKept.is_planted() => files::unlink_if_there(disk, &marker),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The journal of `flush.messages`, and `millstream log replay`. Shortening a killed broker's segment stands for a power
+//! failure; `tests/proofs/power_cuts` has real ones.
+
+use crate::broker::{BINARY, Broker, Directory, Topic};
+use crate::command_line::Ran;
+use crate::members::until;
+use crate::metrics::ask;
+use crate::records::batch;
+use crate::three::Three;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const DURABLE: &str = "log.flush.interval.messages=1";
+const SEGMENT: &str = "00000000000000000000.log";
+
+fn journaled_flushes(broker: &Broker) -> u64 {
+    let page = ask(
+        broker.metrics_port(),
+        b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n",
+    );
+    let samples = page
+        .lines()
+        .filter(|line| line.starts_with("millstream_journal_flushes_total"));
+    samples
+        .map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap())
+        .sum()
+}
+
+fn files_with(directory: &Path, part: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
+    entries
+        .filter(|entry| entry.file_name().to_string_lossy().contains(part))
+        .map(|entry| entry.path())
+        .collect()
+}
+
+/// Appends through the leader until the replica has journaled three flushes.
+fn append_until_journaled(leader: &Broker, replica: &Broker, topic: &Topic) {
+    let (mut client, before) = (leader.client(), journaled_flushes(replica));
+    let append = || {
+        client.append(topic, 0, batch(&["x"]));
+        journaled_flushes(replica)
+    };
+    until(append, |flushes| *flushes >= before + 3);
+}
+
+/// Kills a broker and removes the three journaled batches. Returns the segment and its former content.
+fn lose_journaled_batches(directory: &Directory) -> (Topic, PathBuf, Vec<u8>) {
+    let broker = Broker::start(directory, &[DURABLE, "num.shards=3"]);
+    let topic = broker.topic("t", 1);
+    append_until_journaled(&broker, &broker, &topic);
+    let segment = broker.partition(&topic, 0).join(SEGMENT);
+    broker.kill();
+    let content = fs::read(&segment).unwrap();
+    fs::write(
+        &segment,
+        &content[..content.len() - 3 * batch(&["x"]).len()],
+    )
+    .unwrap();
+    (topic, segment, content)
+}
+
+fn replay(log_dir: &Path, flags: &[&str]) -> Ran {
+    Ran::of(
+        Command::new(BINARY)
+            .args(["log", "replay"])
+            .arg(log_dir)
+            .args(flags)
+            .output()
+            .unwrap(),
+    )
+}
+
+#[test]
+fn startup_replays_the_journal_whatever_the_settings_are_then() {
+    let directory = Directory::new();
+    let (topic, segment, content) = lose_journaled_batches(&directory);
+    let broker = Broker::start(
+        &directory,
+        &[DURABLE, "num.shards=1", "millstream.journal.bytes=0"],
+    );
+    assert_eq!(fs::read(segment).unwrap(), content);
+    let end = (content.len() / batch(&["x"]).len()) as i64;
+    for offset in end..end + 10 {
+        assert_eq!(broker.client().append(&topic, 0, batch(&["x"])), offset);
+    }
+    assert!(files_with(&directory.data(), "journal").is_empty());
+    broker.stop();
+}
+
+#[test]
+fn log_replay_restores_a_segment_once_and_keeps_its_time() {
+    let directory = Directory::new();
+    let (_, segment, content) = lose_journaled_batches(&directory);
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_700_000_000);
+    File::open(&segment).unwrap().set_modified(time).unwrap();
+    let said = replay(&directory.data(), &[]).ok();
+    assert!(
+        said.ends_with("of 1 journal into 1 segment, skipped 0 invalid blocks\n"),
+        "{said}"
+    );
+    assert_eq!(fs::read(&segment).unwrap(), content);
+    assert_eq!(fs::metadata(&segment).unwrap().modified().unwrap(), time);
+    assert!(
+        replay(&directory.data(), &[])
+            .ok()
+            .ends_with("no journal\n")
+    );
+}
+
+#[test]
+fn log_replay_counts_a_corrupt_block_and_leaves_no_hole() {
+    let directory = Directory::new();
+    let (_, segment, content) = lose_journaled_batches(&directory);
+    let journal = &files_with(&directory.data(), "journal")[0];
+    File::options()
+        .write(true)
+        .open(journal)
+        .unwrap()
+        .write_all_at(b"?", 6000)
+        .unwrap();
+    let said: serde_json::Value =
+        serde_json::from_str(&replay(&directory.data(), &["--json"]).ok()).unwrap();
+    assert_eq!(said[0]["invalid_blocks"], 1);
+    assert_eq!(
+        fs::read(segment).unwrap(),
+        content[..content.len() - 2 * batch(&["x"]).len()]
+    );
+}
+
+#[test]
+fn log_replay_refuses_a_running_broker_and_other_directories() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    assert!(
+        replay(&directory.data(), &[])
+            .failed(1)
+            .contains("is in use by a broker")
+    );
+    assert!(
+        replay(directory.path(), &[])
+            .failed(1)
+            .contains("is not a log directory")
+    );
+    broker.stop();
+}
+
+#[test]
+fn clean_shutdown_leaves_neither_journal_nor_marker() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[DURABLE]);
+    let topic = broker.topic("t", 1);
+    append_until_journaled(&broker, &broker, &topic);
+    let partition = broker.partition(&topic, 0);
+    let counts = || {
+        (
+            files_with(&directory.data(), "journal").len(),
+            files_with(&partition, ".deleted").len(),
+        )
+    };
+    assert_eq!(counts(), (1, 1));
+    broker.stop();
+    assert_eq!(counts(), (0, 0));
+}
+
+#[test]
+fn followers_use_the_journal_and_a_repair_voids_its_entries() {
+    let three = Three::start(&[DURABLE]);
+    let (topic, leader) = (three.topic_on("t", &[2, 3]), three.broker(2));
+    let (mut client, value) = (leader.client(), "x".repeat(1_000));
+    // Reads of recent batches are not verified.
+    for _ in 0..millstream::limits::RECENT_BATCHES {
+        client.append(&topic, 0, batch(&[&value]));
+    }
+    append_until_journaled(leader, three.broker(3), &topic);
+    let (partition, intact) = (leader.partition(&topic, 0), three.log(2, &topic));
+    let marker = &files_with(&partition, ".deleted")[0];
+    File::options()
+        .write(true)
+        .open(partition.join(SEGMENT))
+        .unwrap()
+        .write_all_at(b"?", 500)
+        .unwrap();
+    let is_marked_after_a_read = || {
+        client.fetch(&topic, 0, 0);
+        marker.exists()
+    };
+    until(is_marked_after_a_read, |is_marked| !is_marked);
+    assert!(three.log(2, &topic) == intact);
+    append_until_journaled(leader, leader, &topic);
+}

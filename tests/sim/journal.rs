@@ -1,0 +1,494 @@
+//! Group commit: no record that `flush.messages=1` has acknowledged is lost, and no truncated or deleted one returns.
+//!
+//! A shard with a tiny journal completes its operations in any order, while logs are truncated, the topic is re-created,
+//! the disk fills or fails a sync, and the machine dies at any call of the disk, also during a replay. After a `kill -9`,
+//! a broker that knows no journal may use the directory. `SIM_JOURNALS` sets the number of seeds.
+
+use crate::alone::Alone;
+use crate::broker::boot;
+use crate::disk::{Crash, SimDisk};
+use crate::random::Random;
+use crate::runs::{Failure, attempt, catch_all, number, on_all_cores, report};
+use crate::scenario::{Plan, play};
+use crate::trace::Detail;
+use crate::weather::{DiskWeather, Weather};
+use millstream::batch::scan;
+use millstream::internal::{Bug, Round, replay_journals};
+use millstream::io::Disk;
+use millstream::log::Cut;
+use millstream::shard::{Ask, MovePart};
+use millstream::types::{Offset, PartitionId, PartitionIndex, Uuid};
+use millstream::wire::{
+    ConfigRecord, ErrorCode, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+const SEEDS: u64 = 100;
+const PARTITIONS: usize = 4;
+const LOG_DIRS: [(&str, Uuid); 2] = [("/data", Uuid([1; 16])), ("/second", Uuid([2; 16]))];
+const JOURNAL: &str = "/data/millstream.journal.0";
+
+/// Record ids by offset.
+type Records = BTreeMap<i64, u64>;
+
+struct Run {
+    random: Random,
+    disk: Arc<SimDisk>,
+    alone: Alone,
+    journal_bytes: u64,
+    configs: Vec<(&'static str, String)>,
+    topic: Uuid,
+    last_id: u64,
+    /// The ticket, partition and record id of each produce without a response.
+    pending: Vec<(u64, usize, u64)>,
+    acknowledged: [Records; PARTITIONS],
+    /// By partition, while it is truncated: the records that it had before.
+    truncating: BTreeMap<usize, Records>,
+    removed: BTreeSet<u64>,
+}
+
+impl Run {
+    fn new(seed: u64, journal_bytes: u64, segment_bytes: u64) -> Run {
+        let disk = Arc::new(SimDisk::new(Random::new(seed).fork("disk")));
+        for (path, _) in LOG_DIRS {
+            disk.create_directory(Path::new(path)).unwrap();
+        }
+        disk.sync_directory(Path::new("/")).unwrap();
+        let mut run = Run {
+            random: Random::new(seed),
+            alone: Alone::new(disk.clone()),
+            disk,
+            journal_bytes,
+            configs: vec![
+                ("flush.messages", "1".into()),
+                ("internal.segment.bytes", segment_bytes.to_string()),
+            ],
+            topic: Uuid([7; 16]),
+            last_id: 0,
+            pending: Vec::new(),
+            acknowledged: Default::default(),
+            truncating: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        };
+        run.start(journal_bytes);
+        run
+    }
+
+    /// A run whose partitions each have two records, the second of them durable only in the journal.
+    fn warm(segment_bytes: u64) -> Run {
+        let mut run = Run::new(0, 1 << 20, segment_bytes);
+        run.produce_round(100);
+        run.produce_round(100);
+        run
+    }
+
+    fn start(&mut self, journal_bytes: u64) {
+        let settings = [("millstream.journal.bytes", &*journal_bytes.to_string())];
+        self.alone =
+            Alone::with_settings(self.disk.clone(), &LOG_DIRS, &settings, self.random.next());
+        self.create_topic();
+    }
+
+    fn create_topic(&mut self) {
+        let mut records = vec![MetadataRecord::Topic(TopicRecord {
+            name: "t".into(),
+            topic_id: self.topic,
+        })];
+        records.extend(self.configs.iter().map(|(name, value)| config(name, value)));
+        records.extend((0..PARTITIONS as i32).map(|partition_id| {
+            MetadataRecord::Partition(PartitionRecord {
+                partition_id,
+                topic_id: self.topic,
+                replicas: vec![1],
+                isr: vec![1],
+                leader: 1,
+                leader_epoch: 0,
+                partition_epoch: 0,
+                directories: vec![LOG_DIRS[0].1],
+                ..Default::default()
+            })
+        }));
+        self.alone.take_records(&records);
+        self.alone.settle();
+    }
+
+    fn id(&self, partition: usize) -> PartitionId {
+        PartitionId {
+            topic: self.topic,
+            index: PartitionIndex(partition as i32),
+        }
+    }
+
+    /// The value ends with the record's id.
+    fn produce(&mut self, partition: usize, bytes: u64) {
+        self.last_id += 1;
+        let value = [
+            &vec![self.last_id as u8; bytes as usize][..],
+            &self.last_id.to_be_bytes(),
+        ]
+        .concat();
+        let ticket = self
+            .alone
+            .produce_keyed(self.id(partition), -1, Some(b"key"), &value);
+        self.pending.push((ticket, partition, self.last_id));
+    }
+
+    /// Has one record acknowledged in each partition. Returns how many files were synced for that.
+    fn produce_round(&mut self, bytes: u64) -> u64 {
+        let before = self.disk.syncs();
+        (0..PARTITIONS).for_each(|partition| self.produce(partition, bytes));
+        self.alone.finish();
+        assert_eq!(self.collect_responses(), PARTITIONS);
+        self.disk.syncs() - before
+    }
+
+    /// Returns the number of new acknowledgements.
+    fn collect_responses(&mut self) -> usize {
+        self.alone.deliver();
+        let mut count = 0;
+        for (ticket, partition, id) in std::mem::take(&mut self.pending) {
+            if !self.alone.is_answered(ticket) {
+                self.pending.push((ticket, partition, id));
+            } else if let (ErrorCode::NONE, offset) = self.alone.produced(ticket) {
+                assert_eq!(self.acknowledged[partition].insert(offset, id), None);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// The valid batches in a partition's segments.
+    fn stored(&self, partition: usize) -> Records {
+        let mut records = Records::new();
+        let directory = Path::new("/data").join(format!("t-{partition}"));
+        for name in self
+            .disk
+            .names(&directory)
+            .iter()
+            .flatten()
+            .filter(|name| name.ends_with(".log"))
+        {
+            let content = self.disk.content(&directory.join(name)).unwrap();
+            for (at, header) in scan(&content) {
+                let batch = &content[at..at + header.size()];
+                if header.crc_holds(batch) {
+                    // Only the count of headers follows the value.
+                    let id = batch[..batch.len() - 1].last_chunk().unwrap();
+                    records.insert(header.base_offset.0, u64::from_be_bytes(*id));
+                }
+            }
+        }
+        records
+    }
+
+    fn step(&mut self) {
+        let partition = self.random.below(PARTITIONS as u64) as usize;
+        match self.random.below(1000) {
+            0..250 => {
+                // Records of equal size would take each other's place unnoticed by recovery.
+                let bytes = *self.random.pick(&[100, 100, 100, 700, 700, 9_000]);
+                self.produce(partition, bytes);
+            }
+            250..258 => self.truncate(partition),
+            258..270 => self.alone.fill_disk(self.random.one_in(4)),
+            270..330 => {
+                self.alone.now.monotonic_us += 300_000;
+                self.alone
+                    .shard
+                    .handle_timeout(self.alone.now, &mut self.alone.out);
+            }
+            _ => {
+                self.alone
+                    .shard
+                    .end_round(self.alone.now, &mut self.alone.out);
+                let mut others = std::mem::take(&mut self.alone.out.operations);
+                self.random.shuffle(&mut others);
+                self.alone.out.operations.extend(others.pop());
+                self.alone.finish_operations();
+                self.alone.out.operations.extend(others);
+            }
+        }
+        self.collect_responses();
+        if self.alone.shard.is_served(self.id(partition))
+            && let Some(before) = self.truncating.remove(&partition)
+        {
+            let after = self.stored(partition);
+            self.removed.extend(
+                before
+                    .iter()
+                    .filter(|(offset, id)| after.get(offset) != Some(id))
+                    .map(|(_, id)| id),
+            );
+        }
+    }
+
+    fn truncate(&mut self, partition: usize) {
+        let last = self.acknowledged[partition]
+            .keys()
+            .last()
+            .copied()
+            .unwrap_or(0);
+        let from = (last - self.random.below(4) as i64).max(0);
+        let (id, cut) = (self.id(partition), Cut::From(Offset(from)));
+        if self
+            .alone
+            .shard
+            .truncate(id, cut, &mut self.alone.out)
+            .is_ok()
+        {
+            self.truncating
+                .insert(partition, self.acknowledged[partition].split_off(&from));
+        }
+    }
+
+    /// With room on the disk every produce gets a response.
+    fn settle(&mut self) {
+        self.alone.fill_disk(false);
+        self.alone.settle();
+        self.collect_responses();
+        assert_eq!(self.pending, [], "produces have no response");
+    }
+
+    fn recreate_topic(&mut self) {
+        self.alone.fill_disk(false);
+        self.alone.take_records(&[RemoveTopicRecord {
+            topic_id: self.topic,
+        }
+        .into()]);
+        self.settle();
+        self.removed.extend(1..=self.last_id);
+        self.acknowledged = Default::default();
+        self.topic.0[0] += 1;
+        self.create_topic();
+    }
+
+    fn run_until_crash(&mut self) {
+        (0..self.random.magnitude(10, 400)).for_each(|_| self.step());
+        match self.random.below(8) {
+            0 => self.recreate_topic(),
+            1 | 2 => self.settle(),
+            3 => self.disk.set_weather(DiskWeather {
+                sync_error_at_us: Some(0),
+                ..Weather::calm().disk
+            }),
+            _ => {}
+        }
+        self.disk.die_after(self.random.between(1, 200));
+        for _ in 0..300 {
+            if !self.disk.is_dead() {
+                self.step();
+            }
+        }
+        let journal = self.disk.content(Path::new(JOURNAL)).unwrap_or_default();
+        assert!(
+            journal.len() as u64 <= self.journal_bytes,
+            "the journal has outgrown its limit"
+        );
+    }
+
+    fn restart(&mut self) {
+        let crash = *self
+            .random
+            .pick(&[Crash::Kill, Crash::PowerLoss, Crash::PowerLoss]);
+        self.disk.crash(crash);
+        self.disk.set_weather(Weather::calm().disk);
+        self.pending.clear();
+        self.truncating.clear();
+        if crash == Crash::Kill && self.random.one_in(2) {
+            return self.start(0);
+        }
+        if self.random.one_in(3) {
+            self.disk.die_after(self.random.between(1, 40));
+            let _ = replay_journals(&*self.disk, Path::new("/data"));
+            self.disk
+                .crash(*self.random.pick(&[Crash::Kill, Crash::PowerLoss]));
+        }
+        replay_journals(&*self.disk, Path::new("/data")).unwrap();
+        self.start(self.journal_bytes);
+    }
+
+    fn check(&self) {
+        for (partition, acknowledged) in self.acknowledged.iter().enumerate() {
+            let stored = self.stored(partition);
+            for (offset, id) in &stored {
+                assert!(
+                    !self.removed.contains(id),
+                    "a removed record is back at {offset} of t-{partition}"
+                );
+            }
+            for (offset, id) in acknowledged {
+                assert!(
+                    stored.get(offset) == Some(id),
+                    "the acknowledged record at {offset} of t-{partition} is lost"
+                );
+            }
+        }
+    }
+
+    /// Returns how many segments the replay has written.
+    fn lose_power_and_replay(&self) -> u64 {
+        self.disk.crash(Crash::PowerLoss);
+        replay_journals(&*self.disk, Path::new("/data"))
+            .unwrap()
+            .segments
+    }
+}
+
+fn config(name: &'static str, value: &str) -> MetadataRecord<'static> {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: name.into(),
+        value: Some(value.to_owned().into()),
+    })
+}
+
+fn run_shard(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<(), Box<Failure>> {
+    attempt(seed, bug, (detail, "journal::shard_keeps"), |_| {
+        let random = &mut Random::new(seed).fork("sizes");
+        let mut run = Run::new(
+            seed,
+            random.magnitude(16 << 10, 256 << 10),
+            random.magnitude(10_000, 200_000),
+        );
+        for _ in 0..5 {
+            run.run_until_crash();
+            run.restart();
+            run.check();
+        }
+    })
+}
+
+fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> + Sync) {
+    let (first, count) = number("SIM_SEED").map_or((0, count), |seed| (seed, 1));
+    let failures = Mutex::new(Vec::new());
+    on_all_cores(
+        count,
+        |index| run(first + index, Detail::Count),
+        |result| {
+            let mut failures = failures.lock().unwrap();
+            failures.extend(result.err());
+            failures.is_empty()
+        },
+    );
+    report(&failures.into_inner().unwrap(), |seed| {
+        run(seed, Detail::Text)
+    });
+}
+
+#[test]
+fn shard_keeps_acknowledged_records_and_revives_no_removed_one() {
+    run_seeds(number("SIM_JOURNALS").unwrap_or(SEEDS), |seed, detail| {
+        run_shard(seed, None, detail)
+    });
+}
+
+#[test]
+fn whole_broker_keeps_durable_records_through_power_failures() {
+    run_seeds(
+        number("SIM_JOURNALS").unwrap_or(SEEDS) / 20,
+        |seed, detail| {
+            let plan = Plan::draw(seed).with_durable_topics();
+            attempt(seed, None, (detail, "journal::whole_broker"), |trace| {
+                play::<Round>(&plan, boot(&plan), trace);
+            })
+        },
+    );
+}
+
+#[test]
+fn planted_journal_bugs_are_caught() {
+    let bugs = [
+        Bug::JournalNotSynced,
+        Bug::JournalRecycledEarly,
+        Bug::JournalChecksumIgnored,
+        Bug::JournalMarkerNotSynced,
+        Bug::JournalMarkerRemovedEarly,
+        Bug::JournalMarkerKept,
+    ];
+    catch_all(&bugs.map(|bug| (bug, 2_000)), run_shard);
+}
+
+#[test]
+fn small_batches_of_a_round_share_one_sync_and_large_ones_bypass_the_journal() {
+    let mut run = Run::warm(1 << 20);
+    assert_eq!(run.produce_round(1_000), 1);
+    let journal = run.disk.content(Path::new(JOURNAL)).unwrap();
+    assert_eq!(run.produce_round(200_000), PARTITIONS as u64);
+    assert!(run.disk.content(Path::new(JOURNAL)).unwrap() == journal);
+    assert_eq!(run.produce_round(1_000), 1);
+    assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
+    run.check();
+}
+
+#[test]
+fn recycling_costs_one_sync_per_segment_and_half() {
+    let mut run = Run::warm(1 << 20);
+    // A round takes one block, of 128 in a half.
+    let syncs: u64 = (0..400).map(|_| run.produce_round(100)).sum();
+    assert_eq!(syncs, 400 + 3 * PARTITIONS as u64);
+}
+
+#[test]
+fn flush_is_direct_while_the_journal_cannot_grow() {
+    let mut run = Run::warm(1 << 20);
+    run.disk.confine_faults(Path::new(JOURNAL));
+    run.alone.fill_disk(true);
+    assert_eq!(run.produce_round(1_000), PARTITIONS as u64);
+    run.settle();
+    assert_eq!(run.produce_round(1_000), 1);
+}
+
+#[test]
+fn failed_journal_sync_takes_the_log_directory_offline() {
+    let mut run = Run::warm(1 << 20);
+    run.disk.set_weather(DiskWeather {
+        sync_error_at_us: Some(0),
+        ..Weather::calm().disk
+    });
+    (0..PARTITIONS).for_each(|partition| run.produce(partition, 100));
+    run.alone.finish();
+    assert_eq!((run.collect_responses(), run.pending.len()), (0, 0));
+    assert_eq!(run.alone.shard.failed_directories(), [LOG_DIRS[0].1]);
+}
+
+#[test]
+fn replay_leaves_a_compacted_segment_alone() {
+    let mut run = Run::warm(1_024);
+    run.alone
+        .take_records(&[config("cleanup.policy", "compact")]);
+    for _ in 0..6 {
+        run.produce_round(100);
+    }
+    run.alone.now.monotonic_us += 15_000_000;
+    run.settle();
+    let compacted = run.stored(0);
+    assert!(compacted.len() < 8, "{compacted:?}");
+    assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64);
+    assert_eq!(run.stored(0), compacted);
+}
+
+#[test]
+fn replay_leaves_a_log_alone_that_was_truncated_in_another_log_directory() {
+    let mut run = Run::warm(1 << 20);
+    let move_to = |run: &mut Run, log_dir| {
+        run.alone.ask(Ask::MoveReplicas(vec![MovePart {
+            index: 0,
+            partition: run.id(0),
+            log_dir,
+        }]));
+        run.settle();
+        assert_eq!(
+            run.disk.names(Path::new("/data/t-0")).is_some(),
+            log_dir == 0
+        );
+    };
+    move_to(&mut run, 1);
+    run.truncate(0);
+    run.settle();
+    move_to(&mut run, 0);
+    assert_eq!(run.lose_power_and_replay(), PARTITIONS as u64 - 1);
+    assert_eq!(run.stored(0), run.acknowledged[0]);
+}
