@@ -361,7 +361,12 @@ fn run_shard(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<(), Box<Fail
     })
 }
 
-fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> + Sync) {
+pub fn seed_count() -> u64 {
+    number("SIM_JOURNALS").unwrap_or(SEEDS)
+}
+
+/// Runs so many seeds, or `SIM_SEED`, and lists those that fail.
+pub fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> + Sync) {
     let (first, count) = number("SIM_SEED").map_or((0, count), |seed| (seed, 1));
     let failures = Mutex::new(Vec::new());
     on_all_cores(
@@ -369,8 +374,12 @@ fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> +
         |index| run(first + index, Detail::Count),
         |result| {
             let mut failures = failures.lock().unwrap();
-            failures.extend(result.err());
-            failures.is_empty()
+            failures.extend(
+                result
+                    .err()
+                    .inspect(|it| println!("seed {}: {}", it.seed, it.said)),
+            );
+            failures.len() < 20
         },
     );
     report(&failures.into_inner().unwrap(), |seed| {
@@ -380,22 +389,17 @@ fn run_seeds(count: u64, run: impl Fn(u64, Detail) -> Result<(), Box<Failure>> +
 
 #[test]
 fn shard_keeps_acknowledged_records_and_revives_no_removed_one() {
-    run_seeds(number("SIM_JOURNALS").unwrap_or(SEEDS), |seed, detail| {
-        run_shard(seed, None, detail)
-    });
+    run_seeds(seed_count(), |seed, detail| run_shard(seed, None, detail));
 }
 
 #[test]
 fn whole_broker_keeps_durable_records_through_power_failures() {
-    run_seeds(
-        number("SIM_JOURNALS").unwrap_or(SEEDS) / 20,
-        |seed, detail| {
-            let plan = Plan::draw(seed).with_durable_topics();
-            attempt(seed, None, (detail, "journal::whole_broker"), |trace| {
-                play::<Round>(&plan, boot(&plan), trace);
-            })
-        },
-    );
+    run_seeds(seed_count() / 20, |seed, detail| {
+        let plan = Plan::draw(seed).with_durable_topics();
+        attempt(seed, None, (detail, "journal::whole_broker"), |trace| {
+            play::<Round>(&plan, boot(&plan), trace);
+        })
+    });
 }
 
 #[test]

@@ -58,6 +58,7 @@ mod brokers;
 mod cluster;
 mod committer;
 mod consumer;
+mod durable;
 mod elections;
 mod faults;
 mod fleet;
