@@ -526,3 +526,42 @@ fn the_scrubber_rebuilds_a_lost_transaction_index() {
         [(7, 0)]
     );
 }
+
+#[test]
+fn a_corrupt_batch_that_no_follower_has_does_not_block_the_partition() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["committed"]));
+    three.take(3).kill();
+    wait_for_isr(&three, &topic, 1);
+    three.run("produce t --acks 1", "corrupt\n").ok();
+    let segment = first_segment(three.broker(2), &topic);
+    flip(&segment, fs::metadata(&segment).unwrap().len() - 2, 1);
+    three.start_broker(3);
+    until(
+        || three.broker(2).said(),
+        |log| log.contains("truncating t-0 to offset 1"),
+    );
+    three.run("produce t", "afterwards\n").ok();
+    assert_eq!(
+        three.run("consume t --from 0 --exit", "").ok(),
+        "committed\nafterwards\n"
+    );
+}
+
+#[test]
+fn a_corrupt_newest_batch_is_repaired_when_a_consumer_keeps_fetching_it() {
+    let three = Three::start(&[]);
+    let (topic, mut client) = (three.topic_on("t", &[2, 3]), three.client(2));
+    client.append(&topic, 0, batch(&["record"]));
+    let intact = three.log(2, &topic);
+    flip(
+        &first_segment(three.broker(2), &topic),
+        intact.len() as u64 - 2,
+        1,
+    );
+    until(
+        || client.fetch(&topic, 0, 0).records == intact,
+        |is_intact| *is_intact,
+    );
+}

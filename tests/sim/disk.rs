@@ -802,11 +802,14 @@ impl State {
         if start + most > file.written.len() {
             file.written.resize(start + most, 0);
         }
-        file.flips
-            .retain(|position, _| !(start..start + most).contains(position));
         let mut at = start;
         for part in parts {
             let count = part.len().min(start + most - at);
+            // A byte that is read and written again stays corrupt.
+            file.flips.retain(|position, _| {
+                !(at..at + count).contains(position)
+                    || file.written[*position] == part[position - at]
+            });
             file.written[at..at + count].copy_from_slice(&part[..count]);
             at += count;
         }

@@ -197,6 +197,8 @@ struct Follower {
     caught_up_us: Option<u64>,
     /// Its last fetch, and where the leader's log ended then.
     last_fetch: Option<(u64, Offset)>,
+    /// Since when it has been asking for the same records again, in microseconds.
+    stuck_since_us: Option<u64>,
     /// The fetch session in which it last read the partition.
     session: Option<LastFetch>,
     /// The controller has refused it; it is not proposed before.
@@ -221,6 +223,7 @@ impl Follower {
             log_start: Offset::UNKNOWN,
             caught_up_us: None,
             last_fetch: None,
+            stuck_since_us: None,
             session: None,
             refused_until_us: 0,
             silent_checks: 0,
@@ -410,11 +413,28 @@ impl Leadership {
             // It has what there was when it last asked. Under steady load it never has more.
             follower.caught_up_us = follower.caught_up_us.max(Some(at));
         }
+        let is_repeated = fetch.offset == follower.end
+            && follower
+                .last_fetch
+                .is_some_and(|(_, end)| fetch.offset < end);
+        follower.stuck_since_us = follower
+            .stuck_since_us
+            .or(Some(now.monotonic_us))
+            .filter(|_| is_repeated);
         follower.last_fetch = Some((now.monotonic_us, self.end));
         follower.broker_epoch = Some(fetch.broker_epoch);
         follower.end = fetch.offset;
         follower.log_start = fetch.log_start;
         Ok(self.raise(now))
+    }
+
+    /// How many followers have been asking for the records at that offset again since that time or longer.
+    pub(crate) fn followers_stuck_at(&self, offset: Offset, since_us: u64) -> usize {
+        let followers = self.followers.as_deref().map_or(&[][..], |it| &it.all);
+        followers
+            .iter()
+            .filter(|it| it.stuck_since_us.is_some_and(|us| us <= since_us) && it.end == offset)
+            .count()
     }
 
     /// The follower, whose fetch with this broker epoch was accepted, has the partition in a fetch session.

@@ -155,6 +155,14 @@ impl Store {
             .any(|it| it.offsets.contains(&want.offset))
     }
 
+    /// Whether followers cannot fetch that offset, and so the high watermark cannot pass it.
+    pub(crate) fn is_uncommitted_and_corrupt_at(&self, offset: Offset) -> bool {
+        offset >= self.log.high_watermark()
+            && self
+                .obstacles(Isolation::Replica)
+                .any(|it| it.offsets.contains(&offset))
+    }
+
     /// Whether a slice that a scan has found in `bytes` begins behind the wanted offset, in a log that is not compacted.
     /// If its base offset is corrupt, the consumer would skip records without noticing.
     pub(crate) fn has_odd_gap(

@@ -53,6 +53,10 @@ pub(crate) struct Partition {
     pub(crate) is_being_opened: bool,
     /// A job overwrites a corrupt part of its files.
     pub(crate) is_being_repaired: bool,
+    /// In that epoch, no follower could fetch beyond that offset. A later epoch begins by truncating the log there.
+    pub(crate) abandoned: Option<(LeaderEpoch, Offset)>,
+    /// The offset that consumers have last read in the active segment, and how many times in a row.
+    pub(super) last_read: (Offset, u32),
 }
 
 /// Where a partition is in its life on this shard.
@@ -111,6 +115,8 @@ impl Partition {
             life: Life::Serving,
             is_being_opened: false,
             is_being_repaired: false,
+            abandoned: None,
+            last_read: (Offset::UNKNOWN, 0),
         }
     }
 

@@ -425,8 +425,9 @@ impl Shard {
         self.coordinators
             .give_groups_up(&mut self.partitions, slot, out);
         // One that was missing is shown without a leader: the next image has its role.
+        let may_salvage = self.replication.salvages.contains(id);
         if let Some((_, assigned)) = { image.partition(id.topic, id.index) }
-            && assigned.leader != NO_LEADER
+            && (assigned.leader != NO_LEADER || may_salvage && assigned.isr.is_empty())
         {
             let assigned = assigned.clone();
             self.take_role(now, slot, &assigned, image, out);

@@ -38,6 +38,9 @@ impl Shard {
         if assigned.leader_epoch < partition.epoch {
             return;
         }
+        if assigned.leader != NO_LEADER {
+            self.replication.salvages.interrupt(id);
+        }
         if assigned.leader_epoch == partition.epoch {
             let gets_followers =
                 assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
@@ -145,6 +148,19 @@ impl Shard {
             let (id, directory) = (partition.id, partition.store.directory().display());
             tracing::warn!(%directory, "the last batch has a leader epoch that cannot be, and is fetched again");
             let _ = self.truncate_log(id, Cut::From(base), out);
+            return;
+        }
+        if let Some((_, offset)) = partition
+            .abandoned
+            .take_if(|(epoch, _)| *epoch < partition.epoch)
+            && partition.store.is_uncommitted_and_corrupt_at(offset)
+        {
+            let (id, topic) = (partition.id, &partition.topic);
+            tracing::error!(
+                "truncating {topic}-{} to offset {offset}: the next batch was corrupt before any follower had it",
+                id.index
+            );
+            let _ = self.truncate_log(id, Cut::From(offset), out);
             return;
         }
         let is_unclean =

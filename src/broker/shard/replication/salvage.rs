@@ -54,6 +54,17 @@ impl Salvages {
         self.partitions.remove(&id);
     }
 
+    pub(crate) fn contains(&self, id: PartitionId) -> bool {
+        self.partitions.contains_key(&id)
+    }
+
+    /// The partition has a leader.
+    pub(super) fn interrupt(&mut self, id: PartitionId) {
+        if let Some(salvage) = self.partitions.get_mut(&id) {
+            salvage.epoch = None;
+        }
+    }
+
     fn phase(&self, id: PartitionId, epoch: LeaderEpoch) -> Phase {
         match self.partitions.get(&id) {
             Some(salvage) if salvage.epoch == Some(epoch) => salvage.phase,
@@ -154,7 +165,9 @@ impl Shard {
         else {
             return;
         };
-        if (partition.epoch, partition.store.log().next_offset()) != (epoch, end) {
+        if (partition.epoch, partition.store.log().next_offset()) != (epoch, end)
+            || salvage.epoch != Some(epoch)
+        {
             return;
         }
         salvage.tails = tails;

@@ -26,6 +26,8 @@ pub(crate) struct LookUp {
     emptied: Option<Slice>,
     /// A follower may answer it, even if another replica asks.
     is_for_any_replica: bool,
+    /// A follower asks for these records again, perhaps because it has rejected them.
+    pub(super) is_repeated: bool,
 }
 
 /// Where the result goes.
@@ -63,6 +65,7 @@ impl LookUp {
 
             emptied: None,
             is_for_any_replica: false,
+            is_repeated: false,
         }
     }
 
@@ -175,15 +178,18 @@ impl Readers {
             }
             Found::Slice(slice)
                 if lookup.is_of_follower()
-                    && lookup.want.offset < partition.store.log().high_watermark() =>
+                    && (lookup.is_repeated
+                        || lookup.want.offset < partition.store.log().high_watermark()) =>
             {
                 return self.verify_slice(partitions, slot, lookup, slice, out);
             }
             Found::Slice(slice) => {
-                if slice.segment < partition.store.log().active_segment().base
-                    && !lookup.is_of_follower()
-                {
-                    self.sample(partition.id, lookup.want.offset);
+                if !lookup.is_of_follower() {
+                    if slice.segment < partition.store.log().active_segment().base {
+                        self.sample(partition.id, lookup.want.offset);
+                    } else {
+                        self.sample_if_repeated(partition, lookup.want.offset);
+                    }
                 }
                 read_slice(partition, &lookup.want, slice)
             }

@@ -9,8 +9,11 @@ use crate::replica::{self, Comparison, EpochEnd, FetchRefusal, FollowerFetch};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::Partitions;
 use crate::store::Want;
-use crate::types::{Few, LeaderEpoch, NodeId, Now, ReturnTo};
+use crate::types::{Few, LeaderEpoch, NodeId, Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;
+
+/// How long a follower waits at a corrupt batch for its repair before the leader resigns, in microseconds.
+const REPAIR_US: u64 = 3_000_000;
 
 impl Readers {
     /// Answers a follower's fetch: first what it asks for tells how far it has come.
@@ -31,23 +34,29 @@ impl Readers {
                 bytes_max: part.part.bytes_max,
                 isolation: Isolation::Replica,
             };
-            let lookup = LookUp::new(To::Part { gather, index }, want);
+            let mut lookup = LookUp::new(To::Part { gather, index }, want);
             match hear_follower(partitions, now, (follower, broker_epoch), &part, out) {
-                Ok(slot) => self.look_up(partitions, slot, lookup, out),
+                Ok((slot, is_repeated)) => {
+                    if is_repeated {
+                        resign_if_unreplicable(partitions, now, slot, want.offset);
+                    }
+                    lookup.is_repeated = is_repeated;
+                    self.look_up(partitions, slot, lookup, out);
+                }
                 Err(result) => self.read_done(partitions, &lookup, *result, out),
             }
         }
     }
 }
 
-/// Compares a follower's position with the log here, and notes it.
+/// Compares a follower's position with the log here, and notes it. Returns the slot, and whether the fetch is a repeat.
 fn hear_follower(
     partitions: &mut Partitions,
     now: Now,
     (follower, broker_epoch): (NodeId, i64),
     part: &ReplicaPart,
     out: &mut Outbox,
-) -> Result<u32, Box<ReadResult>> {
+) -> Result<(u32, bool), Box<ReadResult>> {
     let refused = |error| Box::new(ReadResult::refused(error));
     let ReplicaPart {
         part,
@@ -103,9 +112,39 @@ fn hear_follower(
         }
         Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
     }
+    let is_repeated = leadership.followers_stuck_at(part.offset, now.monotonic_us) > 0;
     partitions.commit(now, slot, out);
     partitions.want_change(now, slot);
-    Ok(slot)
+    Ok((slot, is_repeated))
+}
+
+/// A corrupt batch that no follower has would keep the partition from committing for ever. A leader cannot truncate its log
+/// within its epoch, so it resigns: to a replica that has every committed record or, once no follower can repair the batch,
+/// to be elected again without it.
+#[cold]
+fn resign_if_unreplicable(partitions: &mut Partitions, now: Now, slot: u32, offset: Offset) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    let (id, image) = (partition.id, env.image.clone());
+    let (Leadership::Leading(leadership), Some((_, assigned))) =
+        (&partition.leadership, image.partition(id.topic, id.index))
+    else {
+        return;
+    };
+    let stuck = leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
+    if stuck == 0 || !partition.store.is_uncommitted_and_corrupt_at(offset) {
+        return;
+    }
+    let mut candidates = assigned
+        .isr
+        .iter()
+        .chain(&assigned.elr)
+        .filter(|node| **node != env.config.node_id);
+    if stuck + 1 == assigned.replicas.len() {
+        partition.abandoned = Some((partition.epoch, offset));
+    } else if !candidates.any(|node| image.broker(*node).is_some_and(|broker| broker.is_active())) {
+        return;
+    }
+    env.note_directory(id, None, &image);
 }
 
 /// The answer to a broker that is no replica. One that names the right epoch may be one in metadata that is still on

@@ -2,13 +2,14 @@
 //!
 //! Records go from the file to the socket unread. A follower that catches up gets only verified batches, because it could
 //! not tell a wrong base offset from a gap. Consumers check CRCs themselves, so a sample of what they read, other than
-//! the newest batches, is verified afterwards.
+//! the newest batches, is verified afterwards. The newest are verified when a reader keeps asking for them.
 
 use super::Readers;
 use super::fetch::LookUp;
 use super::results::read_slice;
 use crate::log::IntactPrefix;
 use crate::mail::{Outbox, ReadResult};
+use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
 use crate::store::Slice;
 use crate::store::integrity::{Verified, VerifyOffset, VerifySlice};
@@ -18,6 +19,9 @@ use std::io;
 
 /// The newest reads that wait to be checked.
 const SUSPECTS_MAX: usize = 8;
+
+/// So many reads in a row of one offset are more than a few groups at the log's end account for.
+const REPEATED_READS_MIN: u32 = 16;
 
 /// A read that may have met corruption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +45,21 @@ impl Readers {
         if self.last_sample != Some(Suspect { id, offset }) {
             self.last_sample = Some(Suspect { id, offset });
             self.suspect(id, offset);
+        }
+    }
+
+    /// A consumer has read the active segment. One that rejects a batch reads it again and again.
+    #[inline]
+    pub(super) fn sample_if_repeated(&mut self, partition: &mut Partition, offset: Offset) {
+        let (last, reads) = partition.last_read;
+        let reads = if last == offset {
+            reads.wrapping_add(1)
+        } else {
+            1
+        };
+        partition.last_read = (offset, reads);
+        if reads >= REPEATED_READS_MIN && reads.is_power_of_two() {
+            self.suspect(partition.id, offset);
         }
     }
 
