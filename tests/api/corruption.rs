@@ -516,6 +516,7 @@ fn the_scrubber_rebuilds_a_lost_transaction_index() {
     broker.stop();
     let intact = fs::read(&path).unwrap();
     fs::remove_file(&path).unwrap();
+    fs::remove_file(path.with_extension("snapshot")).unwrap();
     let broker = Broker::start(&directory, &settings);
     until(
         || fs::read(&path).unwrap_or_default(),
@@ -540,7 +541,7 @@ fn a_corrupt_batch_that_no_follower_has_does_not_block_the_partition() {
     three.start_broker(3);
     until(
         || three.broker(2).said(),
-        |log| log.contains("truncating t-0 to offset 1"),
+        |log| log.contains("truncating t-0 to offset 1") && log.contains("quarantined records"),
     );
     three.run("produce t", "afterwards\n").ok();
     assert_eq!(
@@ -564,4 +565,56 @@ fn a_corrupt_newest_batch_is_repaired_when_a_consumer_keeps_fetching_it() {
         || client.fetch(&topic, 0, 0).records == intact,
         |is_intact| *is_intact,
     );
+}
+
+#[test]
+fn lost_segments_of_many_compacted_logs_are_copied_once() {
+    let mut three = Three::start(&[
+        "log.cleanup.policy=compact",
+        "log.cleaner.backoff.ms=50",
+        "log.cleaner.min.cleanable.ratio=0",
+        SEGMENT_BYTES,
+    ]);
+    let topics: Vec<Topic> = (0..6)
+        .map(|number| three.topic_on(&format!("t{number}"), &[2, 3]))
+        .collect();
+    // Three batches to a segment. The next segment replaces the last of each.
+    for topic in &topics {
+        for key in ["a", "b", "x", "c", "d", "x", "e", "f", "x", "g"] {
+            let mut batch = builder();
+            batch.push(
+                Timestamp(now_ms()),
+                Some(key.as_bytes()),
+                Some(&[b'x'; 300_000]),
+                &[],
+            );
+            three.client(2).append(topic, 0, batch.finish());
+        }
+    }
+    let second = |id, topic| {
+        three
+            .broker(id)
+            .partition(topic, 0)
+            .join("00000000000000000003.log")
+    };
+    let copies: Vec<[PathBuf; 2]> = topics
+        .iter()
+        .map(|topic| [second(2, topic), second(3, topic)])
+        .collect();
+    for path in copies.iter().flatten() {
+        until(|| fs::metadata(path).unwrap().len(), |size| *size < 700_000);
+    }
+    three.take(2).stop();
+    copies
+        .iter()
+        .for_each(|[lost, _]| fs::remove_file(lost).unwrap());
+    three.start_broker(2);
+    for [lost, intact] in &copies {
+        let is_repaired = || {
+            fs::read(lost).ok() == fs::read(intact).ok()
+                && !lost.with_file_name("00000000000000000005.index").exists()
+        };
+        until(is_repaired, |is_repaired| *is_repaired);
+    }
+    assert!(!three.broker(2).said().contains("are missing"));
 }

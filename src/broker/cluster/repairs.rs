@@ -77,7 +77,10 @@ impl Repairs {
                 .copied()
                 .filter(|node| *node != config.node_id)
                 .collect();
-            shard.review_gaps(context.now, id, &sources, context.out);
+            // A log is opened before the image that names its replicas applies.
+            if assigned.is_some() {
+                shard.review_gaps(context.now, id, &sources, context.out);
+            }
             let (corruptions, image, config) =
                 (shard.corruptions(id), shard.image(), shard.config());
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);

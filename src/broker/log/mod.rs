@@ -77,6 +77,7 @@ pub use segment::Segment;
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
 pub use transactions::TxnMarker;
 pub(crate) use transactions::{AppendOrigin, Fenced};
+pub(crate) use txn_check::OpenTransactions;
 pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier, has_stray_epoch, is_displaced};
 
 #[cfg(test)]

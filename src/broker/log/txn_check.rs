@@ -10,6 +10,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, ProducerId, Timestamp};
 use std::collections::VecDeque;
 
+/// The first offset of each producer's open transaction.
+pub(crate) type OpenTransactions = SortedMap<ProducerId, Offset>;
+
 /// Follows a pass over all batches of a segment.
 #[derive(Debug)]
 pub(super) struct TxnCheck {
@@ -27,6 +30,8 @@ pub(super) struct TxnCheck {
     open: SortedSet<Offset>,
     /// Whether `open` has all transactions that began in earlier segments.
     is_open_complete: bool,
+    /// The transactions that are open at the segment's base, if they are known.
+    inherited: Option<OpenTransactions>,
     rebuilt: Vec<u8>,
     is_wrong: bool,
 }
@@ -37,12 +42,18 @@ struct Transaction {
     earliest: Offset,
     /// Its first batch that is known to be in the log.
     first: Option<Offset>,
-    /// Its first offset according to the producer snapshot.
-    in_snapshot: Option<Offset>,
+    /// Its first offset in an earlier segment.
+    inherited: Option<Offset>,
 }
 
 impl TxnCheck {
-    pub(super) fn new(base: Offset, log_start: Offset, is_compacted: bool) -> TxnCheck {
+    /// `inherited` comes from the pass over the previous segment, and stands in for a missing producer snapshot.
+    pub(super) fn new(
+        base: Offset,
+        log_start: Offset,
+        is_compacted: bool,
+        inherited: Option<OpenTransactions>,
+    ) -> TxnCheck {
         TxnCheck {
             base,
             log_start,
@@ -52,6 +63,7 @@ impl TxnCheck {
             earliest: Offset(0),
             open: SortedSet::new(),
             is_open_complete: base <= log_start,
+            inherited,
             rebuilt: Vec::new(),
             is_wrong: false,
         }
@@ -61,14 +73,17 @@ impl TxnCheck {
     pub(super) fn load(&mut self, index: &[u8], snapshot: &[u8]) {
         let stored = parse_aborted(self.base, index);
         (self.is_wrong, self.stored) = (stored.is_none(), stored.unwrap_or_default().into());
-        let Some(producers) = Producers::parse(self.base, snapshot, Timestamp::NONE) else {
+        if let Some(producers) = Producers::parse(self.base, snapshot, Timestamp::NONE) {
+            self.inherited = Some(producers.open_by_producer());
+        }
+        let Some(inherited) = &self.inherited else {
             return;
         };
         self.is_open_complete = true;
         if !self.is_compacted {
             self.earliest = self.base;
         }
-        for (id, since) in producers.open_by_producer() {
+        for (&id, &since) in inherited.iter() {
             let first = Some(since).filter(|since| !self.is_compacted && *since >= self.log_start);
             self.open.extend(first);
             self.is_open_complete &= first.is_some();
@@ -77,7 +92,7 @@ impl TxnCheck {
                 Transaction {
                     earliest: first.unwrap_or(Offset(0)),
                     first,
-                    in_snapshot: Some(since),
+                    inherited: Some(since),
                 },
             );
         }
@@ -140,7 +155,7 @@ impl TxnCheck {
         } else {
             last_stable.min(self.log_start)
         };
-        let derived = ended.in_snapshot.or(ended.first).map(|first| Aborted {
+        let derived = ended.inherited.or(ended.first).map(|first| Aborted {
             producer,
             first,
             marker,
@@ -148,6 +163,15 @@ impl TxnCheck {
         });
         self.rebuilt
             .extend(valid.or(derived).iter().flat_map(Aborted::encode));
+    }
+
+    /// After the last batch: what the next segment inherits.
+    pub(super) fn open_transactions(&self) -> Option<OpenTransactions> {
+        let open = self
+            .transactions
+            .iter()
+            .filter_map(|(id, it)| Some((*id, it.inherited.or(it.first)?)));
+        (self.inherited.is_some() || self.base <= self.log_start).then(|| open.collect())
     }
 
     /// After the last batch: the correct index, if the stored one is wrong.

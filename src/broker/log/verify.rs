@@ -7,7 +7,7 @@ use super::index::Indexes;
 use super::recovery::marker;
 use super::scan::{Source, Walk};
 use super::time_check::TimeCheck;
-use super::txn_check::TxnCheck;
+use super::txn_check::{OpenTransactions, TxnCheck};
 use super::{Epochs, FileKind, Log, OffsetEntry, OffsetIndex, TimeIndex, parse_aborted};
 use crate::batch::Header;
 use crate::types::{LeaderEpoch, Offset};
@@ -148,12 +148,17 @@ impl Log {
     }
 
     /// Has a pass from the start check the transaction index too, after [`Verifier::load_transactions`].
-    pub(crate) fn check_transactions(&self, verifier: &mut Verifier) {
+    pub(crate) fn check_transactions(
+        &self,
+        verifier: &mut Verifier,
+        inherited: Option<OpenTransactions>,
+    ) {
         let base = verifier.offsets.start;
         verifier.transactions = Some(TxnCheck::new(
             base,
             self.log_start,
             self.config.compact || self.may_hold_emptied(base),
+            inherited,
         ));
     }
 
@@ -222,6 +227,16 @@ impl Verifier {
         if let Some(transactions) = &mut self.transactions {
             transactions.load(index, snapshot);
         }
+    }
+
+    /// The transactions that are open at the next segment's base, after a complete pass without corruption or a gap.
+    pub(crate) fn open_transactions(&self) -> Option<OpenTransactions> {
+        let is_complete =
+            self.rebuilt.is_some() && self.cursor.position >= self.size && self.missing().is_none();
+        self.transactions
+            .as_ref()
+            .filter(|_| is_complete)?
+            .open_transactions()
     }
 
     /// The indexes that replace wrong ones, after a complete pass without corruption.

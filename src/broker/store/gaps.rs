@@ -8,7 +8,7 @@
 use super::{Store, files};
 use crate::io::OpenMode;
 use crate::job::jobs;
-use crate::log::{self, Corruption, FileKind, Flaw};
+use crate::log::{self, Corruption, FileKind, Flaw, Stage};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, Offset};
 use bytes::Bytes;
@@ -29,7 +29,10 @@ struct Inquiry {
     since_us: u64,
     /// The replicas that lack what is still missing.
     lacking: Vec<NodeId>,
-    has_new_segments: bool,
+    /// The replica that has sent the last new segment.
+    last_source: Option<NodeId>,
+    /// Nothing more is to be had.
+    is_answered: bool,
     /// A replica has not answered in time. Consumers pass, but followers, which would copy the gap, do not.
     is_overdue: bool,
 }
@@ -37,6 +40,8 @@ struct Inquiry {
 /// What has become of a gap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum GapVerdict {
+    /// Nothing more of it is to be had, so the next start need not ask. One of the other verdicts follows.
+    Answered(Corruption),
     /// There are new segments, and the log has to be opened again.
     Filled,
     /// No replica that has answered has these offsets, and consumers pass.
@@ -111,7 +116,8 @@ impl Store {
         open.entry(segment).or_insert_with(|| Inquiry {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
-            has_new_segments: false,
+            last_source: None,
+            is_answered: false,
             is_overdue: false,
         })
     }
@@ -124,11 +130,18 @@ impl Store {
     }
 
     /// The start of a gap, up to `next`, is in a new segment.
-    pub(crate) fn gap_filled_to(&mut self, now: Now, gap: &Corruption, next: Offset) {
+    pub(crate) fn gap_filled_to(
+        &mut self,
+        now: Now,
+        gap: &Corruption,
+        next: Offset,
+        source: NodeId,
+    ) {
         *self.inquiry(now, gap.segment) = Inquiry {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
-            has_new_segments: true,
+            last_source: Some(source),
+            is_answered: false,
             is_overdue: false,
         };
         // What a torn batch has left of a gap is found when the log is open again.
@@ -148,14 +161,24 @@ impl Store {
         if self.gaps.as_ref().is_some_and(|gaps| gaps.is_to_reopen) {
             return Some(GapVerdict::Filled);
         }
+        let is_compacted = self.log.config().compact;
         for gap in self.known_gaps().cloned().collect::<Vec<_>>() {
             let inquiry = self.inquiry(now, gap.segment);
-            let is_answered = sources.iter().all(|node| inquiry.lacking.contains(node));
+            // Compaction has removed the last offsets of most segments.
+            let is_complete = is_compacted
+                && inquiry
+                    .last_source
+                    .is_some_and(|node| inquiry.lacking.contains(&node));
+            let is_answered =
+                is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
+            if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
+                return Some(GapVerdict::Answered(gap));
+            }
             let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
             if !is_answered && !is_late {
                 continue;
             }
-            if inquiry.has_new_segments {
+            if inquiry.last_source.is_some() {
                 return Some(GapVerdict::Filled);
             }
             let is_news = !std::mem::replace(&mut inquiry.is_overdue, true);
@@ -171,6 +194,20 @@ impl Store {
 }
 
 jobs! {
+    /// Removes the offset indexes that stand for lost segments in a gap.
+    ForgetGap(disk, directory: PathBuf, gap: Corruption) in Bulk -> io::Result<()> {
+        let names: SortedSet<String> = disk.list(&directory)?.into_iter().map(|entry| entry.name).collect();
+        for name in names.iter() {
+            if let Some((base, FileKind::Index, Stage::Live)) = log::parse_file_name(name)
+                && (gap.segment..gap.offsets.end).contains(&base)
+                && !names.contains(&log::file_name(base, FileKind::Log))
+            {
+                files::unlink_if_there(disk, &directory.join(name))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the start of a gap as a segment, and removes a torn batch before it. Opening the log builds its indexes.
     AddSegment(disk, directory: PathBuf, gap: Corruption, batches: Bytes, next: Offset) in Bulk -> io::Result<()> {
         let (base, path) = (gap.offsets.start, |base, kind| directory.join(log::file_name(base, kind)));

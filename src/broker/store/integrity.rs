@@ -246,7 +246,6 @@ impl Store {
     pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
         let mut verification = self.verify_from(offset);
         (verification.from, verification.is_scrub) = (None, true);
-        self.log.check_transactions(&mut verification.verifier);
         let end = verification.verifier.offsets().end;
         let is_sealed = offset < self.log.active_segment().base && end < self.first_unsealed_end();
         (is_sealed && verification.verifier.offsets().start < self.log.active_segment().base)

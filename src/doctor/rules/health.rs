@@ -99,7 +99,7 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             finding(problem)
                 .evidence([scrub()].into_iter().chain(repairs))
                 .fix(
-                    "No record is lost. Check the machine's disks and memory.",
+                    "These ranges are intact again. Check the machine's disks and memory.",
                     &[],
                 ),
         );

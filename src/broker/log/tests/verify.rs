@@ -225,7 +225,7 @@ fn corrected_txnindex(
             .unwrap_or_default()
     };
     let mut verifier = store.log.verifier(base);
-    store.log.check_transactions(&mut verifier);
+    store.log.check_transactions(&mut verifier, None);
     verifier.load_transactions(
         index,
         &if has_snapshot {

@@ -209,7 +209,7 @@ impl Shard {
         out: &mut Outbox,
     ) {
         if !self.partitions.env().is_stopping()
-            && let Some(end) = self.partitions.review_gaps(now, id, sources)
+            && let Some(end) = self.partitions.review_gaps(now, id, sources, out)
         {
             // Behind the end nothing is cut, not even an epoch without records.
             let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);

@@ -4,7 +4,7 @@
 //! Reads that may have met corruption are checked in turn with those steps.
 
 use crate::job::jobs;
-use crate::log::{FileKind, file_name};
+use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::{Outbox, data_shards};
 use crate::shard::data::{Partitions, Readers};
 use crate::sorted::SortedMap;
@@ -43,6 +43,8 @@ pub(crate) struct Scrubber {
     progress: SortedMap<PartitionId, Progress>,
     /// The segment that is being scrubbed, between two steps.
     current: Option<(PartitionId, Box<Verification>)>,
+    /// The partition and the end of the last scrubbed segment, and the transactions that are open there.
+    open_transactions: Option<((PartitionId, Offset), OpenTransactions)>,
     /// The slot that is being scrubbed, or at which the search continues.
     slot: u32,
     /// When that is due, in microseconds.
@@ -207,7 +209,13 @@ impl Scrubber {
             return false;
         }
         let next = *progress.next.get_or_insert(log_start);
-        if let Some(verification) = store.scrub_segment(next.max(log_start)) {
+        let inherited = self.open_transactions.take();
+        if let Some(mut verification) = store.scrub_segment(next.max(log_start)) {
+            let verifier = &mut verification.verifier;
+            let inherited = inherited.filter(|(place, _)| *place == (id, verifier.offsets().start));
+            store
+                .log()
+                .check_transactions(verifier, inherited.map(|(_, open)| open));
             self.step(partitions, id, verification, true, out);
             return true;
         }
@@ -322,6 +330,10 @@ impl Scrubber {
         if let Some(gap) = verification.verifier.missing() {
             partitions.add_gap(slot, gap);
         }
+        self.open_transactions = verification
+            .verifier
+            .open_transactions()
+            .map(|open| ((id, offsets.end), open));
         let indexes = verification.verifier.correct_indexes();
         if !indexes.is_empty() {
             rewrite_indexes(partitions, slot, offsets.start, indexes, out);

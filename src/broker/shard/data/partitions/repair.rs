@@ -3,7 +3,7 @@
 use super::Partitions;
 use crate::log::{Corruption, Flaw};
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent, ReplicaNews};
-use crate::store::gaps::{AddSegment, GapVerdict};
+use crate::store::gaps::{AddSegment, ForgetGap, GapVerdict};
 use crate::store::integrity::Overwrite;
 use crate::types::{Few, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
@@ -48,11 +48,17 @@ impl Partitions {
         if partition.store.add_corruption(corruption) {
             let (index, first, end, cause) =
                 (id.index, offsets.start, offsets.end, flaw.description());
+            let otherwise = if first < partition.store.log().high_watermark() {
+                format!(
+                    "a group skips them with `millstream groups reset GROUP --topic {topic}:{index} --to-offset {end} --execute`"
+                )
+            } else {
+                "they cannot be committed, and the log is truncated before them".into()
+            };
             tracing::error!(
                 directory = %partition.store.directory().display(),
                 "offsets {first} to {} of {topic}-{index} are corrupt: {cause} at byte {} of segment {segment}. They are \
-                 copied from another replica if one has them; if not, a group skips them with `millstream groups reset \
-                 GROUP --topic {topic}:{index} --to-offset {end} --execute`",
+                 copied from another replica if one has them; if not, {otherwise}",
                 end.0 - 1,
                 bytes.start
             );
@@ -77,11 +83,16 @@ impl Partitions {
         now: Now,
         id: PartitionId,
         sources: &[NodeId],
+        out: &mut Outbox,
     ) -> Option<Offset> {
         let timeout_ms = self.env.config.unclean_recovery_timeout_ms();
-        let (_, partition) = self.find(id).filter(|(_, it)| it.may_be_repaired())?;
+        let (slot, partition) = self.find(id).filter(|(_, it)| it.may_be_repaired())?;
         loop {
             match partition.store.review_gaps(now, sources, timeout_ms)? {
+                GapVerdict::Answered(gap) => {
+                    self.forget_gap(slot, gap, out);
+                    return None;
+                }
                 GapVerdict::Filled => return Some(partition.store.log().next_offset()),
                 GapVerdict::Unfilled(gap) => tracing::warn!(
                     directory = %partition.store.directory().display(),
@@ -94,6 +105,23 @@ impl Partitions {
                 ),
             }
         }
+    }
+
+    fn forget_gap(&mut self, slot: u32, gap: Corruption, out: &mut Outbox) {
+        let (partition, env) = self.slot_with_env(slot);
+        partition.is_being_repaired = true;
+        let (id, directory) = (partition.id, partition.store.directory().to_owned());
+        // After a failure the next start only asks again.
+        env.submit_in(
+            partition.log_dir,
+            ForgetGap { directory, gap },
+            out,
+            move |partitions: &mut Partitions, settled: &mut Few<u32>, _, _, _| {
+                settled.push(slot);
+                partitions.slot(slot).is_being_repaired = false;
+                partitions.want_repair(id);
+            },
+        );
     }
 
     /// Begins to repair a range with another replica's records, if those fit it.
@@ -182,7 +210,9 @@ impl Partitions {
                 return;
             }
             match is_gap {
-                true => partition.store.gap_filled_to(now, &corruption, next),
+                true => partition
+                    .store
+                    .gap_filled_to(now, &corruption, next, source),
                 false => partition.store.repaired(&corruption, length as u64, next),
             }
             tracing::warn!("repaired {range} from broker {source}");
