@@ -251,12 +251,17 @@ fn without_topics(
     context: &Context<'_>,
     cluster_authorized_operations: i32,
 ) -> MetadataResponse<'static> {
-    let brokers = context.reachable_brokers().map(|it| MetadataBroker {
-        node_id: it.broker.id.0,
-        host: it.endpoint.host.clone().into(),
-        port: i32::from(it.endpoint.port),
-        rack: it.broker.rack.clone().map(Into::into),
-    });
+    // All are fenced when a whole cluster stops, and librdkafka forgets the brokers that a response does not list.
+    let are_all_fenced = context.reachable_brokers().next().is_none();
+    let brokers = context
+        .known_brokers()
+        .filter(|it| are_all_fenced || !it.broker.fenced)
+        .map(|it| MetadataBroker {
+            node_id: it.broker.id.0,
+            host: it.endpoint.host.clone().into(),
+            port: i32::from(it.endpoint.port),
+            rack: it.broker.rack.clone().map(Into::into),
+        });
     MetadataResponse {
         brokers: brokers.collect(),
         cluster_id: Some(context.identity.cluster_id.to_string().into()),
