@@ -200,6 +200,12 @@ impl Controllers {
         context: &mut PeerContext<'_>,
     ) {
         let Some(time) = time else {
+            if self.cluster_offset_ms.is_none() {
+                context.out.broadcast(self.shards, || Mail::Ask {
+                    from: Desk::Cluster.of(ShardId(0)),
+                    ask: Ask::NoteClusterTime(None),
+                });
+            }
             return;
         };
         let offset_ms = time
@@ -212,7 +218,7 @@ impl Controllers {
             self.cluster_offset_ms = Some(offset_ms);
             context.out.broadcast(self.shards, || Mail::Ask {
                 from: Desk::Cluster.of(ShardId(0)),
-                ask: Ask::NoteClusterTime(time),
+                ask: Ask::NoteClusterTime(Some(time)),
             });
         }
     }
@@ -470,7 +476,9 @@ impl Controllers {
             membership.set_interval_ms(if self.is_extended { quick_ms } else { usual_ms });
         }
         let time = (response.cluster_time_ms >= 0).then_some(Timestamp(response.cluster_time_ms));
-        self.on_cluster_time(time, context);
+        if self.is_extended {
+            self.on_cluster_time(time, context);
+        }
     }
 
     /// Handles the response of the controller in this process.

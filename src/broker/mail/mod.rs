@@ -173,7 +173,8 @@ pub(crate) enum Ask {
     /// Report a replica that has no leader, or has lost committed records (shard 0). It is not answered.
     ReportLog(Box<ReplicaLog>),
     /// Take note of the median of the brokers' clocks (from shard 0). It is not answered.
-    NoteClusterTime(Timestamp),
+    /// `None` while the controller has yet to hear the clocks of a majority.
+    NoteClusterTime(Option<Timestamp>),
     /// What a broker adds to the heartbeat that follows (shard 0). Answered by [`Answer::ClusterTime`].
     BrokerStatus(Box<BrokerStatus>),
     /// For the metadata voter on shard 0.

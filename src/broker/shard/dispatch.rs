@@ -128,7 +128,8 @@ impl Shard {
             // The worker routes it to the cluster; a shard that runs without one has no controller to tell.
             Ask::ReportLog(_) => {}
             Ask::Ping => out.answer(from, Answer::Ping),
-            Ask::NoteClusterTime(time) => {
+            Ask::NoteClusterTime(None) => self.partitions.env_mut().clock.await_cluster_time(now),
+            Ask::NoteClusterTime(Some(time)) => {
                 self.partitions.env_mut().clock.on_cluster_time(now, time)
             }
             Ask::BrokerStatus(status) => {

@@ -9,6 +9,9 @@ use crate::types::{Now, Timestamp};
 /// Clocks that differ by no more than this agree, in ms.
 const TOLERANCE_MS: u64 = 60_000;
 
+/// How long a starting broker waits for the cluster's time, in microseconds. Most brokers may be gone for good.
+const AWAIT_US: u64 = 600_000_000;
+
 #[derive(Default)]
 pub(crate) struct ExpiryClock {
     /// The wall clock without its jumps.
@@ -19,6 +22,10 @@ pub(crate) struct ExpiryClock {
     ahead_ms: u64,
     /// How far it was behind at the last check.
     last_behind_ms: u64,
+    /// Until then nothing expires without the cluster's time, in microseconds.
+    awaited_until_us: Option<u64>,
+    /// That was so when the clock was last read.
+    is_held: bool,
 }
 
 fn offset_ms(time: Timestamp, now: Now) -> i64 {
@@ -32,6 +39,12 @@ fn time_at(offset_ms: i64, now: Now) -> Timestamp {
 impl ExpiryClock {
     pub(crate) fn on_cluster_time(&mut self, now: Now, time: Timestamp) {
         self.cluster_ms = Some(offset_ms(time, now));
+    }
+
+    /// The cluster's time is still to come. A clock that was wrong from the start shows no jump.
+    pub(crate) fn await_cluster_time(&mut self, now: Now) {
+        self.awaited_until_us
+            .get_or_insert(now.monotonic_us + AWAIT_US);
     }
 
     /// The wall clock without its jumps. A jump to the time of the cluster is a correction, and is accepted.
@@ -59,6 +72,8 @@ impl ExpiryClock {
         let wall = cluster
             .filter(|cluster| cluster.0.saturating_add_unsigned(TOLERANCE_MS) < steady.0)
             .unwrap_or(steady);
+        self.is_held = cluster.is_none() && self.awaited_until_us > Some(now.monotonic_us);
+        let wall = if self.is_held { Timestamp(0) } else { wall };
         self.ahead_ms = now.wall.0.abs_diff(wall.0);
         Now { wall, ..now }
     }
@@ -95,7 +110,7 @@ impl ExpiryClock {
     }
 
     pub(crate) fn ahead_ms(&self) -> u64 {
-        self.ahead_ms
+        if self.is_held { 0 } else { self.ahead_ms }
     }
 }
 
@@ -141,6 +156,23 @@ mod tests {
         assert_eq!(clock.behind_ms(at(1, -DAY_MS)), DAY_MS);
         clock.on_cluster_time(at(2, -DAY_MS), at(2, -DAY_MS).wall);
         assert_eq!(clock.behind_ms(at(3, -DAY_MS)), 0);
+    }
+
+    #[test]
+    fn nothing_expires_while_the_time_of_the_cluster_is_awaited() {
+        for is_told in [true, false] {
+            let mut clock = ExpiryClock::default();
+            clock.await_cluster_time(at(0, 0));
+            assert_eq!(
+                (clock.read(at(1, 0)).wall, clock.ahead_ms()),
+                (Timestamp(0), 0)
+            );
+            if is_told {
+                clock.on_cluster_time(at(2, 0), at(2, 0).wall);
+            }
+            assert_eq!(clock.read(at(599, 0)) == at(599, 0), is_told);
+            assert_eq!(clock.read(at(600, 0)), at(600, 0));
+        }
     }
 
     #[test]
