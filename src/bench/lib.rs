@@ -3,6 +3,7 @@
 //! ```text
 //! settings, workload   flags, OpenMessaging Benchmark files and client properties -> one Plan
 //! temporary, cluster   the broker and the topics of a run, and their removal
+//! host                 this machine's memory and disks
 //! generator            threads that drive producers and consumers with epoll
 //! runner, search       warm-up, measurement and drain; the search for the highest rate
 //! report               text, JSON, HdrHistogram log and HTML
@@ -13,6 +14,7 @@
 
 mod cluster;
 mod generator;
+mod host;
 mod interrupt;
 mod ledger;
 mod payload;
@@ -196,6 +198,11 @@ fn benchmark(mut plan: Plan, probe: &mut dyn StageProbe) -> Result<Report> {
     }
     let mut cluster = Cluster::prepare(&plan, temporary.is_some())?;
     probe.connect(&plan.bootstrap, &plan.properties);
+    let _held = plan
+        .settings
+        .page_cache
+        .map(host::hold_memory)
+        .transpose()?;
     runner::run(&plan, &mut cluster, probe)
 }
 

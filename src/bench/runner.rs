@@ -5,7 +5,10 @@
 
 use crate::cluster::Cluster;
 use crate::generator::{Generator, ScheduleEnd, Status};
-use crate::report::{BrokerStages, Delivery, Drain, HistogramLog, Interval, Phase, Report, Trial};
+use crate::host::DiskCounters;
+use crate::report::{
+    BrokerStages, Delivery, DiskLoad, Drain, HistogramLog, Interval, Phase, Report, Trial,
+};
 use crate::sample::{Metric, Sample};
 use crate::settings::{Mode, Rate, Settings};
 use crate::units::{count, micros, seconds};
@@ -41,6 +44,7 @@ pub(crate) struct Measurement {
     pub(crate) unsent: u64,
     pub(crate) kept_up: bool,
     pub(crate) broker_cpu: Option<Duration>,
+    pub(crate) disk: Option<DiskLoad>,
     pub(crate) stages: Vec<BrokerStages>,
     pub(crate) drain: Option<Drain>,
 }
@@ -68,6 +72,7 @@ pub(crate) fn run(
         probe,
         start_ns: now_ns(),
         progress_ns: now_ns(),
+        disk_counters: None,
         current: Measurement::default(),
         history: History {
             started_ms: wall_ms(),
@@ -91,6 +96,8 @@ struct Runner<'a> {
     start_ns: u64,
     /// When a record was last acknowledged or consumed, or none was awaited.
     progress_ns: u64,
+    /// At the start of the current interval.
+    disk_counters: Option<DiskCounters>,
     current: Measurement,
     history: History,
 }
@@ -308,6 +315,7 @@ impl Runner<'_> {
             target_rate: rate.per_second(),
             ..Measurement::default()
         };
+        self.disk_counters = self.read_disk_counters();
         self.generator.produce(rate, end);
         self.progress_ns = now_ns();
     }
@@ -329,7 +337,10 @@ impl Runner<'_> {
         self.probe.read();
         self.begin(rate, end);
         let cpu_before = self.broker_cpu();
+        let disk_before = self.disk_counters;
         phases(self)?;
+        self.current.disk =
+            DiskLoad::between(disk_before, self.disk_counters, self.current.sample.seconds);
         let broker_cpu = self
             .broker_cpu()
             .zip(cpu_before)
@@ -419,12 +430,15 @@ impl Runner<'_> {
         let sample = self.generator.take_sample();
         let status = self.generator.status();
         let end = (self.generator.sampled_ns() - self.start_ns) as f64 / 1e9;
+        let disk_before = self.disk_counters;
+        self.disk_counters = self.read_disk_counters();
         let interval = Interval::new(
             phase,
             end,
             &sample,
             self.current.target_rate,
             self.backlog(status),
+            DiskLoad::between(disk_before, self.disk_counters, sample.seconds),
         );
         progress(&interval.progress_line(self.settings.mode));
         if let Some(error) = self
@@ -547,6 +561,12 @@ impl Runner<'_> {
 
     fn backlog_target(&self) -> u64 {
         (self.settings.backlog as f64 / self.plan.payloads.mean_bytes).ceil() as u64
+    }
+
+    /// `None` unless brokers are known to run on this machine.
+    fn read_disk_counters(&self) -> Option<DiskCounters> {
+        let is_local = !self.settings.broker_pid.is_empty() || self.settings.page_cache.is_some();
+        is_local.then(DiskCounters::read)?
     }
 
     fn broker_cpu(&self) -> Option<Duration> {

@@ -1,6 +1,7 @@
 //! The flags that describe a load. Workload files and client properties are translated to the same flags, so
 //! every setting has one parser and one default.
 
+use crate::host::PAGE_CACHE_BYTES_MIN;
 use crate::schedule::Arrivals;
 use crate::units::{parse_duration, parse_rate, parse_size};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
@@ -63,13 +64,17 @@ pub(crate) struct Settings {
     #[arg(long)]
     pub(crate) name: Option<String>,
 
-    /// Broker processes on this machine, to report their CPU time per record.
+    /// Broker processes on this machine, to report their CPU time per record and the traffic of the disks.
     #[arg(long, value_name = "PID,...", value_delimiter = ',', value_parser = value_parser!(i32).range(1..))]
     pub(crate) broker_pid: Vec<i32>,
 
     /// A property of the temporary broker; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) broker_config: Vec<(String, String)>,
+
+    /// Holds all of this machine's available memory but SIZE, so that the page cache of local brokers fills soon.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) page_cache: Option<u64>,
 
     /// What to measure.
     #[arg(long, default_value = "end-to-end", help_heading = LOAD)]
@@ -320,6 +325,11 @@ impl Settings {
             (
                 has_backlog && self.backlog == 0,
                 "--backlog must be above 0",
+            ),
+            (
+                self.page_cache
+                    .is_some_and(|bytes| bytes < PAGE_CACHE_BYTES_MIN),
+                "--page-cache must be at least 512MiB",
             ),
             (self.buffer_memory == 0, "--buffer-memory must be above 0"),
             (

@@ -91,8 +91,12 @@ pub(crate) fn micros(value: f64) -> String {
     with_unit(value, &[" µs", " ms", " s"])
 }
 
+pub(crate) fn bytes(value: f64) -> String {
+    with_unit(value, &[" B", " kB", " MB", " GB"])
+}
+
 pub(crate) fn bytes_per_second(value: f64) -> String {
-    with_unit(value, &[" B/s", " kB/s", " MB/s", " GB/s"])
+    bytes(value) + "/s"
 }
 
 pub(crate) fn short(value: f64) -> String {

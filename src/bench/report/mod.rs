@@ -4,11 +4,13 @@
 mod chart;
 mod files;
 mod html;
+mod sustained;
 mod tables;
 mod text;
 mod warnings;
 
 pub(crate) use files::{HistogramLog, Outputs, compare, stem};
+pub(crate) use sustained::DiskLoad;
 pub(crate) use text::settings;
 
 use crate::cluster::Cluster;
@@ -42,6 +44,9 @@ pub(crate) struct Report {
     transactions_per_second: Option<f64>,
     drain: Option<Drain>,
     latency_us: BTreeMap<Metric, Latency>,
+    #[serde(default)]
+    worst_second: BTreeMap<Metric, sustained::WorstSecond>,
+    disk: Option<DiskLoad>,
     delivery: Delivery,
     broker_cpu: Option<BrokerCpu>,
     generator: GeneratorLoad,
@@ -205,6 +210,7 @@ pub(crate) struct Interval {
     backlog_records: u64,
     retries: u64,
     generator_busy: f64,
+    disk: Option<DiskLoad>,
     latency_us: BTreeMap<Metric, Latency>,
 }
 
@@ -215,6 +221,7 @@ impl Interval {
         sample: &Sample,
         target_rate: Option<f64>,
         backlog_records: u64,
+        disk: Option<DiskLoad>,
     ) -> Interval {
         Interval {
             phase,
@@ -226,6 +233,7 @@ impl Interval {
             backlog_records,
             retries: sample.retries,
             generator_busy: sample.busiest_thread(),
+            disk,
             latency_us: by_metric(sample, summarize),
         }
     }
@@ -275,6 +283,8 @@ impl Report {
                 .then(|| sample.per_second(sample.transactions)),
             drain: measurement.drain,
             latency_us: by_metric(sample, summarize),
+            worst_second: sustained::worst_seconds(&history.intervals),
+            disk: measurement.disk,
             delivery: Delivery {
                 unsent: measurement.unsent,
                 ..history.delivery

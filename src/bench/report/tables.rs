@@ -106,6 +106,30 @@ pub(super) fn headlines(run: &Report) -> Vec<[String; 3]> {
             ),
         );
     }
+    let worst = [Metric::Produce, Metric::Fetch]
+        .iter()
+        .find_map(|metric| run.worst_second.get_key_value(metric));
+    if let Some((metric, worst)) = worst {
+        add(
+            "Worst second",
+            format!("{} p99 {}", metric.name(), micros(worst.p99_us as f64)),
+            format!(
+                "at {}; {} in the median second",
+                seconds(worst.end_seconds),
+                micros(worst.median_p99_us as f64)
+            ),
+        );
+    }
+    if let Some(disk) = &run.disk {
+        add(
+            "Disks",
+            format!(
+                "{} written",
+                bytes_per_second(disk.written_bytes_per_second)
+            ),
+            format!("{} read", bytes_per_second(disk.read_bytes_per_second)),
+        );
+    }
     if let Some(cpu) = &run.broker_cpu {
         add(
             "Broker CPU",
@@ -200,6 +224,11 @@ pub(super) fn figures(runs: &[Report]) -> Vec<Figure> {
                 Some(value(run.latency_us.get(&metric)?) as f64)
             });
         }
+        add(
+            &format!("{} p99 of the worst second", metric.name()),
+            "us",
+            &|run| Some(run.worst_second.get(&metric)?.p99_us as f64),
+        );
     }
     add("broker CPU per record", "us", &|run| {
         Some(run.broker_cpu.as_ref()?.us_per_record)

@@ -3,7 +3,7 @@
 use super::{Report, Trial};
 use crate::sample::Metric;
 use crate::settings::Settings;
-use crate::units::{count, micros};
+use crate::units::{bytes, count, micros};
 
 /// A thread that has work for this share of the time queues work behind itself.
 const SATURATED: f64 = 0.9;
@@ -59,6 +59,14 @@ pub(super) fn of(report: &Report, settings: &Settings) -> Vec<String> {
     } else if report.target_rate.is_some() && delay > NOTABLE_DELAY_US.max(p99(Metric::Produce) / 3)
     {
         warnings.push(format!("The generator itself ran {} late at p99, which is part of the latencies. Give it idle cores.", micros(delay as f64)));
+    }
+    if let Some(disk) = report.disk
+        && report.produced.records > 0
+        && disk.ended_before_writeback(report.seconds)
+    {
+        warnings.push(format!(
+            "The run ended before writeback had caught up: the disks wrote {}, and {} stayed in memory. For a sustained result, raise --duration or set --page-cache.",
+            bytes(disk.written_bytes_per_second * report.seconds), bytes(disk.dirty_growth_bytes)));
     }
     if let Some(error) = &delivery.last_error {
         warnings.push(format!(

@@ -1,0 +1,128 @@
+//! The memory and the disks of this machine, which matter if the brokers run on it.
+
+use crate::units::bytes;
+use crate::{Result, interrupt, progress};
+use std::fs::{read_dir, read_to_string};
+use std::path::Path;
+
+/// The least memory that `--page-cache` leaves, since brokers and the generator allocate from it too.
+pub(crate) const PAGE_CACHE_BYTES_MIN: u64 = 512 << 20;
+const BLOCK_BYTES: usize = 64 << 20;
+/// The unit of /sys/block/*/stat on every device.
+const SECTOR_BYTES: u64 = 512;
+
+/// Allocates memory until about `left_bytes` are available. Dropping the result frees it.
+pub(crate) fn hold_memory(left_bytes: u64) -> Result<Vec<Vec<u8>>> {
+    let available = available_bytes().ok_or("--page-cache: failed to read /proc/meminfo")?;
+    let count = available.saturating_sub(left_bytes) / BLOCK_BYTES as u64;
+    progress(&format!(
+        "holding {} of the {} of available memory",
+        bytes(count as f64 * BLOCK_BYTES as f64),
+        bytes(available as f64)
+    ));
+    if meminfo_bytes("SwapFree:") > Some(0) {
+        progress(
+            "warning: Linux may swap the held memory out, and give the page cache more than --page-cache",
+        );
+    }
+    // If memory runs out, Linux should end this process and not a broker.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let mut blocks = Vec::new();
+    while (blocks.len() as u64) < count && available_bytes() > Some(left_bytes) {
+        interrupt::check()?;
+        let mut block = Vec::new();
+        block
+            .try_reserve_exact(BLOCK_BYTES)
+            .map_err(|error| format!("--page-cache: {error}"))?;
+        block.resize(BLOCK_BYTES, 1);
+        blocks.push(std::hint::black_box(block));
+    }
+    Ok(blocks)
+}
+
+/// Free and reclaimable memory, within the limits of this process's control groups.
+fn available_bytes() -> Option<u64> {
+    let mut available = meminfo_bytes("MemAvailable:")?;
+    for line in read_to_string("/proc/self/cgroup")
+        .unwrap_or_default()
+        .lines()
+    {
+        let (mount, path, limit, anonymous) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", path] => ("", path, "memory.max", "anon "),
+            [_, "memory", path] => ("memory", path, "memory.limit_in_bytes", "total_rss "),
+            _ => continue,
+        };
+        for group in Path::new(path.trim_start_matches('/')).ancestors() {
+            let group = Path::new("/sys/fs/cgroup").join(mount).join(group);
+            if let Some((limit, used)) =
+                field(group.join(limit), "").zip(field(group.join("memory.stat"), anonymous))
+            {
+                available = available.min(limit.saturating_sub(used));
+            }
+        }
+    }
+    Some(available)
+}
+
+/// Counters of all physical disks together, and the dirty pages.
+#[derive(Clone, Copy)]
+pub(crate) struct DiskCounters {
+    pub(crate) read_bytes: u64,
+    pub(crate) written_bytes: u64,
+    pub(crate) dirty_bytes: u64,
+}
+
+impl DiskCounters {
+    /// `None` if no disk is visible.
+    pub(crate) fn read() -> Option<DiskCounters> {
+        let devices = read_dir("/sys/block")
+            .ok()?
+            .flatten()
+            .map(|entry| entry.path());
+        // Loop, RAID and mapped devices have no `device`, and the paths of a multipath NVMe disk are hidden. Both
+        // would count the same bytes again.
+        let (read_bytes, written_bytes) = devices
+            .filter(|path| {
+                path.join("device").exists() && field(path.join("hidden"), "") != Some(1)
+            })
+            .filter_map(|path| transferred_bytes(&read_to_string(path.join("stat")).ok()?))
+            .reduce(|a, b| (a.0 + b.0, a.1 + b.1))?;
+        Some(DiskCounters {
+            read_bytes,
+            written_bytes,
+            dirty_bytes: meminfo_bytes("Dirty:")?,
+        })
+    }
+}
+
+/// The bytes read and written.
+fn transferred_bytes(stat: &str) -> Option<(u64, u64)> {
+    let bytes =
+        |column| Some(stat.split_whitespace().nth(column)?.parse::<u64>().ok()? * SECTOR_BYTES);
+    bytes(2).zip(bytes(6))
+}
+
+fn meminfo_bytes(name: &str) -> Option<u64> {
+    Some(field("/proc/meminfo", name)? * 1024)
+}
+
+/// The number after `name` at the start of a line.
+fn field(path: impl AsRef<Path>, name: &str) -> Option<u64> {
+    let text = read_to_string(path).ok()?;
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transferred_bytes_come_from_the_sector_columns() {
+        assert_eq!(
+            transferred_bytes("  9 9  2 9 9 9  4 9 0 9 9\n"),
+            Some((1024, 2048))
+        );
+        assert_eq!(transferred_bytes("9 9 2"), None);
+    }
+}
