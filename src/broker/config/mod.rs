@@ -24,6 +24,7 @@ mod journal;
 mod leftovers;
 mod listeners;
 mod load;
+mod page_cache;
 mod properties;
 mod property;
 mod providers;

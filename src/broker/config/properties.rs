@@ -129,6 +129,16 @@ const MAIN: &[Property] = &[
         .doc("Millstream: append through io_uring, inline on the shard's thread, or (auto) whichever suits the file system."),
     string("fetch.cold.mode").default("read").one_of(&["read", "splice"])
         .doc("Millstream: how records outside the page cache are sent: read into memory by a worker thread, or spliced through a pipe."),
+    int("millstream.writeback.bytes").default("1048576").between(0, 1 << 30)
+        .doc("Millstream: after how many appended bytes a segment's writeback starts; 0 leaves writeback and the cache of appended records to Linux."),
+    long("millstream.tail.cache.bytes").default("-1").at_least(-1)
+        .doc("Millstream: the page cache per log directory for appended records; with -1 they are released only when memory is short."),
+    long("millstream.backlog.cache.bytes").default("-1").check(Check::BetweenOrMinusOne(1 << 24, i64::MAX))
+        .doc("Millstream: the page cache per log directory for records that fetches load from the disk; with -1 they are released only when memory is short."),
+    int("millstream.backlog.threads").default("4").between(0, 256)
+        .doc("Millstream: how many reads of cold records run at once in each log directory; 0 leaves read-ahead and their cache to Linux."),
+    long("millstream.backlog.bytes.per.second").default("-1").check(Check::BetweenOrMinusOne(1 << 20, i64::MAX))
+        .doc("Millstream: how fast fetches load cold records from each log directory; -1 is unlimited."),
     string("millstream.produce.validation").default("batch").one_of(&["batch", "records"])
         .doc("Millstream: validate compressed batches by header, size and CRC, or (records) decompress them and validate each record, like Kafka."),
     list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "transactions"])

@@ -1,8 +1,9 @@
 //! Handles of files and sockets, counted: the last holder closes.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Closes what a handle stands for. `sys` hands file descriptors of files to a thread off the shards
 /// (the last close of an unlinked segment frees its pages for tens of milliseconds) and closes
@@ -16,6 +17,12 @@ struct Handle {
     number: i32,
     note: AtomicU8,
     closer: Arc<dyn Closer>,
+}
+
+/// A handle with several holders.
+struct Shared {
+    handle: Handle,
+    attachment: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Handle {
@@ -38,33 +45,36 @@ macro_rules! handle {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone)]
-        pub struct $name(Arc<Handle>);
+        pub struct $name(Arc<Shared>);
 
         impl $name {
             /// Wraps what the kernel opened; `closer` is told when the last clone is gone.
             pub fn new(number: i32, closer: Arc<dyn Closer>) -> Self {
-                $name(Arc::new(Handle::new(number, closer)))
+                $name(Arc::new(Shared {
+                    handle: Handle::new(number, closer),
+                    attachment: OnceLock::new(),
+                }))
             }
 
             /// The kernel's number for it: a file descriptor, or the simulation's.
             pub fn number(&self) -> i32 {
-                self.0.number
+                self.0.handle.number
             }
 
             /// What the kernel's side has noted of it; 0 if nothing.
             pub fn note(&self) -> u8 {
-                self.0.note.load(Ordering::Relaxed)
+                self.0.handle.note.load(Ordering::Relaxed)
             }
 
             /// Notes something for the next operation.
             pub fn set_note(&self, note: u8) {
-                self.0.note.store(note, Ordering::Relaxed);
+                self.0.handle.note.store(note, Ordering::Relaxed);
             }
         }
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self.0.number)
+                write!(f, concat!(stringify!($name), "({})"), self.number())
             }
         }
     };
@@ -81,7 +91,7 @@ handle! {
 
 /// Recognizes the clones of a [`File`] without keeping it open. Unlike a descriptor, it is never reused.
 #[derive(Debug)]
-pub(super) struct FileIdentity(Weak<Handle>);
+pub(crate) struct FileIdentity(Weak<Shared>);
 
 /// The note of a file whose reads bypass the page cache. Nothing appends to such a handle, so it gets no other note.
 const UNCACHED: u8 = u8::MAX;
@@ -96,12 +106,26 @@ impl File {
         self.note() == UNCACHED
     }
 
-    pub(super) fn identity(&self) -> FileIdentity {
+    /// Keeps state of the kernel's side until the file closes. Only the first call counts.
+    pub(crate) fn attach(&self, state: impl Any + Send + Sync) {
+        let _ = self.0.attachment.set(Box::new(state));
+    }
+
+    pub(crate) fn attachment<T: Any>(&self) -> Option<&T> {
+        self.0.attachment.get()?.downcast_ref()
+    }
+
+    pub(crate) fn identity(&self) -> FileIdentity {
         FileIdentity(Arc::downgrade(&self.0))
     }
 }
 
 impl FileIdentity {
+    /// The file, if it is still open.
+    pub(crate) fn upgrade(&self) -> Option<File> {
+        self.0.upgrade().map(File)
+    }
+
     pub(super) fn is_of(&self, file: &File) -> bool {
         std::ptr::eq(self.0.as_ptr(), Arc::as_ptr(&file.0))
     }

@@ -22,6 +22,7 @@ mod semaphore;
 pub use address::literal_address;
 pub(crate) use appended::AppendedBytes;
 pub use disk::{Disk, Entry, FileInfo, OpenMode, Space, Task};
+pub(crate) use handle::FileIdentity;
 pub use handle::{Closer, File, Pipe, Socket};
 pub use handshake::HandshakeStep;
 pub use operation::{Completion, FileRange, Interest, Operation, Outcome, Patience, Token};

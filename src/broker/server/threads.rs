@@ -4,7 +4,8 @@ use super::boot::StartError;
 use super::placement::Placement;
 use crate::config::BrokerConfig;
 use crate::job::BoxedJob;
-use crate::sys::{Files, PoolSizes, TaskThreads};
+use crate::metadata;
+use crate::sys::{Files, PageCache, PageCacheConfig, PoolSizes, TaskThreads};
 use std::sync::Arc;
 
 /// Bounds of each pool whose threads wait for disks.
@@ -15,6 +16,7 @@ pub(super) struct Threads {
     pub(super) placement: Placement,
     /// By NUMA node. Shards that are not pinned have none, and share their pools.
     pools: Vec<(Option<usize>, TaskThreads<BoxedJob>)>,
+    _page_cache: PageCache,
 }
 
 impl Threads {
@@ -50,7 +52,11 @@ impl Threads {
             pools.push((shards[0], pool));
         }
         tracing::info!(threads, "loading the logs");
-        Ok(Threads { placement, pools })
+        Ok(Threads {
+            placement,
+            pools,
+            _page_cache: start_page_cache(config)?,
+        })
     }
 
     pub(super) fn tasks_of_node(&self, node: Option<usize>) -> &TaskThreads<BoxedJob> {
@@ -61,6 +67,20 @@ impl Threads {
             .expect("every node with a shard has pools")
             .1
     }
+}
+
+fn start_page_cache(config: &BrokerConfig) -> Result<PageCache, StartError> {
+    let settings = PageCacheConfig {
+        writeback_bytes: config.writeback_bytes(),
+        tail_bytes: config.tail_cache_bytes(),
+        backlog_bytes: config.backlog_cache_bytes(),
+        backlog_threads: config.backlog_threads(),
+        backlog_bytes_per_second: config.backlog_bytes_per_second(),
+    };
+    // The metadata log syncs every append, and its readers must not queue behind consumers.
+    let exempt = config.metadata_log_dir.join(metadata::DIRECTORY);
+    PageCache::start(settings, &config.log_dirs, &exempt)
+        .map_err(|error| StartError(format!("cannot start threads: {error}")))
 }
 
 /// How many log directories have pools of their own, and the threads of each pool.

@@ -423,7 +423,8 @@ impl Store {
             operations: 0,
             doubted,
             reserved: 0,
-            reserve_step: ALLOCATE_BYTES_MIN,
+            // Partitions with equal traffic must not preallocate at the same time.
+            reserve_step: ALLOCATE_BYTES_MIN / 256 * (256 + u64::from(slot) * 159 % 256),
             appended_since_open: 0,
             unopened: None,
             lacks_space: false,

@@ -1,10 +1,12 @@
 //! The real file system as a [`Disk`].
 
+use super::page_cache::{self, Segment};
 use super::retry::retry;
 use crate::io::{Closer, Disk, Entry, File, FileInfo, OpenMode, Space};
 use crossbeam_channel::{Sender, bounded, unbounded};
 use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, open};
 use nix::sys::stat::{Mode, futimens};
+use nix::sys::statfs::{TMPFS_MAGIC, fstatfs};
 use nix::sys::time::TimeSpec;
 use std::fs;
 use std::io::{Error, ErrorKind, Result};
@@ -35,7 +37,9 @@ impl Disk for Files {
         // Even under `relatime`, each read that follows an append would write the inode. Only the file's owner may
         // set the flag, and it is no error to lack it.
         let _ = fcntl(&descriptor, FcntlArg::F_SETFL(OFlag::O_NOATIME));
-        Ok(File::new(descriptor.into_raw_fd(), reaper()))
+        let file = File::new(descriptor.into_raw_fd(), reaper());
+        Segment::attach(&file, path);
+        Ok(file)
     }
 
     fn read_at(&self, file: &File, position: u64, into: &mut [u8]) -> Result<usize> {
@@ -43,6 +47,9 @@ impl Disk for Files {
             && let Some(result) = super::direct::read_at(file, position, into)
         {
             return result;
+        }
+        if let Some(segment) = Segment::of(file) {
+            segment.read_by_job(file, &(position..position + into.len() as u64));
         }
         // SAFETY: the pointer and length are those of `into`; `file` keeps the descriptor open.
         retry(|| unsafe {
@@ -103,7 +110,8 @@ impl Disk for Files {
     }
 
     fn sync(&self, file: &File) -> Result<()> {
-        uninterrupted(|| nix::unistd::fdatasync(borrow(file)))
+        uninterrupted(|| nix::unistd::fdatasync(borrow(file)))?;
+        Segment::of(file).map_or(Ok(()), Segment::check_writeback)
     }
 
     fn sync_directory(&self, path: &Path) -> Result<()> {
@@ -116,7 +124,7 @@ impl Disk for Files {
     }
 
     fn unlink(&self, path: &Path) -> Result<()> {
-        fs::remove_file(path)
+        page_cache::unlink(path)
     }
 
     fn create_directory(&self, path: &Path) -> Result<()> {
@@ -182,6 +190,10 @@ impl Disk for Files {
 /// What is reserved for one log is lost to the others, so the last of a disk's room is left to appends.
 /// Nor is there anything to reserve for a file that has as much.
 fn is_worth_reserving(file: &File, length: u64) -> Result<bool> {
+    // tmpfs would allocate the memory itself, under the lock that appends need.
+    if Segment::of(file).is_some() && fstatfs(borrow(file))?.filesystem_type() == TMPFS_MAGIC {
+        return Ok(false);
+    }
     let has = nix::sys::stat::fstat(borrow(file))?.st_blocks as u64 * STAT_BLOCK_BYTES;
     if length <= has {
         return Ok(false);

@@ -16,6 +16,7 @@ use super::contention::Contention;
 use super::crowd::Crowd;
 use super::error::{KernelError, kernel_release};
 use super::inflight::InFlight;
+use super::page_cache::{Access, Segment, Waiter};
 use super::pipes::{self, Pipes};
 use super::residency::Residency;
 use super::retry::retry;
@@ -26,14 +27,15 @@ use super::{pressure, socket};
 use crate::io::{
     Completion, File, FileRange, Operation, Outcome, Patience, Pieces, Socket, Task, Token,
 };
-use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX};
+use crate::limits::{COLD_READ_BYTES_MAX, IOVECS_MAX, SENDFILE_BYTES_MIN};
 use crate::types::Places;
 use bytes::BytesMut;
-use crossbeam_channel::{Receiver, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use io_uring::types::{CancelBuilder, Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use rustix::event::PollFlags;
 use std::io::{Error, ErrorKind, Result};
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// How a kernel is made.
@@ -103,6 +105,10 @@ pub struct Kernel<T: Task> {
     /// Vectors of appends past, for the next ones.
     spare_vectors: Vec<Vec<libc::iovec>>,
     pipes: Pipes,
+    /// Reads and fills that wait for a backlog thread to load their range.
+    awaiting_load: Places<InFlight>,
+    loaded_sender: Sender<u64>,
+    loaded: Receiver<u64>,
 }
 
 /// The number that messages from other rings carry: the slab never gives it.
@@ -148,6 +154,7 @@ impl<T: Task> Kernel<T> {
             pressure::start_sampling();
         }
         let (results_sender, results) = unbounded();
+        let (loaded_sender, loaded) = unbounded();
         let mut kernel = Kernel {
             ring,
             in_flight: Places::default(),
@@ -172,6 +179,9 @@ impl<T: Task> Kernel<T> {
             ring_messages: rings_take_messages(),
             spare_vectors: Vec::new(),
             pipes: Pipes::new(),
+            awaiting_load: Places::default(),
+            loaded_sender,
+            loaded,
         };
         kernel.watch_bell();
         Ok(kernel)
@@ -225,7 +235,15 @@ impl<T: Task> Kernel<T> {
                 self.done(token, Outcome::SentFile(result));
             }
             Operation::Fill { range } => match self.pipes.take() {
-                Some(pipe) => self.start_fill(InFlight::Fill { token, range, pipe }),
+                Some(pipe) => {
+                    let end = range.position + range.length.min(COLD_READ_BYTES_MAX as u64);
+                    let place = self.load_if_cold(&range.file, range.position..end, Patience::Cold);
+                    let fill = InFlight::Fill { token, range, pipe };
+                    match place {
+                        Some(place) => self.awaiting_load.put(place, fill),
+                        None => self.start_fill(fill),
+                    }
+                }
                 None => self.done(token, Outcome::Filled(Ok(None))),
             },
             Operation::Drain {
@@ -321,7 +339,11 @@ impl<T: Task> Kernel<T> {
             } else {
                 self.leave_to_ring();
                 self.waker.lie_down();
-                if more_work() || !self.results.is_empty() || !self.ready.is_empty() {
+                if more_work()
+                    || !self.results.is_empty()
+                    || !self.ready.is_empty()
+                    || !self.loaded.is_empty()
+                {
                     self.waker.get_up();
                     self.gather(completions);
                     return now_us;
@@ -382,7 +404,7 @@ impl<T: Task> Kernel<T> {
     /// Operations whose completion has not been reaped yet, tasks not counted; the kernel's own
     /// included.
     pub fn in_flight(&self) -> usize {
-        self.in_flight.len() + self.socket_poll.len()
+        self.in_flight.len() + self.socket_poll.len() + self.awaiting_load.len()
     }
 
     /// Of those, sockets that are asked directly.
@@ -441,7 +463,15 @@ impl<T: Task> Kernel<T> {
             self.residency
                 .is_resident(file, position, length, self.page_bytes)
         };
-        let whole = range.length.min(SENDFILE_CALL_BYTES_MAX);
+        let mut whole = range.length.min(SENDFILE_CALL_BYTES_MAX);
+        if let Some(segment) = Segment::of(&range.file) {
+            let step = whole.min(BACKLOG_SEND_BYTES_MAX);
+            match segment.access(&range.file, &(range.position..range.position + step)) {
+                Access::Untracked => {}
+                Access::Loaded => whole = step,
+                Access::Loading => return Ok(None),
+            }
+        }
         let first = whole.min(COLD_READ_BYTES_MAX as u64);
         let length = if resident(whole) {
             whole
@@ -472,6 +502,7 @@ impl<T: Task> Kernel<T> {
                 let took_ns = now_ns - began_ns;
                 self.judge
                     .inline_took(pieces.len(), took_ns / 1_000, now_ns / 1_000);
+                note_append(&file, position, &result);
                 self.keep_vectors(vectors);
                 let outcome = Outcome::Appended {
                     pieces,
@@ -532,7 +563,8 @@ impl<T: Task> Kernel<T> {
     ) {
         assert!(length > 0 && buffer.capacity() - buffer.len() >= length);
         let mut already = 0;
-        if patience == Patience::Hot {
+        let place = self.load_if_cold(&file, position..position + length as u64, patience);
+        if patience == Patience::Hot && place.is_none() {
             match read_resident(&file, position, length, &mut buffer) {
                 // The rest is not in the page cache, or the file ends: the ring tells which.
                 Ok(count) if count > 0 && count < length => already = count,
@@ -547,14 +579,55 @@ impl<T: Task> Kernel<T> {
                 Err(_) => {}
             }
         }
-        self.start_read(InFlight::Read {
+        let read = InFlight::Read {
             token,
             file,
             position,
             length,
             buffer,
             already,
-        });
+        };
+        match place {
+            Some(place) => self.awaiting_load.put(place, read),
+            None => self.start_read(read),
+        }
+    }
+
+    /// Has a range of a segment loaded if it is not cached. The operation then waits at the returned place.
+    fn load_if_cold(&mut self, file: &File, range: Range<u64>, patience: Patience) -> Option<u64> {
+        let segment = Segment::of(file)?;
+        let access = segment.access(file, &range);
+        let length = range.end - range.start;
+        // Under TLS every read is expected hot. Asking pays for large ones, unless it needs mincore.
+        let may_be_cold = patience == Patience::Cold
+            || length >= SENDFILE_BYTES_MIN as u64 && self.residency == Residency::Cachestat;
+        let is_resident = || {
+            self.residency
+                .is_resident(file.number(), range.start, length, self.page_bytes)
+        };
+        let is_cold =
+            access == Access::Loading || may_be_cold && segment.has_loader() && !is_resident();
+        is_cold.then(|| {
+            let read = self.awaiting_load.open();
+            let waiter = Waiter {
+                read,
+                resume: self.loaded_sender.clone(),
+                waker: self.waker.clone(),
+            };
+            segment.load(file, &range, access, Some(waiter));
+            read
+        })
+    }
+
+    fn resume_loaded(&mut self) {
+        while !self.awaiting_load.is_empty()
+            && let Ok(place) = self.loaded.try_recv()
+        {
+            match self.awaiting_load.remove(place).expect("it resumes once") {
+                fill @ InFlight::Fill { .. } => self.start_fill(fill),
+                read => self.start_read(read),
+            }
+        }
     }
 
     fn start_read(&mut self, mut read: InFlight) {
@@ -599,6 +672,7 @@ impl<T: Task> Kernel<T> {
 
     /// Collects all there is without waiting; whether that is anything.
     fn gather(&mut self, completions: &mut Vec<Completion<T::Outcome>>) -> bool {
+        self.resume_loaded();
         let is_submitting = !self.ring.submission().is_empty();
         if is_submitting || self.holds_back() {
             self.enter(0, None);
@@ -666,13 +740,15 @@ impl<T: Task> Kernel<T> {
                 pieces,
                 vectors,
                 began_ns,
-                ..
+                position,
             } => {
+                let result = count_or_error(result);
+                note_append(&file, position, &result);
                 drop(file);
                 self.keep_vectors(vectors);
                 let outcome = Outcome::Appended {
                     pieces,
-                    result: count_or_error(result),
+                    result,
                     took_ns: monotonic_ns() - began_ns,
                 };
                 self.done(token, outcome);
@@ -800,6 +876,8 @@ impl<T: Task> Drop for Kernel<T> {
 /// Bytes of one sendfile call: beyond this a socket buffer never takes more at once, and a shard
 /// should turn to its other connections.
 const SENDFILE_CALL_BYTES_MAX: u64 = 4 << 20;
+/// The same for a backlog. After a short send the connection waits for the next round, so producers get their turn.
+const BACKLOG_SEND_BYTES_MAX: u64 = 128 << 10;
 
 /// What is noted of a file: how its file system performs the ring's writes.
 const WRITES_INLINE: u8 = 1;
@@ -819,6 +897,12 @@ fn ring_writes(file: &File) -> RingWrites {
         RingWrites::Punted => WRITES_PUNTED,
     });
     writes
+}
+
+fn note_append(file: &File, position: u64, result: &Result<usize>) {
+    if let (Some(segment), Ok(count)) = (Segment::of(file), result) {
+        segment.appended(file, position..position + *count as u64);
+    }
 }
 
 fn poll_entry(socket: &Socket, events: PollFlags) -> squeue::Entry {
@@ -860,7 +944,7 @@ fn timespec(duration_us: u64) -> Timespec {
         .nsec((duration_us % 1_000_000 * 1_000) as u32)
 }
 
-fn page_bytes() -> u64 {
+pub(super) fn page_bytes() -> u64 {
     // SAFETY: a plain question.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     u64::try_from(bytes).expect("every Linux knows its page size")

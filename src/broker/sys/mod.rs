@@ -15,6 +15,8 @@
 //! What is done by a direct call has its completion in [`Kernel::take_done`], or else at the next
 //! [`Kernel::poll`], which then does not sleep.
 //!
+//! `page_cache` follows the appends and reads of segments, to pace their writeback and to load backlogs.
+//!
 //! Invariants:
 //! - Descriptors, buffers and vectors of an operation on the ring live in the kernel's slab until its
 //!   completion was reaped, whatever the submitter does meanwhile.
@@ -34,6 +36,7 @@ mod files;
 mod inflight;
 mod kernel;
 pub(crate) mod memory;
+mod page_cache;
 mod pipes;
 mod prefetch;
 mod pressure;
@@ -54,6 +57,7 @@ pub use clock::{clock, monotonic_ns, monotonic_us};
 pub use error::KernelError;
 pub use files::Files;
 pub use kernel::{Kernel, KernelConfig};
+pub(crate) use page_cache::{PageCache, PageCacheConfig};
 pub use prefetch::prefetch;
 pub use random::random_bytes;
 pub use residency::Residency;

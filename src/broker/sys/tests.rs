@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 mod connecting;
 mod filters;
+mod page_cache;
 
 /// A directory of its own for one test, gone with it.
 pub(super) struct Directory(PathBuf);

@@ -5,11 +5,11 @@ use super::*;
 use crate::sys::files::close_descriptor;
 use std::os::fd::IntoRawFd;
 
-const CACHESTAT: libc::c_long = 451;
+pub(super) const CACHESTAT: libc::c_long = 451;
 
 /// This thread's calls of that kind fail with that error from now on; with `first` given only those whose first
 /// argument it is.
-fn refuse(call: libc::c_long, first: Option<u32>, errno: i32) {
+pub(super) fn refuse(call: libc::c_long, first: Option<u32>, errno: i32) {
     let statement = |code: u32, k: u32| libc::sock_filter {
         code: code as u16,
         jt: 0,
@@ -49,7 +49,7 @@ fn refuse(call: libc::c_long, first: Option<u32>, errno: i32) {
 }
 
 /// Runs a test on a thread that its filters end with.
-fn filtered(test: impl FnOnce() + Send + 'static) {
+pub(super) fn filtered(test: impl FnOnce() + Send + 'static) {
     std::thread::spawn(test).join().expect("the test holds");
 }
 

@@ -1,0 +1,197 @@
+//! Starts the writeback of each segment close behind its append point, so that dirty pages never pile up and a roll has
+//! little to sync.
+//!
+//! It never waits for writeback: the waiting forms of sync_file_range(2) consume the error that the next fdatasync(2)
+//! must report. An error in starting writeback is kept, and fails every later sync of the segment.
+
+use super::eviction::{Extents, Kind, Memory};
+use super::{PageCacheConfig, Segment, Spawner, lock};
+use crate::io::{File, FileIdentity};
+use crossbeam_channel::{Sender, unbounded};
+use std::io::{Error, Result};
+use std::ops::Range;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+/// Writeback ends at a multiple of the largest page size, so it leaves out the page that is being filled.
+const ALIGNMENT_BYTES: u64 = 64 << 10;
+/// The most bytes of one call while the thread catches up, unless the step is larger.
+const CALL_BYTES_MAX: u64 = 1 << 20;
+/// 2^16 divided by the golden ratio: any number of its consecutive multiples is spread evenly.
+const PHASE_INCREMENT: u16 = 40_503;
+
+/// A log directory's queue of segments whose writeback is due. A segment is in it at most once.
+pub(super) struct Pacer {
+    due: Sender<FileIdentity>,
+    step_bytes: u64,
+    phase: AtomicU16,
+}
+
+/// What this process has appended to a segment, as positions.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// The first byte that was not released.
+    start: AtomicU64,
+    /// Writeback was started up to here.
+    submitted: AtomicU64,
+    /// 0 before the first append.
+    end: AtomicU64,
+    /// The end at which the next step is due.
+    due: AtomicU64,
+    is_queued: AtomicBool,
+    /// The errno of a failed start. It is locked during the call, so a concurrent sync cannot miss it.
+    failure: Mutex<Option<i32>>,
+}
+
+impl Pacer {
+    pub(super) fn start(
+        config: &PageCacheConfig,
+        memory: &Arc<Memory>,
+        threads: &Spawner,
+    ) -> Result<Option<Pacer>> {
+        if config.writeback_bytes == 0 {
+            return Ok(None);
+        }
+        let step_bytes = config.writeback_bytes.next_multiple_of(ALIGNMENT_BYTES);
+        let extents = Extents::new(Kind::Tail, config.tail_bytes, memory.clone());
+        let (due, queue) = unbounded::<FileIdentity>();
+        threads.spawn("writeback", move |stopped| {
+            while let Some(file) = stopped.or_next(&queue) {
+                if let Some(file) = file.upgrade() {
+                    write_back(&file, step_bytes.max(CALL_BYTES_MAX), &extents);
+                }
+            }
+        })?;
+        Ok(Some(Pacer {
+            due,
+            step_bytes,
+            phase: AtomicU16::new(0),
+        }))
+    }
+
+    /// First steps differ in length, so that partitions with equal traffic do not fall due together.
+    fn first_step_bytes(&self) -> u64 {
+        let phase = u64::from(self.phase.fetch_add(PHASE_INCREMENT, Relaxed));
+        ALIGNMENT_BYTES + ((self.step_bytes * phase) >> u16::BITS)
+    }
+}
+
+impl Segment {
+    /// Takes note of a completed append. Only one shard appends to a segment.
+    pub(in crate::sys) fn appended(&self, file: &File, range: Range<u64>) {
+        let (Some(pacer), tail) = (&self.log_dir.writeback, &self.tail) else {
+            return;
+        };
+        if tail.end.load(Relaxed) == 0 {
+            tail.start.store(range.start, Relaxed);
+            tail.submitted.store(range.start, Relaxed);
+            tail.due
+                .store(range.start + pacer.first_step_bytes(), Relaxed);
+        }
+        tail.end.store(range.end, Relaxed);
+        if let Some(excess) = range.end.checked_sub(tail.due.load(Relaxed)) {
+            tail.due.store(
+                range.end + pacer.step_bytes - excess % pacer.step_bytes,
+                Relaxed,
+            );
+            if !tail.is_queued.swap(true, SeqCst) {
+                let _ = pacer.due.send(file.identity());
+            }
+        }
+    }
+
+    /// Fails if starting writeback has ever failed. Call it after a sync; it may wait for the disk.
+    pub(in crate::sys) fn check_writeback(&self) -> Result<()> {
+        lock(&self.tail.failure).map_or(Ok(()), |errno| Err(Error::from_raw_os_error(errno)))
+    }
+
+    /// Makes the call that starts writeback, unless an earlier one has lost data. Returns whether it succeeded.
+    pub(in crate::sys) fn start_writeback(&self, call: impl FnOnce() -> Result<()>) -> bool {
+        let mut failure = lock(&self.tail.failure);
+        if failure.is_some() {
+            return false;
+        }
+        let Err(error) = call() else { return true };
+        match error.raw_os_error() {
+            // The call is refused or put off, and the pages stay dirty.
+            Some(
+                libc::ENOSYS
+                | libc::EPERM
+                | libc::EACCES
+                | libc::EINVAL
+                | libc::EOPNOTSUPP
+                | libc::ESPIPE,
+            ) => {}
+            Some(libc::EINTR | libc::EAGAIN | libc::ENOMEM) => {}
+            errno => {
+                let directory = self.log_dir.path.display();
+                tracing::error!(%directory, "failed to start the writeback of a segment: {error}");
+                *failure = errno;
+            }
+        }
+        false
+    }
+}
+
+impl Tail {
+    /// What was appended and not released; `None` if nothing was appended.
+    pub(super) fn range(&self) -> Option<Range<u64>> {
+        let end = self.end.load(Relaxed);
+        (end > 0).then(|| self.start.load(Relaxed)..end)
+    }
+
+    pub(super) fn contains(&self, position: u64) -> bool {
+        self.range().is_some_and(|tail| tail.contains(&position))
+    }
+
+    pub(super) fn released(&self, end: u64) {
+        self.start.fetch_max(end, Relaxed);
+    }
+}
+
+fn write_back(file: &File, call_bytes: u64, extents: &Extents) {
+    let segment = Segment::of(file).expect("only segments are queued");
+    let tail = &segment.tail;
+    tail.is_queued.swap(false, SeqCst);
+    let end = tail.end.load(Relaxed) / ALIGNMENT_BYTES * ALIGNMENT_BYTES;
+    for start in (tail.submitted.swap(end, Relaxed)..end).step_by(call_bytes as usize) {
+        let range = start..end.min(start + call_bytes);
+        if segment.start_writeback(|| sync_file_range(file, &range)) {
+            extents.add(file, range);
+        }
+    }
+}
+
+fn sync_file_range(file: &File, range: &Range<u64>) -> Result<()> {
+    let (start, length) = (range.start as i64, (range.end - range.start) as i64);
+    // SAFETY: takes no pointer, and `file` keeps the descriptor open.
+    match unsafe {
+        libc::sync_file_range(file.number(), start, length, libc::SYNC_FILE_RANGE_WRITE)
+    } {
+        0 => Ok(()),
+        _ => Err(Error::last_os_error()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_steps_of_many_segments_are_spread_over_the_step() {
+        let pacer = Pacer {
+            due: unbounded().0,
+            step_bytes: 1_000_000,
+            phase: AtomicU16::new(0),
+        };
+        let mut by_tenth = [0; 10];
+        for _ in 0..100 {
+            by_tenth[(pacer.first_step_bytes() - ALIGNMENT_BYTES) as usize / 100_000] += 1;
+        }
+        assert!(
+            by_tenth.iter().all(|count| (8..=12).contains(count)),
+            "{by_tenth:?}"
+        );
+    }
+}
