@@ -233,7 +233,7 @@ impl Replicas {
     }
 }
 
-/// The offset after the last record that compaction has removed.
+/// The offset after the last record that compaction has removed, and after the last batch that it has rewritten.
 fn uncompacted_from(disk: &SimDisk, log: &LogReport) -> Offset {
     let records = stored::read(disk, log);
     let contiguous = records
@@ -241,5 +241,11 @@ fn uncompacted_from(disk: &SimDisk, log: &LogReport) -> Offset {
         .rev()
         .zip(1..)
         .take_while(|(record, back)| record.offset == log.log_end.0 - back);
-    Offset(log.log_end.0 - contiguous.count() as i64)
+    let bytes = stored::segments(disk, log);
+    let rewritten = scan(&bytes)
+        .filter(|(_, it)| it.delete_horizon().is_some() || it.record_count <= it.last_offset_delta);
+    rewritten.map(|(_, header)| header.next_offset()).fold(
+        Offset(log.log_end.0 - contiguous.count() as i64),
+        Offset::max,
+    )
 }
