@@ -28,6 +28,9 @@ const READ_AHEAD_CHUNKS: u64 = 2;
 /// After this time, read-ahead that nobody has used no longer counts against the budget.
 const READ_AHEAD_EXPIRY_US: u64 = 30_000_000;
 
+/// Linux does not read this far ahead, so a page that is cached at this distance was cached before.
+const TAIL_PROBE_BYTES: u64 = 32 << 20;
+
 /// Where the bytes of a range are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::sys) enum Access {
@@ -62,6 +65,8 @@ pub(super) struct Chunks {
     was_missed: AtomicBool,
     /// Loaded pages do not show as cached, as on overlayfs and ZFS, so every read would count as a miss.
     is_opaque: AtomicBool,
+    /// A loaded page has shown as cached, so one that does not was merely reclaimed.
+    is_transparent: AtomicBool,
 }
 
 #[derive(Default)]
@@ -168,7 +173,7 @@ impl Segment {
             chunk.unread = None;
             match chunk.state {
                 // A reader of the tail does not queue behind the read-ahead of one that is catching up.
-                State::Queued if self.tail.contains(range.start) => {}
+                State::Queued if self.is_near_append_point(range.start) => {}
                 State::Queued | State::Loading => access = Access::Loading,
                 State::Loaded if access == Access::Untracked => access = Access::Loaded,
                 State::Loaded => {}
@@ -217,6 +222,13 @@ impl Segment {
         let mut chunks = lock(&self.chunks.by_index);
         let was_reclaimed =
             access == Access::Loaded && indexes(range).all(|index| chunks.contains_key(&index));
+        if was_reclaimed {
+            // What an earlier reader left further on has probably gone too, and needs read-ahead again.
+            let end = indexes(range).end;
+            chunks.retain(|index, chunk| {
+                *index < end || chunk.state != State::Loaded || chunk.unread.is_some()
+            });
+        }
         for index in indexes(range) {
             let chunk = chunks.entry(index).or_default();
             match chunk.state {
@@ -249,6 +261,12 @@ impl Segment {
             }
             let _ = loader.ahead.send((file.identity(), index));
         }
+    }
+
+    fn is_near_append_point(&self, position: u64) -> bool {
+        self.tail
+            .range()
+            .is_some_and(|tail| tail.contains(&position) && tail.end - position <= CHUNK_BYTES)
     }
 
     fn loader(&self) -> Option<&Loader> {
@@ -315,7 +333,7 @@ impl Worker {
 
     /// `None` if the chunk is unreadable, lies beyond the end, or is part of the cached tail.
     fn read(&self, segment: &Segment, file: &File, start: u64) -> Option<Range<u64>> {
-        let is_resident = |length| {
+        let is_resident = |start, length| {
             self.residency
                 .is_resident(file.number(), start, length, page_bytes())
         };
@@ -325,12 +343,19 @@ impl Worker {
             .length
             .saturating_sub(start)
             .min(CHUNK_BYTES);
-        if length == 0 || segment.tail.contains(start) && is_resident(length) {
+        let is_cached_tail = |tail: Range<u64>| {
+            tail.contains(&start)
+                && is_resident(start, length)
+                && is_resident((start + TAIL_PROBE_BYTES).min(tail.end - 1), 1)
+        };
+        if length == 0 || segment.tail.range().is_some_and(is_cached_tail) {
             return None;
         }
         let count =
             socket::send_file(self.sink.as_raw_fd(), file.number(), start, length as usize).ok()?;
-        if count > 0 && !is_resident(1) {
+        if is_resident(start, 1) {
+            segment.chunks.is_transparent.store(true, Relaxed);
+        } else if count > 0 && !segment.chunks.is_transparent.load(Relaxed) {
             segment.chunks.is_opaque.store(true, Relaxed);
         }
         (count > 0).then(|| start..start + count as u64)

@@ -141,10 +141,6 @@ impl Tail {
         (end > 0).then(|| self.start.load(Relaxed)..end)
     }
 
-    pub(super) fn contains(&self, position: u64) -> bool {
-        self.range().is_some_and(|tail| tail.contains(&position))
-    }
-
     pub(super) fn released(&self, end: u64) {
         self.start.fetch_max(end, Relaxed);
     }

@@ -75,7 +75,7 @@ impl Fixture {
         for (index, expected) in bytes.chunks(READ_BYTES).enumerate() {
             assert!(
                 self.machine
-                    .read(file, (index * READ_BYTES) as u64, READ_BYTES, patience)
+                    .read(file, (index * READ_BYTES) as u64, expected.len(), patience)
                     == expected
             );
         }
@@ -293,6 +293,25 @@ fn backlog_is_loaded_no_faster_than_its_rate() {
     fixture.drain(&file, &bytes, Patience::Cold);
     // The first chunk of each thread is free.
     assert!(began.elapsed() >= Duration::from_millis(300));
+}
+
+#[test]
+fn rate_also_holds_for_a_tail_that_linux_has_reclaimed() {
+    let config = PageCacheConfig {
+        backlog_bytes_per_second: Some(40 * MIB),
+        ..PACED
+    };
+    let Some(mut fixture) = Fixture::new(config) else {
+        return;
+    };
+    let (file, bytes) = (fixture.open("0.log"), vec![7; 48 * MIB as usize]);
+    fixture.append_synced(&file, 0..48 * MIB);
+    for _ in 0..2 {
+        assert!(make_cold(&file, bytes.len()));
+        let began = Instant::now();
+        fixture.drain(&file, &bytes[..16 * MIB as usize], Patience::Hot);
+        assert!(began.elapsed() >= Duration::from_millis(300));
+    }
 }
 
 #[test]
