@@ -618,3 +618,61 @@ fn lost_segments_of_many_compacted_logs_are_copied_once() {
     }
     assert!(!three.broker(2).said().contains("are missing"));
 }
+
+#[test]
+fn neither_a_repair_nor_retention_passes_a_known_gap() {
+    let mut three = Three::start(&[
+        SEGMENT_BYTES,
+        "log.retention.ms=-1",
+        "log.retention.check.interval.ms=50",
+        "log.initial.task.delay.ms=0",
+    ]);
+    let topics = ["t", "intact"].map(|name| three.topic_on(name, &[2, 3]));
+    // One batch to a segment, of which the first is two hours old.
+    for topic in &topics {
+        for age_ms in [7_200_000, 0, 0] {
+            let mut batch = builder();
+            batch.push(
+                Timestamp(now_ms() - age_ms),
+                None,
+                Some(&[b'x'; 600_000]),
+                &[],
+            );
+            three.client(2).append(topic, 0, batch.finish());
+        }
+    }
+    let [topic, intact] = &topics;
+    let segment = segments(three.broker(2), topic).swap_remove(1);
+    three.take(3).stop();
+    three.take(2).stop();
+    fs::remove_file(&segment).unwrap();
+    three.start_broker_with(2, &["log.retention.ms=3600000"]);
+    until(
+        || first_segment(three.broker(2), intact).exists(),
+        |exists| !exists,
+    );
+    let mut request = fetch_request(topic, &[(0, 1)]);
+    (
+        request.replica_state.replica_id,
+        request.replica_state.replica_epoch,
+    ) = (-2, 0);
+    assert_eq!(
+        three.client(2).fetch_all(17, &request)[0]
+            .response
+            .error_code,
+        ErrorCode::OFFSET_OUT_OF_RANGE
+    );
+    three.start_broker(3);
+    until(
+        || first_segment(three.broker(2), topic).exists(),
+        |exists| !exists,
+    );
+    assert_eq!(
+        three
+            .run("consume t --from 1 --exit", "")
+            .ok()
+            .lines()
+            .count(),
+        2
+    );
+}

@@ -31,6 +31,8 @@ struct Inquiry {
     lacking: Vec<NodeId>,
     /// The replica that has sent the last new segment.
     last_source: Option<NodeId>,
+    /// Compaction has removed the rest from that replica, as it does with the last offsets of most segments.
+    is_complete: bool,
     /// Nothing more is to be had.
     is_answered: bool,
     /// A replica has not answered in time. Consumers pass, but followers, which would copy the gap, do not.
@@ -69,6 +71,12 @@ impl Store {
     pub(crate) fn may_lack_markers_after(&self, offset: Offset) -> bool {
         self.known_gaps()
             .any(|gap| gap.offsets.end > offset && !self.is_gap_overdue(gap.segment))
+    }
+
+    /// Whether a read of that offset has passed a known gap to get to that segment.
+    pub(crate) fn has_passed_gap(&self, offset: Offset, segment: Offset) -> bool {
+        self.known_gaps()
+            .any(|gap| offset < gap.offsets.end && gap.offsets.end <= segment)
     }
 
     pub(crate) fn take_damage(&mut self) -> Option<Box<log::Damage>> {
@@ -117,13 +125,25 @@ impl Store {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
             last_source: None,
+            is_complete: false,
             is_answered: false,
             is_overdue: false,
         })
     }
 
-    pub(crate) fn gap_lacked_by(&mut self, now: Now, gap: &Corruption, source: NodeId) {
-        let lacking = &mut self.inquiry(now, gap.segment).lacking;
+    /// With `has_later_records`, the source has sent what follows the gap, so it knows of no loss there.
+    pub(crate) fn gap_lacked_by(
+        &mut self,
+        now: Now,
+        gap: &Corruption,
+        source: NodeId,
+        has_later_records: bool,
+    ) {
+        let is_compacted = self.log.config().compact;
+        let inquiry = self.inquiry(now, gap.segment);
+        inquiry.is_complete |=
+            is_compacted && has_later_records && inquiry.last_source == Some(source);
+        let lacking = &mut inquiry.lacking;
         if !lacking.contains(&source) {
             lacking.push(source);
         }
@@ -141,6 +161,7 @@ impl Store {
             since_us: now.monotonic_us,
             lacking: Vec::new(),
             last_source: Some(source),
+            is_complete: false,
             is_answered: false,
             is_overdue: false,
         };
@@ -161,16 +182,10 @@ impl Store {
         if self.gaps.as_ref().is_some_and(|gaps| gaps.is_to_reopen) {
             return Some(GapVerdict::Filled);
         }
-        let is_compacted = self.log.config().compact;
         for gap in self.known_gaps().cloned().collect::<Vec<_>>() {
             let inquiry = self.inquiry(now, gap.segment);
-            // Compaction has removed the last offsets of most segments.
-            let is_complete = is_compacted
-                && inquiry
-                    .last_source
-                    .is_some_and(|node| inquiry.lacking.contains(&node));
             let is_answered =
-                is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
+                inquiry.is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
             if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
                 return Some(GapVerdict::Answered(gap));
             }

@@ -24,6 +24,11 @@ impl Store {
         }
         let start = self.log.log_start();
         let from = rules.map_or(start, |rules| self.log.retained_from(rules, now.wall));
+        // The records of a gap are newer than the segment before it, and other replicas would delete them too.
+        let from = self
+            .known_gaps()
+            .find(|gap| gap.offsets.end == from)
+            .map_or(from, |gap| gap.segment);
         let moved = from > start;
         if moved {
             let deleted = self.advance_log_start(from, out);

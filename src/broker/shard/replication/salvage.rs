@@ -283,7 +283,7 @@ impl Shard {
         self.replication
             .salvages
             .enter(partition, Phase::Fetching(is_match.then_some(source)));
-        // Above its high watermark, the source sends batches unchecked.
+        // Only batches that continue the log without a gap can belong before the quarantined ones.
         let intact = crate::batch::scan(records).scan(log.end, |next, (at, header)| {
             let follows = std::mem::replace(next, header.next_offset()) == header.base_offset;
             let is_possible = (log.last_epoch..partition.epoch).contains(&header.leader_epoch)

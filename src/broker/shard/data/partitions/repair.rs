@@ -1,6 +1,7 @@
 //! Records corrupt ranges, and overwrites them with what another replica has sent (`cluster::repairs`).
 
 use super::Partitions;
+use crate::batch::Header;
 use crate::log::{Corruption, Flaw};
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent, ReplicaNews};
 use crate::store::gaps::{AddSegment, ForgetGap, GapVerdict};
@@ -165,7 +166,11 @@ impl Partitions {
         };
         let Some((length, next)) = part else {
             if corruption.flaw == Flaw::Missing {
-                partition.store.gap_lacked_by(now, &corruption, source);
+                let has_later_records = Header::find(&records)
+                    .is_some_and(|it| it.base_offset >= corruption.offsets.end);
+                partition
+                    .store
+                    .gap_lacked_by(now, &corruption, source, has_later_records);
             }
             return;
         };

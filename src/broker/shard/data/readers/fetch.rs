@@ -69,7 +69,7 @@ impl LookUp {
         }
     }
 
-    fn is_of_repair(&self) -> bool {
+    pub(super) fn is_of_repair(&self) -> bool {
         self.is_for_any_replica && self.is_of_follower()
     }
 
@@ -179,6 +179,7 @@ impl Readers {
             Found::Slice(slice)
                 if lookup.is_of_follower()
                     && (lookup.is_repeated
+                        || lookup.is_of_repair()
                         || lookup.want.offset < partition.store.log().high_watermark()) =>
             {
                 return self.verify_slice(partitions, slot, lookup, slice, out);

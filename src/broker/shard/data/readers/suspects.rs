@@ -84,6 +84,19 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
+        // The replica that is being repaired would take the gap for compaction.
+        if lookup.is_of_repair()
+            && partition
+                .store
+                .has_passed_gap(lookup.want.offset, slice.segment)
+        {
+            return self.read_done(
+                partitions,
+                &lookup,
+                ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
+                out,
+            );
+        }
         let (id, range) = (partition.id, &slice.range);
         let job = VerifySlice {
             verifier: Box::new(partition.store.log().verifier(slice.segment)),
