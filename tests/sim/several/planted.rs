@@ -41,13 +41,13 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::TruncatedToHighWatermark),
         Theme::Machines,
-        115,
+        1058,
     ),
     search(Released(Mutation::InSyncWithoutEpochs), Theme::Machines, 92),
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        11569,
+        27324,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
@@ -56,7 +56,11 @@ const REPLICATION: &[Search] = &[
         Theme::Machines,
         598,
     ),
-    search(Released(Mutation::SessionNotNotified), Theme::Machines, 897),
+    search(
+        Released(Mutation::SessionNotNotified),
+        Theme::Machines,
+        2599,
+    ),
     search(
         Released(Mutation::SessionNotInvalidated),
         Theme::Machines,
@@ -65,12 +69,12 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::AnyControllerObeyed),
         Theme::LostMetadata,
-        25,
+        48,
     ),
     search(
         Released(Mutation::AnyControllerObeyed),
         Theme::RestoredMetadata,
-        3,
+        26,
     ),
     search(Released(Mutation::FollowersWaitForBudget), Theme::Budget, 9),
     search(
@@ -81,16 +85,16 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        3067,
+        7874,
     )
     .among(loses_power_at_rolls),
-    search(Released(Mutation::TombstoneMissed), Theme::Compaction, 146),
+    search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
         398,
     ),
-    search(Released(Mutation::LostLogElected), Theme::Disks, 1082),
+    search(Released(Mutation::LostLogElected), Theme::Disks, 46116),
     search(
         Released(Mutation::OwnShutdownAssumedClean),
         Theme::Disks,
@@ -105,7 +109,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        3869,
+        11873,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
@@ -115,32 +119,32 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::ShrunkBeforeImage),
         Theme::StaleMetadata,
-        2471,
+        8681,
     )
     .among(has_single_controller),
 ];
 
 const HEALTH: &[Search] = &[
-    search(Bug::TailNotSalvaged, Theme::FlippedBits, 0).with_harm("intact"),
-    search(Bug::DeadMachineAwaited, Theme::SickMachines, 0)
+    search(Bug::TailNotSalvaged, Theme::FlippedBits, 1530).with_harm("intact"),
+    search(Bug::DeadMachineAwaited, Theme::SickMachines, 425)
         .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Cut(..))))
         .with_harm("has taken no write"),
-    search(Bug::SilentFollowerAwaited, Theme::SickMachines, 0)
+    search(Bug::SilentFollowerAwaited, Theme::SickMachines, 747)
         .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Filter { .. })))
         .with_harm("has taken no write"),
     search(Bug::LogsNotCompared, Theme::FlippedBits, 2128).with_harm("intact"),
-    search(Bug::SickReplicaStays, Theme::SickMachines, 80)
+    search(Bug::SickReplicaStays, Theme::SickMachines, 218)
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
     search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 357).with_harm("is still corrupt"),
-    search(Bug::ClockTrusted, Theme::SickMachines, 9694)
+    search(Bug::ClockTrusted, Theme::SickMachines, 10062)
         .among(has_clock_ahead)
         .with_harm("is committed"),
 ];
 
 const QUORUM: &[Search] = &[
-    search(Released(Mutation::VoteNotSynced), Theme::Elections, 198).with_harm("two leaders"),
+    search(Released(Mutation::VoteNotSynced), Theme::Elections, 221).with_harm("two leaders"),
     search(
         Released(Mutation::AppendAcknowledgedBeforeSync),
         Theme::Commits,
@@ -159,11 +163,11 @@ const QUORUM: &[Search] = &[
         292,
     )
     .with_harm("second quorum"),
-    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 13).with_harm("acknowledged"),
+    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 36).with_harm("acknowledged"),
     search(
         Released(Mutation::DeposedControllerResponds),
         Theme::Voters,
-        13,
+        36,
     )
     .with_harm("acknowledged"),
 ];
