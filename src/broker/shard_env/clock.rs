@@ -47,6 +47,10 @@ impl ExpiryClock {
             .get_or_insert(now.monotonic_us + AWAIT_US);
     }
 
+    pub(crate) fn is_unconfirmed(&self, now: Now) -> bool {
+        self.cluster_ms.is_none() && self.awaited_until_us > Some(now.monotonic_us)
+    }
+
     /// The wall clock without its jumps. A jump to the time of the cluster is a correction, and is accepted.
     pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
         let wall_ms = offset_ms(now.wall, now);
@@ -72,7 +76,7 @@ impl ExpiryClock {
         let wall = cluster
             .filter(|cluster| cluster.0.saturating_add_unsigned(TOLERANCE_MS) < steady.0)
             .unwrap_or(steady);
-        self.is_held = cluster.is_none() && self.awaited_until_us > Some(now.monotonic_us);
+        self.is_held = self.is_unconfirmed(now);
         let wall = if self.is_held { Timestamp(0) } else { wall };
         self.ahead_ms = now.wall.0.abs_diff(wall.0);
         Now { wall, ..now }

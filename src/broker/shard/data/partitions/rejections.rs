@@ -25,6 +25,12 @@ impl Partitions {
             bytes: bytes as u64,
         };
         match *fault {
+            // This broker's clock may be the wrong one, so the producer is to retry until the cluster's time is known.
+            Fault::Records {
+                timestamp: true, ..
+            } if self.env.clock.is_unconfirmed(now) => {
+                return Produced::refused(ErrorCode::LEADER_NOT_AVAILABLE);
+            }
             Fault::TooLarge { size, max } => {
                 self.record_excess(now, slot, excess("max.message.bytes", max, size));
             }
