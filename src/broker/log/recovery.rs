@@ -962,6 +962,15 @@ impl Loading<'_> {
             }) else {
                 return Ok(None);
             };
+            // Elections compare log end offsets, so one that the checkpoint does not confirm needs the CRC.
+            if position + header.size() as u64 == segment.size
+                && header.next_offset() != self.files.recovery_point
+                && !walk
+                    .crc_holds(position, &header)
+                    .map_err(failed(base, FileKind::Log))?
+            {
+                return Ok(None);
+            }
             let time = largest_time(files.log, position, &header);
             let time = time.map_err(failed(base, FileKind::Log))?;
             if time > segment.max_timestamp {

@@ -94,7 +94,8 @@ fn reaches(
             || entry
                 .take()
                 .is_some_and(|entry| entry.offset != header.last_offset())
-            || checks_crcs && !walk.crc_holds(position, &header)?
+            || (checks_crcs || header.next_offset() > offsets.end)
+                && !walk.crc_holds(position, &header)?
         {
             break;
         }

@@ -149,6 +149,19 @@ fn a_base_offset_that_is_far_off_is_not_believed_after_a_clean_stop() {
 }
 
 #[test]
+fn a_corrupt_last_offset_does_not_move_the_log_end_after_a_clean_stop() {
+    // The last offset delta of the last batch grows, or shrinks.
+    for (byte, mask) in [(24, 0x80), (26, 1)] {
+        let (config, mut disk, size) = stopped();
+        disk.log(18)[2 * size as usize + byte] ^= mask;
+        disk.files.insert((Offset(18), FileKind::Index), Vec::new());
+        let loaded = disk.load(config, 24, true);
+        assert_eq!(loaded.cut, Some((Offset(18), 2 * size)));
+        assert_eq!(loaded.log.log_end(), Offset(22));
+    }
+}
+
+#[test]
 fn batches_that_do_not_tell_their_times_are_judged_by_their_records() {
     let said = |codec, time| {
         let mut batch = fill(builder().codec(codec), 3, 10, time);
