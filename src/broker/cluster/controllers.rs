@@ -20,7 +20,7 @@ use crate::controller::brokers::BrokerAnswer;
 use crate::controller::{BrokerStatus, log_reports_feature, may_become_candidate};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail};
-use crate::metadata::{LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
+use crate::metadata::{Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
 use crate::replica::ChangeAnswer;
 use crate::shard::Shard;
@@ -418,6 +418,8 @@ impl Controllers {
                     && self
                         .roll_call
                         .check(now, self.shards, session_ms, context.out);
+                request.want_fence |=
+                    can_be_replaced && shard.has_hung_write() && is_dispensable(image, self.node);
                 let status = BrokerStatus {
                     broker: self.node,
                     broker_epoch: request.broker_epoch,
@@ -614,6 +616,14 @@ impl Controllers {
             membership.register_again(now);
         }
     }
+}
+
+/// Whether half of the brokers stay active without this one. Brokers whose disks all hang do not all leave.
+fn is_dispensable(image: &Image, node: NodeId) -> bool {
+    let others = image
+        .brokers()
+        .filter(|broker| broker.id != node && broker.is_active());
+    2 * others.count() >= image.brokers().count()
 }
 
 /// A controller's error with its likely cause, since these responses carry no message.

@@ -2,7 +2,8 @@
 //!
 //! Heartbeats leave from shard 0, so they would go on while another shard is blocked, as by an inline write to a hanging
 //! disk. That shard would keep its leaders, and keep all further metadata from the node. So the shards are pinged with the
-//! heartbeats, and the broker asks to be fenced while one has been silent for a session.
+//! heartbeats, and the broker asks to be fenced while one has been silent for a session. A blocked write is noticed sooner
+//! (`server::hung_writes`).
 
 use crate::mail::{Ask, Mail, Outbox};
 use crate::types::{Desk, Now, ShardId};

@@ -27,6 +27,9 @@ const RECONNECT_US: u64 = 5_000_000;
 const SILENCE_US_MIN: u64 = 500_000;
 /// How long a probe waits for its connection, in microseconds.
 const PROBE_US: u64 = 300_000;
+/// For so long into a silence, a probe that was answered is repeated, in microseconds. Later ones would fill the listen queue of a
+/// process that is only paused.
+const REPROBE_US: u64 = 1_500_000;
 /// So many unanswered probes in a row show a dead machine.
 const PROBES: u32 = 2;
 
@@ -46,6 +49,8 @@ struct Watched {
     peer: Option<PeerId>,
     /// The connection that is attempted while the broker is silent.
     probe: Option<PeerId>,
+    /// When that attempt began, in microseconds.
+    probed_us: u64,
     evidence: Evidence,
 }
 
@@ -140,6 +145,7 @@ impl Watch {
                 epoch: broker.epoch,
                 peer: None,
                 probe: None,
+                probed_us: 0,
                 evidence: Evidence::default(),
             });
             if !broker.fenced && watched.peer.is_none() {
@@ -186,15 +192,22 @@ impl Watch {
             let silent = peer
                 .zip(silent_us)
                 .filter(|(_, silent_us)| hears_others && *silent_us <= now_us);
-            if let Some(probe) = watched.probe.take_if(|_| silent.is_none()) {
+            // A node whose shard is blocked by its disk stops answering only after a moment.
+            let is_repeated = watched.probed_us + PROBE_US / 2 <= now_us
+                && silent_us.is_some_and(|silent_us| now_us < silent_us + REPROBE_US);
+            if let Some(probe) = watched
+                .probe
+                .take_if(|probe| silent.is_none() || is_repeated && peers.is_connected(*probe))
+            {
                 peers.remove(probe, context);
             }
             let mut due_us = silent_us.filter(|silent_us| peer.is_some() && now_us < *silent_us);
             if let Some((peer, _)) = silent {
                 let address = peers.address(peer).clone();
-                let probe = *watched
-                    .probe
-                    .get_or_insert_with(|| peers.probe(address, PROBE_US, context));
+                let probe = *watched.probe.get_or_insert_with(|| {
+                    watched.probed_us = now_us;
+                    peers.probe(address, PROBE_US, context)
+                });
                 if peers.silent_calls(probe) >= PROBES {
                     tracing::warn!(
                         "broker {id} is silent and its machine accepts no connection: taking it for dead"

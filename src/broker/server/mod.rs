@@ -13,6 +13,7 @@ mod duplicates;
 mod event_loop;
 #[doc(hidden)]
 pub mod http;
+mod hung_writes;
 mod initial_users;
 mod inventory;
 mod load_estimate;

@@ -4,6 +4,7 @@
 use super::boot::{self, Listening, StartError};
 use super::discover::find_cluster;
 use super::event_loop::{self, Channels};
+use super::hung_writes::HungWrites;
 use super::member::{Prepared, WorkerBuilder, prepare_member};
 use super::placement::Placement;
 use super::progress::Progress;
@@ -16,7 +17,9 @@ use crate::config::{self, BrokerConfig, Listener};
 use crate::console::Node;
 use crate::io::Socket;
 use crate::job::BoxedJob;
-use crate::sys::{self, Files, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker};
+use crate::sys::{
+    self, Files, InlineWrites, Kernel, KernelConfig, KernelError, Residency, TaskThreads, Waker,
+};
 use crate::types::ShardId;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use std::io::ErrorKind;
@@ -47,6 +50,8 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         .iter()
         .map_while(|listener| sys::local_address(&listener.socket).ok())
         .collect();
+    let sockets = listeners.iter().map(|listener| listener.socket.clone());
+    let hung_writes = HungWrites::new(config.shards.into(), sockets.collect());
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.to_owned());
     for directory in &config.log_dirs {
         tracing::info!("the data is in {}", absolute(directory).display());
@@ -76,13 +81,15 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         }
     })?;
     let threads = Threads::start(&config, placement, node.recovery_threads)?;
-    run(&config, node, &threads, bound, &stop, attach)
+    run(&config, node, &threads, bound, hung_writes, &stop, attach)
 }
 
 /// What a shard's thread needs to start.
 struct Start {
     core: Option<usize>,
     kernel: KernelConfig,
+    inline_writes: Arc<InlineWrites>,
+    has_hung_write: Arc<AtomicBool>,
     channels: Channels,
     ready: Sender<(ShardId, Result<Waker, KernelError>)>,
     go: Receiver<Arc<Vec<Waker>>>,
@@ -93,6 +100,7 @@ fn run(
     node: Prepared,
     pools: &Threads,
     bound: Vec<SocketAddr>,
+    hung_writes: HungWrites,
     stop: &StopHandler,
     attach: &dyn Fn(Node),
 ) -> Result<(), StartError> {
@@ -122,6 +130,8 @@ fn run(
                     worker_cores: placement.affinity_of_node(numa_node),
                     ..kernel_config(config, crowded)
                 },
+                inline_writes: hung_writes.counter(shard),
+                has_hung_write: hung_writes.flag(),
                 channels: Channels {
                     events,
                     inbox,
@@ -168,6 +178,17 @@ fn run(
                 return Err(error);
             }
         }
+        let (_watching, stop_watching) = bounded::<()>(0);
+        // A single controller's node has no successor, and an explicit session timeout applies to blocked shards too.
+        if config.controllers != config::Controllers::Own && config.detects_dead_machines() {
+            let watcher = std::thread::Builder::new().name("hung-writes".into());
+            if let Err(error) = watcher.spawn_scoped(scope, move || hung_writes.run(&stop_watching))
+            {
+                tracing::warn!(
+                    "failed to start the thread that watches for hanging writes: {error}"
+                );
+            }
+        }
         let ends = threads.into_iter().map(|thread| thread.join());
         let failures = ends.map(|end| end.expect("a panic ends the process"));
         match failures.collect::<Vec<_>>().into_iter().flatten().next() {
@@ -206,13 +227,15 @@ impl Start {
         worker.set_memory_bytes(sys::memory::limit_bytes());
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
-        let kernel = match Kernel::new(self.kernel, tasks) {
+        worker.watch_hung_writes(self.has_hung_write);
+        let mut kernel = match Kernel::new(self.kernel, tasks) {
             Ok(kernel) => kernel,
             Err(error) => {
                 let _ = self.ready.send((shard, Err(error)));
                 return None;
             }
         };
+        kernel.count_inline_writes(self.inline_writes);
         self.ready
             .send((shard, Ok(kernel.waker())))
             .expect("the main thread collects");

@@ -54,6 +54,7 @@ use lifecycle::Lifecycle;
 use quotas::Quotas;
 use replication::ReplicaState;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use upkeep::Upkeep;
 
 /// A shard's partitions and what waits for them.
@@ -101,6 +102,16 @@ impl Shard {
     /// Sets the function that brings memory into the processor's caches ahead of its use.
     pub fn prefetch_with(&mut self, prefetch: Prefetch) {
         self.partitions.prefetch_with(prefetch);
+    }
+
+    /// Sets the flag that is raised while a hanging disk blocks a shard of this broker.
+    pub(crate) fn watch_hung_writes(&mut self, flag: Arc<AtomicBool>) {
+        self.partitions.env_mut().has_hung_write = flag;
+    }
+
+    /// Whether a hanging disk blocks a shard of this broker.
+    pub(crate) fn has_hung_write(&self) -> bool {
+        self.partitions.env().has_hung_write.load(Ordering::Relaxed)
     }
 
     /// This shard's id.

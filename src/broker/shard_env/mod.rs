@@ -21,6 +21,7 @@ use crate::types::{Now, Offset, PartitionId, ShardId};
 use clock::ExpiryClock;
 use jobs::Continuation;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub(crate) struct ShardEnv {
     pub(crate) id: ShardId,
@@ -41,6 +42,8 @@ pub(crate) struct ShardEnv {
     pub(crate) replica_news: Vec<ReplicaNews>,
     /// Replicas that are sick, and have asked to leave their ISR.
     pub(crate) aside: SortedSet<PartitionId>,
+    /// A hanging disk blocks a shard of this broker.
+    pub(crate) has_hung_write: Arc<AtomicBool>,
     pub(crate) clock: ExpiryClock,
     /// For ids.
     pub(crate) random: Random,
@@ -87,6 +90,7 @@ impl ShardEnv {
             failed_dirs: SortedSet::new(),
             replica_news: Vec::new(),
             aside: SortedSet::new(),
+            has_hung_write: Arc::default(),
             clock: ExpiryClock::default(),
             random: Random::new(seed),
             is_leaving: false,

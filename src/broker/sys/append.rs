@@ -69,6 +69,10 @@ const SMOOTHED_US_MAX: u64 = 100;
 const BACK_OFF_US_MIN: u64 = 100_000;
 /// Its bound.
 const BACK_OFF_US_MAX: u64 = 3_200_000;
+/// An inline append that took so long has met a disk that hangs.
+const HUNG_US: u64 = 1_000_000;
+/// How long the ring is used after that, so that another hang does not block the shard.
+const BACK_OFF_HUNG_US: u64 = 600_000_000;
 
 /// One shard's judgement of its appends.
 #[derive(Debug)]
@@ -120,6 +124,10 @@ impl Judge {
     /// An inline append of `bytes` took `took_us`, ending at `now_us`.
     pub fn inline_took(&mut self, bytes: usize, took_us: u64, now_us: u64) {
         let took_us = took_us.saturating_sub(bytes as u64 / MOVED_BYTES_PER_US);
+        if took_us >= HUNG_US {
+            self.ring_until_us = now_us + BACK_OFF_HUNG_US;
+            return;
+        }
         let mut stalls = false;
         if took_us > OUTLIER_US {
             let last = self.stalled_us.replace(now_us);
@@ -219,5 +227,16 @@ mod tests {
         assert_eq!(way(&judge, 2_000), Way::Inline);
         (0..1_000).for_each(|at| judge.inline_took(SMALL, 300, 2_000 + at));
         assert_eq!(way(&judge, 3_000), Way::Ring);
+    }
+
+    #[test]
+    fn one_hang_keeps_appends_on_the_ring_for_minutes() {
+        let mut judge = Judge::new(AppendMode::Auto);
+        judge.inline_took(100, 2 * HUNG_US, 0);
+        let way = |now_us| judge.choose(100, RingWrites::Punted, false, now_us);
+        assert_eq!(
+            [BACK_OFF_HUNG_US - 1, BACK_OFF_HUNG_US].map(way),
+            [Way::Ring, Way::Inline]
+        );
     }
 }

@@ -16,6 +16,7 @@ use super::contention::Contention;
 use super::crowd::Crowd;
 use super::error::{KernelError, kernel_release};
 use super::inflight::InFlight;
+use super::inline_writes::InlineWrites;
 use super::page_cache::{Access, Segment, Waiter};
 use super::pipes::{self, Pipes};
 use super::residency::Residency;
@@ -37,6 +38,7 @@ use rustix::event::PollFlags;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::sync::Arc;
 
 /// How a kernel is made.
 #[derive(Clone, Debug)]
@@ -90,6 +92,7 @@ pub struct Kernel<T: Task> {
     results: Receiver<(Token, T::Outcome)>,
     waker: Waker,
     judge: Judge,
+    inline_writes: Arc<InlineWrites>,
     spin_us: u32,
     crowd: Crowd,
     contention: Contention,
@@ -164,6 +167,7 @@ impl<T: Task> Kernel<T> {
             results,
             waker,
             judge: Judge::new(config.append_mode),
+            inline_writes: Arc::default(),
             spin_us: config.spin_us,
             crowd: Crowd::default(),
             contention: Contention::new(),
@@ -370,6 +374,11 @@ impl<T: Task> Kernel<T> {
         completions.append(&mut self.ready);
     }
 
+    /// Sets where inline appends are counted.
+    pub(crate) fn count_inline_writes(&mut self, counter: Arc<InlineWrites>) {
+        self.inline_writes = counter;
+    }
+
     /// For others to wake this kernel.
     pub fn waker(&self) -> Waker {
         self.waker.clone()
@@ -494,10 +503,11 @@ impl<T: Task> Kernel<T> {
         match self.way_of(&file, pieces.len(), began_ns / 1_000) {
             Way::Inline => {
                 // SAFETY: the vectors point into `pieces`, which pwritev only reads.
-                let result = retry(|| unsafe {
+                let write = || unsafe {
                     let count = vectors.len() as i32;
                     libc::pwritev(file.number(), vectors.as_ptr(), count, position as i64)
-                });
+                };
+                let result = self.inline_writes.during(|| retry(write));
                 let now_ns = monotonic_ns();
                 let took_ns = now_ns - began_ns;
                 self.judge

@@ -9,6 +9,8 @@ use crate::net::Disconnect;
 use crate::server::Progress;
 use crate::shard::Shard;
 use crate::types::Now;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// How long a clean stop waits for clients to take what they are owed.
 const DRAIN_US_MAX: u64 = 10_000_000;
@@ -20,6 +22,11 @@ impl Worker {
     /// See [`Shard::limit_loads`].
     pub(crate) fn limit_loads(&mut self, loads_max: usize, progress: &Progress) {
         self.shard.limit_loads(loads_max, progress.counts());
+    }
+
+    /// See [`Shard::watch_hung_writes`].
+    pub(crate) fn watch_hung_writes(&mut self, flag: Arc<AtomicBool>) {
+        self.shard.watch_hung_writes(flag);
     }
 
     /// Joins the cluster; connections are accepted once the node is ready.

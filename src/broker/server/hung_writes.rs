@@ -1,0 +1,148 @@
+//! Has a broker fenced within about a second when a hanging disk blocks one of its shards in an inline append.
+//!
+//! Such a shard cannot make its replicas step aside. If it is shard 0, the heartbeats stop, and a thread has the listeners
+//! ignore new connections, so that the controller's probes find a dead machine (`cluster::watch`). If it is another, shard 0 asks
+//! to be fenced. Only a blocked write counts: a shard that is busy or short of CPU has its whole session.
+
+use crate::io::Socket;
+use crate::sys::{self, InlineWrites};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A write hangs when it has been seen at so many further checks. Unlike a duration, a count does not grow while the process is paused.
+const HUNG_CHECKS: u32 = 10;
+/// The listeners fall silent earlier, because the controller's probes take the rest of that time.
+const SILENT_CHECKS: u32 = 3;
+
+struct WatchedShard {
+    writes: Arc<InlineWrites>,
+    /// The write in progress at the last check, and at how many checks before it.
+    seen: Option<(u64, u32)>,
+}
+
+impl WatchedShard {
+    /// For how many checks the write in progress has been blocked.
+    fn check(&mut self) -> u32 {
+        self.seen = self.writes.current().map(|write| match self.seen {
+            Some((seen, checks)) if seen == write => (write, checks.saturating_add(1)),
+            _ => (write, 0),
+        });
+        self.seen.map_or(0, |(_, checks)| checks)
+    }
+}
+
+/// See the module.
+pub(super) struct HungWrites {
+    shards: Vec<WatchedShard>,
+    listeners: Vec<Socket>,
+    is_silent: bool,
+    is_hung: Arc<AtomicBool>,
+}
+
+impl HungWrites {
+    pub(super) fn new(shards: usize, listeners: Vec<Socket>) -> HungWrites {
+        let shards = (0..shards).map(|_| WatchedShard {
+            writes: Arc::default(),
+            seen: None,
+        });
+        HungWrites {
+            shards: shards.collect(),
+            listeners,
+            is_silent: false,
+            is_hung: Arc::default(),
+        }
+    }
+
+    /// Where that shard counts its writes.
+    pub(super) fn counter(&self, shard: usize) -> Arc<InlineWrites> {
+        self.shards[shard].writes.clone()
+    }
+
+    /// Is set while a write of any shard hangs.
+    pub(super) fn flag(&self) -> Arc<AtomicBool> {
+        self.is_hung.clone()
+    }
+
+    /// Watches until the channel is closed.
+    pub(super) fn run(mut self, stop: &Receiver<()>) {
+        while stop.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            self.check();
+        }
+    }
+
+    fn check(&mut self) {
+        let checks: Vec<u32> = self.shards.iter_mut().map(WatchedShard::check).collect();
+        let is_silent = checks[0] >= SILENT_CHECKS;
+        if std::mem::replace(&mut self.is_silent, is_silent) != is_silent {
+            let results: Vec<_> = self
+                .listeners
+                .iter()
+                .map(|listener| sys::ignore_connections(listener, is_silent))
+                .collect();
+            if let Some(error) = results
+                .into_iter()
+                .find_map(Result::err)
+                .filter(|_| is_silent)
+            {
+                tracing::warn!(
+                    "failed to silence a listener while a write blocks shard 0: {error}"
+                );
+            }
+        }
+        let hung = checks.iter().position(|checks| *checks >= HUNG_CHECKS);
+        match (self.is_hung.swap(hung.is_some(), Ordering::Relaxed), hung) {
+            (false, Some(shard)) => tracing::warn!(
+                "the log directory is stalled: a write blocks shard {shard}, so other brokers take over where they can"
+            ),
+            (true, None) => tracing::info!("the log directory completes writes again"),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpStream;
+
+    /// A watch over two shards, and whether its listener answers within that time.
+    fn watch() -> (HungWrites, impl Fn(u64) -> bool) {
+        let listener = sys::listen("127.0.0.1:0".parse().unwrap(), 8).unwrap();
+        let address = sys::local_address(&listener).unwrap();
+        let answers =
+            move |ms| TcpStream::connect_timeout(&address, Duration::from_millis(ms)).is_ok();
+        (HungWrites::new(2, vec![listener]), answers)
+    }
+
+    #[test]
+    fn listeners_are_silent_while_shard_0_is_blocked() {
+        let (mut watch, answers) = watch();
+        watch.counter(0).during(|| {
+            (0..SILENT_CHECKS).for_each(|_| watch.check());
+            assert!(answers(60_000));
+            watch.check();
+            assert!(!answers(100));
+        });
+        watch.check();
+        assert!(answers(60_000));
+    }
+
+    #[test]
+    fn only_one_write_that_lasts_raises_the_flag() {
+        let (mut watch, answers) = watch();
+        let (counter, flag) = (watch.counter(1), watch.flag());
+        for _ in 0..2 * HUNG_CHECKS {
+            counter.during(|| watch.check());
+            assert!(!flag.load(Ordering::Relaxed));
+        }
+        counter.during(|| {
+            (0..=HUNG_CHECKS).for_each(|_| watch.check());
+            assert!(flag.load(Ordering::Relaxed) && answers(60_000));
+        });
+        watch.check();
+        assert!(!flag.load(Ordering::Relaxed));
+    }
+}
