@@ -10,7 +10,6 @@ use super::quorum::{self, incidents::Trigger};
 use super::replicas::{Replicas, describe, partitions};
 use super::stored::{self, Stored};
 use super::{COMPACTED, TOPIC};
-use crate::disk::SimDisk;
 use crate::world::World;
 use millstream::internal::Round;
 use millstream::metadata::{Image, OFFSETS_TOPIC_NAME, Partition};
@@ -151,7 +150,7 @@ impl Audit {
     }
 
     /// A machine has got other disks.
-    pub fn disks_swapped(&mut self, machine: usize, disk: &SimDisk) {
+    pub fn disks_swapped(&mut self, machine: usize, world: &World<Round>) {
         self.damage(machine);
         let ledger = self.ledger.borrow();
         let node = NodeId(ledger.views[machine].node);
@@ -159,7 +158,14 @@ impl Audit {
             return;
         }
         for (topic, key, partition) in partitions(&ledger.image) {
-            if !stored::exists(disk, topic, key.1) {
+            let has_log =
+                |machine: usize| stored::exists(&world.machines[machine].disk, topic, key.1);
+            let mut machines = partition
+                .replicas
+                .iter()
+                .filter_map(|node| registered_machine(&ledger.image, *node));
+            // A replica that has been down since the topic was created has no log to be preferred for.
+            if !has_log(machine) && machines.any(has_log) {
                 self.elections.erase(node, key, partition);
             }
         }

@@ -22,6 +22,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const LATEST: i64 = -1;
+/// The longest mean pause between two requests once the faults have ended.
+const CATCH_UP_PACE_US: u64 = 60_000;
 
 /// What a consumer may be told without a promise being broken: it asks again.
 const NEWS: [ErrorCode; 9] = [
@@ -140,7 +142,12 @@ impl Consumer {
         if ledger.phase == Phase::Finishing && has_all {
             ledger.done.insert(self.client);
         }
-        let wait_us = stage.random.between(1_000, self.pace_us * 2);
+        // A fetch returns one segment at most, so a slow consumer would need minutes for a backlog of small ones.
+        let pace_us = match ledger.phase {
+            Phase::Running => self.pace_us,
+            Phase::Finishing => self.pace_us.min(CATCH_UP_PACE_US),
+        };
+        let wait_us = stage.random.between(1_000, pace_us * 2);
         stage.after(wait_us, 0);
     }
 

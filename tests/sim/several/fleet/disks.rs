@@ -70,9 +70,7 @@ impl Fleet<'_> {
             Contents::OtherCluster(starts) => starts,
             _ if machine == CONTROLLER && swap.first_log_dir == 0 => 1,
             _ => {
-                return self
-                    .audit
-                    .disks_swapped(machine, &self.world.machines[machine].disk);
+                return self.audit.disks_swapped(machine, &self.world);
             }
         };
         self.machines[machine].disks.original = original;

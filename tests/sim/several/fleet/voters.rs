@@ -82,12 +82,11 @@ impl<'a> Fleet<'a> {
         else {
             return Some(Launch::Member);
         };
-        let disk = self.world.machines[machine].disk.clone();
         let launch = match self.mistakes.make(mistake, machine, &self.world, quorum) {
             Outcome::Wait => return None,
             Outcome::Start => Launch::Member,
             Outcome::Damaged => {
-                self.audit.disks_swapped(machine, &disk);
+                self.audit.disks_swapped(machine, &self.world);
                 Launch::Member
             }
             Outcome::Foreign(launch, us) => {
