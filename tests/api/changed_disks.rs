@@ -1,11 +1,13 @@
 //! An operator changes a stopped broker's log directories.
 
 use crate::broker::{Broker, Directory, Topic, free_port};
+use crate::elect_leaders::elect;
 use crate::members::until;
 use crate::records::{batch, builder, now_ms, values};
 use crate::three::{Three, partition, topic_on};
 use crate::update_features::disable;
 use millstream::types::Timestamp;
+use millstream::wire::ErrorCode;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -129,6 +131,7 @@ fn a_compacted_replica_keeps_its_records_without_producer_snapshots() {
         "log.cleaner.min.cleanable.ratio=0",
         "log.segment.bytes=1048576",
         "log.flush.offset.checkpoint.interval.ms=3600000",
+        "millstream.unclean.recovery.timeout.ms=0",
     ]);
     let topic = three.topic_on("t", &[2, 3]);
     three.take(3).stop();
@@ -283,4 +286,72 @@ fn a_replica_that_may_have_moved_to_an_unreadable_directory_is_not_created_empty
     three.start_broker_with(2, &[&log_dirs]);
     wait_for_isr(&three, &topic, 2);
     assert_eq!(values(&three.log(3, &topic)), ["both", "leader"]);
+}
+
+/// Broker 2 returns from a backup and is elected after the timeout, while broker 3 is down. Then that one returns with a committed record
+/// which its leader has overwritten.
+fn with_passed_over_replica() -> (Three, Topic) {
+    let mut three = Three::start(&[
+        "replica.fetch.backoff.ms=50",
+        "millstream.unclean.recovery.timeout.ms=0",
+    ]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let log = three.broker(2).partition(&topic, 0);
+    three.client(2).append(&topic, 0, batch(&["old"]));
+    let backup = three.log(2, &topic);
+    // The follower learns with the last record that the one before is committed.
+    three.client(2).append(&topic, 0, batch(&["committed"]));
+    three.client(2).append(&topic, 0, batch(&["last"]));
+    three.take(3).stop();
+    three.take(2).kill();
+    fs::write(log.join(FIRST_SEGMENT), backup).unwrap();
+
+    three.start_broker(2);
+    three.wait_for_leader(&topic, 2);
+    three.client(2).append(&topic, 0, batch(&["new"]));
+    three.start_broker(3);
+    until(
+        || three.broker(3).said(),
+        |said| said.contains("keeping offsets 1 to "),
+    );
+    assert_eq!(values(&three.log(3, &topic)), ["old", "committed", "last"]);
+    assert_eq!(
+        partition(&mut three.client(1), &topic)
+            .unwrap()
+            .offline_replicas,
+        [3]
+    );
+    (three, topic)
+}
+
+#[test]
+fn a_follower_keeps_committed_records_until_an_operator_asks_for_an_unclean_election() {
+    let (three, topic) = with_passed_over_replica();
+    assert_eq!(
+        elect(&mut three.client(1), 1, "t", 0).error_code,
+        ErrorCode::NONE
+    );
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
+    assert_eq!(
+        ending_with(
+            three.broker(3).partition(&topic, 0).parent().unwrap(),
+            "-truncated-stray"
+        )
+        .len(),
+        1
+    );
+}
+
+#[test]
+fn a_follower_keeps_committed_records_until_its_topic_allows_unclean_elections() {
+    let (three, topic) = with_passed_over_replica();
+    three
+        .run(
+            "configs alter topic t --set unclean.leader.election.enable=true",
+            "",
+        )
+        .ok();
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
 }

@@ -20,7 +20,7 @@ fn request(kind: i8, topic: &str, partitions: &[i32]) -> ElectLeadersRequest<'st
     }
 }
 
-fn elect(
+pub fn elect(
     client: &mut Client,
     kind: i8,
     topic: &str,

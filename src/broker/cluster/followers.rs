@@ -18,7 +18,7 @@ use crate::replica::{
     EpochEnd, FetchPlan, Fetcher, FetcherConfig, LeaderOffsets, PartitionAnswer, Step,
 };
 use crate::shard::Shard;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{
     Desk, Few, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ShardId,
 };
@@ -48,6 +48,8 @@ pub(super) struct Followers {
     leaders: SortedMap<NodeId, Led>,
     /// Which leader each partition follows.
     followed: SortedMap<PartitionId, NodeId>,
+    /// The partitions whose refusal to truncate has been logged.
+    protected: SortedSet<PartitionId>,
     /// Bytes of throttled partitions that have been counted.
     counted: u64,
     /// Counts that shard 0 has not answered yet. Until it has, the throttle may be used up, so no fetch is sent.
@@ -109,6 +111,7 @@ impl Followers {
             },
             leaders: SortedMap::new(),
             followed: SortedMap::new(),
+            protected: SortedSet::new(),
             counted: 0,
             counts_in_flight: 0,
             used_up: UsedUp::default(),
@@ -171,6 +174,7 @@ impl Followers {
                 let led = self.leaders.get_mut(&leader).expect("it is followed");
                 led.fetcher.unfollow(id);
                 led.errors.forget(id);
+                self.protected.remove(&id);
             }
             ReplicaNews::Appended {
                 id,
@@ -449,6 +453,32 @@ impl Followers {
         shard.append_fetched(context.now, id, records);
     }
 
+    /// Truncates a log that diverges from its leader's, unless that takes an operator's consent.
+    fn truncate(
+        &mut self,
+        id: PartitionId,
+        offset: Offset,
+        shard: &mut Shard,
+        context: &mut PeerContext<'_>,
+    ) {
+        let Some(offsets) = shard.protected_offsets(id, offset) else {
+            self.protected.remove(&id);
+            return cut(shard, id, Cut::From(offset), context);
+        };
+        if let Some(fetcher) = self.fetcher(id) {
+            fetcher.decline_truncation(context.now, id);
+        }
+        if self.protected.insert(id) {
+            let (partition, first, last) =
+                (partition_name(shard, id), offsets.start, offsets.end.0 - 1);
+            tracing::error!(
+                "keeping offsets {first} to {last} of {partition}, which are committed but missing from a leader that was \
+                 elected without this replica: it stays out of sync until you ask for an unclean election of the partition \
+                 or set unclean.leader.election.enable on its topic, which moves them to quarantine"
+            );
+        }
+    }
+
     fn take_step(
         &mut self,
         peer: PeerId,
@@ -460,7 +490,7 @@ impl Followers {
     ) {
         match step {
             Step::Append(id) => self.append(id, records, shard, context),
-            Step::Cut(id, offset) => cut(shard, id, Cut::From(offset), context),
+            Step::Cut(id, offset) => self.truncate(id, offset, shard, context),
             Step::BeginAt(id, offset) => cut(shard, id, Cut::All(offset), context),
             Step::AskOffsets(id, epoch) => {
                 self.ask_offset(peer, (id, epoch), None, shard, peers, context);

@@ -108,8 +108,11 @@ impl ActiveController {
         }
     }
 
-    /// Schedules unclean elections if these records may enable them.
-    pub(crate) fn note_settings(&mut self, records: &[Record]) {
+    /// Notes what follows from records that are about to be appended: they may enable unclean elections, or take
+    /// partitions offline.
+    pub(crate) fn note_records(&mut self, now: Now, records: &[Record]) {
+        self.log_elections
+            .note_records(&self.state.image, records, now);
         self.may_elect_uncleanly |= records.iter().any(|record| {
             matches!(record, MetadataRecord::Config(setting) if setting.name == controller::UNCLEAN_ELECTION)
         });
@@ -302,7 +305,10 @@ impl ActiveController {
                 may_change_factor,
             } => {
                 let decision = self.cluster().reassign(&moves, may_change_factor);
-                return (decision.records, decision.outcome);
+                let records = self
+                    .cluster()
+                    .withdraw_restarting(&self.sessions, decision.records);
+                return (records, decision.outcome);
             }
         };
         (decision.records, vec![decision.outcome])

@@ -4,7 +4,7 @@
 use super::{Answer, Cluster, Draft, Rules, refused};
 use crate::metadata::{
     BrokerEvent, Election, LOST_DIRECTORY, NO_LEADER, NO_LOG_DIRECTORY, PartitionChange, Refusal,
-    STEP_ASIDE_DIRECTORY, allocate_producer_ids_from, assign_directories, versions,
+    STEP_ASIDE_DIRECTORY, allocate_producer_ids_from, assign_directories, elects_by_logs, versions,
 };
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedSet;
@@ -122,6 +122,12 @@ impl Draft {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let has_leader = partition.leader != NO_LEADER;
+        let keeps_mark = partition.is_uncompared(id)
+            && elects_by_logs(&self.image, partition)
+            && !known.is_some_and(|known| self.cluster(rules).is_unclean(known));
+        if keeps_mark && directory != NO_LOG_DIRECTORY {
+            return Ok(());
+        }
         if directory == STEP_ASIDE_DIRECTORY {
             self.step_aside(id, topic, index);
         } else if directory == NO_LOG_DIRECTORY {

@@ -4,7 +4,7 @@
 
 use super::active::{ActiveController, Then};
 use super::admin::AdminAnswer;
-use super::{Cluster, Record, Registration};
+use super::{Cluster, ELECTIONS_MAX, Record, Registration};
 use crate::config::BrokerConfig;
 use crate::metadata::{Decision, Refusal};
 use crate::replica::{ChangeAnswer, IsrChange};
@@ -213,15 +213,15 @@ impl ActiveController {
             .is_some_and(|at| at <= now.monotonic_us)
         {
             let decision = cluster.fence_silent(&mut self.sessions, now);
-            self.log_elections.note_fenced(&decision.outcome, now);
             self.fencing = decision.outcome;
             return decision.records;
         }
         if self.may_elect_uncleanly {
-            let decision = cluster.elect_uncleanly();
-            self.may_elect_uncleanly = decision.outcome;
-            if !decision.records.is_empty() {
-                return decision.records;
+            let mut records = cluster.elect_uncleanly().records;
+            records.extend(cluster.release_unclean_topics().take(ELECTIONS_MAX));
+            self.may_elect_uncleanly = records.len() >= ELECTIONS_MAX;
+            if !records.is_empty() {
+                return records;
             }
         }
         if self.balance_due_us <= now.monotonic_us {

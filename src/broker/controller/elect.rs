@@ -2,7 +2,7 @@
 //! leader for partitions that have none.
 
 use super::log_election::LogElections;
-use super::{Cluster, Draft};
+use super::{Cluster, Draft, uncompared};
 use crate::limits;
 use crate::metadata::{Decision, Election, NO_LEADER, Partition, PartitionChange, Refusal, Topic};
 use crate::types::{NodeId, PartitionId, PartitionIndex};
@@ -154,28 +154,41 @@ impl Draft {
                 ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE,
             ),
         };
+        let id = PartitionId {
+            topic: topic.id,
+            index,
+        };
         if !is_needed {
-            return refuse(ErrorCode::ELECTION_NOT_NEEDED);
+            return match kind == ElectionKind::Unclean && self.release_uncompared(id) {
+                true => Ok(()),
+                false => refuse(ErrorCode::ELECTION_NOT_NEEDED),
+            };
         }
         let mut change = PartitionChange::new(&self.image, topic, index, partition);
         change.election = election;
         if kind == ElectionKind::Unclean {
-            change.most_complete = logs.best_available(
-                &self.image,
-                PartitionId {
-                    topic: topic.id,
-                    index,
-                },
-                &change,
-            );
+            change.most_complete = logs.best_available(&self.image, id, &change);
         }
         match change.record() {
             None => refuse(otherwise),
             Some(record) => {
                 self.add([record]);
+                if kind == ElectionKind::Unclean {
+                    self.release_uncompared(id);
+                }
                 Ok(())
             }
         }
+    }
+
+    /// Lets the replicas of a partition truncate what its leader lacks. Returns whether any was marked.
+    fn release_uncompared(&mut self, id: PartitionId) -> bool {
+        let found = self.image.partition(id.topic, id.index);
+        let record =
+            found.and_then(|(topic, partition)| uncompared::release(topic, id.index, partition));
+        let was_marked = record.is_some();
+        self.add(record);
+        was_marked
     }
 }
 

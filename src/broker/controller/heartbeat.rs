@@ -71,6 +71,8 @@ impl Cluster<'_> {
             _ => Standing::Leaving,
         };
 
+        sessions.hear(id, offset, now).is_restarting_uncleanly &= next == Standing::Fenced;
+
         let mut draft = Draft::new(self.image);
         match next {
             Standing::Fenced | Standing::Gone if before != Standing::Fenced => {

@@ -7,13 +7,12 @@
 //! | Replica without a report | Is waited for |
 //! |---|---|
 //! | In the last known ELR | Until it reports. If its log is offline and another member has reported: until the timeout |
-//! | Any other, on a running broker | Until the timeout, unless its log is offline |
-//! | Any other | Until the timeout, if it was fenced together with the last known ELR |
+//! | Any other | Until the timeout, unless its broker had been silent for long when the partition went offline |
 //!
 //! If committed records are known to be missing from every log that can lead, all replicas are waited for, and the timeout
-//! applies only if the operator has set it.
+//! applies only if the operator has set it. A replica that an election passes over keeps its committed records (`uncompared`).
 
-use super::{Draft, Record, Sessions};
+use super::{Draft, Record, uncompared};
 use crate::metadata::{BrokerEvent, Image, NO_LEADER, Partition, PartitionChange, elects_by_logs};
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
@@ -23,8 +22,9 @@ use millstream_formats::internal::ReplicaLog;
 /// How often the reports of partitions that have a leader again are dropped, in microseconds.
 const PRUNE_US: u64 = 10_000_000;
 
-/// Brokers that are fenced within this time of each other may have lost power together, in microseconds.
-const COMMON_OUTAGE_US: u64 = 30_000_000;
+/// Linux writes a record back within this time, in microseconds. A replica that had been gone for longer when its partition went
+/// offline has no record that the others can have lost with their power.
+const WRITEBACK_US: u64 = 120_000_000;
 
 /// How long a salvage is waited for while no report changes, in microseconds. Logs that have diverged cannot be combined.
 const SALVAGE_US: u64 = 30_000_000;
@@ -42,8 +42,10 @@ pub(super) struct Timeout {
 pub(crate) struct LogElections {
     partitions: SortedMap<PartitionId, Reports>,
     prune_us: u64,
-    /// When this controller last fenced each broker for its silence, or found it fenced, in microseconds.
-    fenced_us: SortedMap<NodeId, u64>,
+    /// When each broker last sent a heartbeat, or this controller took over, in microseconds.
+    heard_us: SortedMap<NodeId, u64>,
+    /// When each partition lost its leader, if that was under this controller, in microseconds.
+    offline_us: SortedMap<PartitionId, u64>,
 }
 
 #[derive(Default)]
@@ -53,8 +55,6 @@ struct Reports {
     logs: SortedMap<NodeId, (i64, ReplicaLog)>,
     /// Since when only the timeout has been holding the election back, in microseconds.
     waiting_since_us: Option<u64>,
-    /// When the logs were first compared, in microseconds.
-    compared_us: Option<u64>,
     /// Since when a salvage has been holding the election back without a new report, in microseconds.
     salvage_since_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
@@ -94,6 +94,7 @@ impl Reports {
     ///
     /// No record can have the epoch of a partition without a leader, and no epoch begins before records that an earlier one
     /// has committed, except by an unclean election. Such an epoch is corrupt, and counts as the latest of the other logs.
+    /// No record vouches for the epoch of an empty log either, so it never outranks a longer log by its epoch.
     fn current(&self, image: &Image, partition: &Partition) -> Vec<(NodeId, ReplicaLog)> {
         let replicas = partition.replicas.iter();
         let mut logs: Vec<(NodeId, ReplicaLog)> = replicas
@@ -120,6 +121,12 @@ impl Reports {
         for (_, log) in logs.iter_mut().filter(|(node, _)| corrupt.contains(node)) {
             log.last_epoch = latest.unwrap_or(-1);
         }
+        let with_records = logs.iter().filter(|(_, log)| !log.is_empty);
+        if let Some(latest) = with_records.map(|(_, log)| log.last_epoch).max() {
+            for (_, log) in &mut logs {
+                log.last_epoch = log.last_epoch.min(latest);
+            }
+        }
         logs
     }
 
@@ -129,17 +136,15 @@ impl Reports {
         image: &Image,
         partition: &Partition,
         node: NodeId,
-        is_running: bool,
         is_needed: bool,
     ) -> Wait {
         let Some(broker) = image.broker(node) else {
             return Wait::No;
         };
         let is_offline = broker.is_active()
-            && !partition.has_lost_log(node)
             && partition
                 .directory_of(node)
-                .is_some_and(|directory| !broker.has_online(directory));
+                .is_some_and(|directory| !broker.may_serve_from(directory));
         let former = &partition.last_known_elr;
         if former.contains(&node) {
             let has_substitute = former
@@ -150,7 +155,7 @@ impl Reports {
             } else {
                 Wait::UntilReport
             }
-        } else if is_needed || is_running && !is_offline {
+        } else if is_needed {
             Wait::UntilTimeout
         } else {
             Wait::No
@@ -187,25 +192,47 @@ impl LogElections {
         }
     }
 
-    /// For a controller that takes over: an outage that has deposed its predecessor may have hit the fenced brokers too.
+    /// For a controller that takes over: the outage that has deposed its predecessor may have hit any broker.
     pub(super) fn new(image: &Image, now: Now) -> LogElections {
-        let fenced = image.brokers().filter(|broker| broker.fenced);
         LogElections {
-            fenced_us: fenced.map(|broker| (broker.id, now.monotonic_us)).collect(),
+            heard_us: image
+                .brokers()
+                .map(|broker| (broker.id, now.monotonic_us))
+                .collect(),
             ..LogElections::default()
         }
     }
 
-    pub(super) fn note_fenced(&mut self, nodes: &[NodeId], now: Now) {
-        self.fenced_us
-            .extend(nodes.iter().map(|node| (*node, now.monotonic_us)));
+    pub(super) fn note_heartbeat(&mut self, node: NodeId, now: Now) {
+        self.heard_us.insert(node, now.monotonic_us);
+    }
+
+    /// Notes the partitions that lose their leader by these records, which `image` does not have yet.
+    pub(super) fn note_records(&mut self, image: &Image, records: &[Record], now: Now) {
+        for record in records {
+            if let Record::PartitionChange(change) = record
+                && change.leader == NO_LEADER.0
+                && let (topic, index) = (change.topic_id, PartitionIndex(change.partition_id))
+                && image
+                    .partition(topic, index)
+                    .is_some_and(|(_, partition)| partition.leader != NO_LEADER)
+            {
+                self.offline_us
+                    .insert(PartitionId { topic, index }, now.monotonic_us);
+            }
+        }
     }
 
     pub(super) fn prune(&mut self, image: &Image, now: Now) {
         if self.prune_us <= now.monotonic_us {
             self.prune_us = now.monotonic_us + PRUNE_US;
-            self.fenced_us
+            self.heard_us
                 .retain(|node, _| image.broker(*node).is_some());
+            self.offline_us.retain(|id, _| {
+                image
+                    .partition(id.topic, id.index)
+                    .is_some_and(|(_, partition)| partition.leader == NO_LEADER)
+            });
             self.partitions
                 .retain(|id, reports| leaderless(image, *id, reports.leader_epoch).is_some());
         }
@@ -233,7 +260,6 @@ impl LogElections {
     pub(super) fn elect(
         &mut self,
         image: &Image,
-        sessions: &Sessions,
         id: PartitionId,
         now: Now,
         timeout: Timeout,
@@ -248,7 +274,6 @@ impl LogElections {
         {
             return None;
         }
-        let compared_us = *reports.compared_us.get_or_insert(now.monotonic_us);
         let topic = image.topic_by_id(id.topic)?;
         let mut change = PartitionChange::new(image, topic, id.index, partition);
         let logs = reports.current(image, partition);
@@ -270,15 +295,12 @@ impl LogElections {
             .iter()
             .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
             || former.iter().all(|node| partition.has_lost_log(*node));
-        // It has left the ISR only because it was fenced first, and may have synced what the others have lost.
-        let fell_with_former = |node: &NodeId| {
-            let mut others = former
-                .iter()
-                .map(|other| self.fenced_us.get(other).unwrap_or(&compared_us));
-            let fenced_us = self.fenced_us.get(node);
-            fenced_us
-                .is_some_and(|us| others.any(|other_us| other_us.abs_diff(*us) < COMMON_OUTAGE_US))
-        };
+        // It may have synced what the others have lost.
+        let was_heard_recently =
+            |node: &NodeId| match (self.heard_us.get(node), self.offline_us.get(&id)) {
+                (Some(heard_us), Some(offline_us)) => *offline_us < heard_us + WRITEBACK_US,
+                _ => true,
+            };
         let may_have_more = |node: &&NodeId| {
             logs.iter().all(|(other, log)| {
                 other != *node
@@ -300,19 +322,8 @@ impl LogElections {
             .iter()
             .filter(may_have_more)
             .map(|node| {
-                let is_running = image
-                    .broker(*node)
-                    .is_some_and(|broker| sessions.is_live(*node, broker.epoch, now));
-                (
-                    *node,
-                    reports.wait_for(
-                        image,
-                        partition,
-                        *node,
-                        is_running,
-                        has_loss || fell_with_former(node),
-                    ),
-                )
+                let is_needed = has_loss || was_heard_recently(node);
+                (*node, reports.wait_for(image, partition, *node, is_needed))
             })
             .filter(|(_, wait)| *wait != Wait::No)
             .collect();
@@ -342,8 +353,19 @@ impl LogElections {
         tracing::info!(
             "electing broker {leader} for {name}-{index}, because its log is the most complete: {ends}"
         );
+        let mut passed_over: Vec<NodeId> = partition
+            .replicas
+            .iter()
+            .filter(may_have_more)
+            .copied()
+            .collect();
+        passed_over.retain(|node| {
+            *node != leader && image.broker(*node).is_some() && !partition.has_lost_log(*node)
+        });
         change.most_complete = Some(leader);
-        change.record()
+        change
+            .record()
+            .map(|record| uncompared::mark(record, partition, &passed_over))
     }
 }
 

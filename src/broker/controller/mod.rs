@@ -38,6 +38,7 @@ pub(crate) mod shortage;
 mod status;
 #[cfg(test)]
 mod tests;
+mod uncompared;
 
 pub(crate) use capacity::open_files_feature;
 pub use elect::{ELECTIONS_MAX, Elected, ElectionKind};

@@ -4,10 +4,10 @@
 //! are in sync, an AlterPartition of the leader ends the move ([`super::in_sync`]). A move that is called off
 //! drops the replicas that it added; one that is replaced keeps those that both moves want.
 
-use super::{Cluster, Draft};
+use super::{Cluster, Draft, Record, Sessions};
 use crate::limits;
 use crate::metadata::{
-    Decision, Election, Partition, PartitionChange, Refusal, Topic, check_replicas,
+    BrokerEvent, Decision, Election, Partition, PartitionChange, Refusal, Topic, check_replicas,
 };
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex};
@@ -43,6 +43,25 @@ impl Cluster<'_> {
         });
         let results = results.collect();
         draft.decide(results)
+    }
+
+    /// Completes the records of a reassignment. A sole replica stays eligible after an unclean shutdown, but must not once it
+    /// has gained others: a former replica may still have what it has lost.
+    pub(super) fn withdraw_restarting(
+        &self,
+        sessions: &Sessions,
+        records: Vec<Record>,
+    ) -> Vec<Record> {
+        let restarting: Vec<NodeId> = sessions.restarting_uncleanly().collect();
+        if restarting.is_empty() {
+            return records;
+        }
+        let mut draft = Draft::new(self.image);
+        draft.add(records);
+        for node in restarting {
+            draft.after(self.rules, BrokerEvent::StoppedUncleanly(node));
+        }
+        draft.records
     }
 
     /// The partitions on the move: what ListPartitionReassignments tells of.

@@ -92,6 +92,9 @@ impl Cluster<'_> {
         let registered_at = end.0 + records.len() as i64;
         records.push(register_broker(&broker, version));
         sessions.begin(id, broker.epoch, registered_at, now);
+        if !was_clean {
+            sessions.note_unclean_shutdown(id);
+        }
         Decision {
             records,
             outcome: Ok(broker.epoch),

@@ -52,6 +52,8 @@ pub(super) struct Session {
     pub offset: i64,
     /// Where the log ended when the broker's leaders moved away, once it is about to stop.
     pub leaves_at: Option<i64>,
+    /// It has registered after an unclean shutdown, and has not been unfenced yet.
+    pub is_restarting_uncleanly: bool,
     /// Its process has ended.
     is_over: bool,
     heard_us: u64,
@@ -133,6 +135,7 @@ impl Sessions {
             registered_at,
             offset: -1,
             leaves_at: None,
+            is_restarting_uncleanly: false,
             is_over: false,
             heard_us: now.monotonic_us,
             heartbeat_us: None,
@@ -140,6 +143,22 @@ impl Sessions {
             skipped_rounds: (0, 0),
         };
         self.brokers.insert(id, session);
+    }
+
+    /// The broker that has just registered had not shut down cleanly.
+    pub(super) fn note_unclean_shutdown(&mut self, id: NodeId) {
+        if let Some(session) = self.brokers.get_mut(&id) {
+            session.is_restarting_uncleanly = true;
+        }
+    }
+
+    /// The brokers that have registered after an unclean shutdown, and have not been unfenced yet.
+    pub(super) fn restarting_uncleanly(&self) -> impl Iterator<Item = NodeId> {
+        let restarting = self
+            .brokers
+            .iter()
+            .filter(|(_, session)| session.is_restarting_uncleanly);
+        restarting.map(|(id, _)| *id)
     }
 
     /// Whether that registration has a session.

@@ -89,6 +89,9 @@ impl ActiveController {
             NodeId(request.broker_id),
         );
         self.log_elections.prune(image, now);
+        if image.broker(node).is_some() {
+            self.log_elections.note_heartbeat(node, now);
+        }
         let status = self
             .statuses
             .get_mut(&node)
@@ -122,13 +125,9 @@ impl ActiveController {
             accepts_loss: config.accepts_loss_after_timeout(),
         };
         for log in &logs {
-            let record = self.log_elections.elect(
-                &draft.image,
-                &self.sessions,
-                partition_of(log),
-                now,
-                timeout,
-            );
+            let record = self
+                .log_elections
+                .elect(&draft.image, partition_of(log), now, timeout);
             draft.add(record);
         }
         draft.decide(decision.outcome)

@@ -24,6 +24,9 @@ pub const LOST_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// The directory of a replica that has lost its log. Other controllers take it for an offline directory.
 pub(crate) const NO_LOG_DIRECTORY: Uuid = Uuid(*b"millstream-nolog");
+/// The directory of a replica that an election by logs has passed over without an operator's consent. It keeps its committed
+/// records. Other controllers take it for an offline directory.
+pub(crate) const UNCOMPARED_DIRECTORY: Uuid = Uuid(*b"millstream-nocmp");
 /// What a sick replica asks to be assigned to. Unless its partition needs it, it is then in [`LOST_DIRECTORY`].
 pub(crate) const STEP_ASIDE_DIRECTORY: Uuid = Uuid(*b"millstream-aside");
 /// A feature at level 0, by which a broker declares that its heartbeats report the logs of leaderless partitions.
@@ -106,6 +109,11 @@ impl Partition {
     /// Whether the replica has lost its log while the partition had no leader to copy it from.
     pub(crate) fn has_lost_log(&self, node: NodeId) -> bool {
         self.directory_of(node) == Some(NO_LOG_DIRECTORY)
+    }
+
+    /// Whether the replica may have committed records that the leader lacks, and no operator has given them up.
+    pub(crate) fn is_uncompared(&self, node: NodeId) -> bool {
+        self.directory_of(node) == Some(UNCOMPARED_DIRECTORY) && !self.isr.contains(&node)
     }
 }
 
@@ -192,6 +200,11 @@ impl Broker {
     pub fn has_online(&self, directory: Uuid) -> bool {
         let is_named = directory != Uuid::ZERO && directory != UNASSIGNED_DIRECTORY;
         self.log_dirs.is_empty() || !is_named || self.log_dirs.contains(&directory)
+    }
+
+    /// Whether a replica with this assignment may lead or join the ISR. The controller's marks say nothing about a disk.
+    pub(crate) fn may_serve_from(&self, directory: Uuid) -> bool {
+        self.has_online(directory) || [NO_LOG_DIRECTORY, UNCOMPARED_DIRECTORY].contains(&directory)
     }
 
     /// Whether it has a log directory for new partitions.

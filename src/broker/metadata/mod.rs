@@ -57,7 +57,7 @@ pub use image::{
     LOST_DIRECTORY, LogPosition, METADATA_VERSION, NO_LEADER, Partition, ProducerIds, QuotaEntity,
     Resource, Scram, Topic, UNASSIGNED_DIRECTORY,
 };
-pub(crate) use image::{LOG_REPORTS, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY};
+pub(crate) use image::{LOG_REPORTS, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, UNCOMPARED_DIRECTORY};
 pub(crate) use lifecycle::start_controller;
 pub use lifecycle::{
     Identity, PRODUCER_ID_BLOCK, abort_transaction, allocate_producer_ids, assign_directories,

@@ -13,7 +13,7 @@
 //! ([`elects_by_logs`]), those are every replica that left the ELR by an unclean shutdown, and none of them is elected
 //! before the controller has compared the logs.
 
-use super::image::{Image, LOG_REPORTS, NO_LEADER, NO_LOG_DIRECTORY, Partition, Resource, Topic};
+use super::image::{Image, LOG_REPORTS, NO_LEADER, Partition, Resource, Topic};
 use super::versions::{DIRECTORIES, ELR, LEADER_EPOCH_KEPT_ON_SHRINK, directory_of};
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, PartitionIndex, Uuid};
@@ -328,9 +328,7 @@ impl<'a> PartitionChange<'a> {
             _ => self.image.broker(id).is_some_and(|it| it.is_active()),
         };
         let is_online = match (self.image.broker(id), self.before.directory_of(id)) {
-            (Some(broker), Some(directory)) => {
-                broker.has_online(directory) || directory == NO_LOG_DIRECTORY
-            }
+            (Some(broker), Some(directory)) => broker.may_serve_from(directory),
             _ => true,
         };
         is_active && is_online

@@ -611,6 +611,14 @@ impl Fetcher {
         self.partitions.get_mut(&id)?.mark()
     }
 
+    /// Declines a [`Step::Cut`]. The logs are compared again after a pause.
+    pub(crate) fn decline_truncation(&mut self, now: Now, id: PartitionId) {
+        if let Some(followed) = self.partitions.get_mut(&id) {
+            let phase = followed.wait(now, self.config.backoff_ms, &self.config);
+            self.agenda.enter(id, followed, phase);
+        }
+    }
+
     /// Has the next request name the partition although it has not moved.
     pub(crate) fn name_again(&mut self, id: PartitionId) {
         if let Some(followed) = self.partitions.get_mut(&id) {

@@ -15,7 +15,7 @@
 
 use super::errors;
 use super::membership::{ChangeAnswer, InSyncBroker, IsrChange, Progress, Reaction, reaction};
-use crate::metadata::{Broker, Image, Partition};
+use crate::metadata::{Broker, Image, Partition, UNCOMPARED_DIRECTORY};
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedSet;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Now, Offset, Uuid};
@@ -238,7 +238,10 @@ impl Follower {
             self.broker_epoch = None;
         }
         self.registered = registered;
-        self.active = broker.is_some_and(|it| it.is_active() && it.has_online(self.directory));
+        self.active = broker.is_some_and(|it| {
+            it.is_active()
+                && (it.has_online(self.directory) || self.directory == UNCOMPARED_DIRECTORY)
+        });
         self.fenced = broker.is_none_or(|broker| broker.fenced);
     }
 

@@ -108,7 +108,8 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
  "offline" => "Start those brokers, or read their logs for failed disks; `millstream topics describe` names the \
                      eligible replicas. If one will not return, give up what only it has with `kafka-leader-election.sh \
                      --election-type unclean --all-topic-partitions`.",
- _ => "Start those brokers, or read their logs for failed disks. A reassignment causes this until it ends.", },
+ _ => "Start those brokers, or read their logs for failed disks and for committed offsets that they are keeping. A \
+                     reassignment causes this until it ends.", },
                 &[],
             )
     });

@@ -49,6 +49,8 @@ message! {
         is_salvaging:      bool  [0+];
         /// Its quarantine has later records, which it appends once another replica has sent those in between.
         has_later_records: bool  [0+];
+        /// The log has no record, so `last_epoch` may be that of a leader which it has only followed.
+        is_empty:          bool  [0+]  tag 0;
     }
 }
 

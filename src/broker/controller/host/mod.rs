@@ -333,7 +333,7 @@ impl Controller {
                 .expect("what was decided on this image applies to it");
         }
         let (epoch, version) = (self.epoch, before.metadata_version());
-        self.active.note_settings(&records);
+        self.active.note_records(now, &records);
         let log_end = self.store.log().log_end();
         let batch = metadata::encode_batch(&records, log_end, epoch, now.wall, version);
         self.current = Some(Current {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::controller::log_election::{LogElections, Timeout};
-use crate::controller::partition_of;
-use crate::metadata::{LOG_REPORTS, STEP_ASIDE_DIRECTORY};
+use crate::controller::{ElectionKind, Reassignment, partition_of};
+use crate::metadata::{BrokerEvent, LOG_REPORTS, STEP_ASIDE_DIRECTORY};
 use crate::types::PartitionId;
 use crate::wire::{AssignReplicasToDirsRequest, PartitionChangeRecord};
 use millstream_formats::internal::ReplicaLog;
@@ -79,7 +79,6 @@ impl World {
         );
         let record = elections.elect(
             &self.image,
-            &self.sessions,
             partition_of(&log),
             self.now,
             Timeout {
@@ -95,6 +94,10 @@ impl World {
     }
 
     fn step_aside(&mut self, id: i32) {
+        self.assign_to(id, STEP_ASIDE_DIRECTORY);
+    }
+
+    fn assign_to(&mut self, id: i32, directory: Uuid) {
         let partition = PartitionId {
             topic: self.image.topic("t").unwrap().id,
             index: PartitionIndex(0),
@@ -102,25 +105,32 @@ impl World {
         let request = AssignReplicasToDirsRequest {
             broker_id: id,
             broker_epoch: self.epoch(id),
-            directories: crate::controller::brokers::by_directory([(
-                partition,
-                STEP_ASIDE_DIRECTORY,
-            )]),
+            directories: crate::controller::brokers::by_directory([(partition, directory)]),
         };
         let decision = self.cluster().assign_replicas(&request);
         self.apply(decision).unwrap();
     }
 }
 
-/// Broker 3 has been fenced, and then 1 and 2 have crashed and returned.
+/// Broker 3 has been fenced, and an hour later 1 and 2 have crashed and returned.
 fn without_clean_candidate() -> (World, LogElections) {
-    let mut world = World::reporting();
+    without_candidate_after(3_600_000_000)
+}
+
+fn without_candidate_after(earlier_us: u64) -> (World, LogElections) {
+    let (mut world, mut elections) = (World::reporting(), LogElections::default());
     world.lose(&[3]);
+    elections.note_heartbeat(NodeId(3), world.now);
+    world.now.monotonic_us += earlier_us;
     world.restart(2, 1);
+    let crash = world
+        .cluster()
+        .after(BrokerEvent::StoppedUncleanly(NodeId(1)));
+    elections.note_records(&world.image, &crash, world.now);
     world.restart(1, 1);
     assert_eq!(world.standing(), (-1, vec![], vec![]));
     assert_eq!(world.partition().last_known_elr, nodes(&[1, 2]));
-    (world, LogElections::default())
+    (world, elections)
 }
 
 #[test]
@@ -136,6 +146,7 @@ fn the_most_complete_log_leads_once_the_last_known_elr_has_reported() {
 fn a_later_epoch_beats_a_longer_log_and_a_running_replica_is_awaited() {
     let (mut world, mut elections) = without_clean_candidate();
     world.restart(3, 1);
+    elections.note_heartbeat(NodeId(3), world.now);
     world.report(&mut elections, 1, (0, 200, 50));
     assert_eq!(world.report(&mut elections, 2, (0, 200, 50)), -1);
     assert_eq!(world.report(&mut elections, 3, (1, 60, 50)), 3);
@@ -151,12 +162,9 @@ fn a_known_loss_waits_for_an_absent_replica_until_the_timeout() {
 }
 
 #[test]
-fn a_replica_that_fell_together_with_the_last_known_elr_is_waited_for_until_the_timeout() {
-    for (earlier_us, leader) in [(2_000_000, -1), (60_000_000, 2)] {
-        let (mut world, mut elections) = without_clean_candidate();
-        elections.note_fenced(&nodes(&[3]), world.now);
-        world.now.monotonic_us += earlier_us;
-        elections.note_fenced(&nodes(&[1, 2]), world.now);
+fn a_replica_that_left_shortly_before_the_leader_is_waited_for_until_the_timeout() {
+    for (earlier_us, leader) in [(2_000_000, -1), (119_000_000, -1), (120_000_000, 2)] {
+        let (mut world, mut elections) = without_candidate_after(earlier_us);
         world.report(&mut elections, 1, (0, 10, 10));
         assert_eq!(world.report(&mut elections, 2, (0, 20, 10)), leader);
     }
@@ -273,4 +281,89 @@ fn a_salvage_is_waited_for_while_it_can_make_progress() {
             leader
         );
     }
+}
+
+#[test]
+fn an_empty_log_does_not_outrank_a_longer_one_by_its_epoch() {
+    for (log_end, leader) in [(86, 2), (101, 1)] {
+        let (mut world, mut elections) = without_clean_candidate();
+        let empty = ReplicaLog {
+            last_epoch: 1,
+            log_end,
+            is_empty: true,
+            ..Default::default()
+        };
+        world.report_log(&mut elections, 1, empty, true);
+        assert_eq!(world.report(&mut elections, 2, (0, 100, 100)), leader);
+    }
+}
+
+/// Broker 2 has been elected without broker 3.
+fn elected_without_a_replica() -> World {
+    let (mut world, mut elections) = without_clean_candidate();
+    for (id, log_end) in [(1, 10), (2, 20)] {
+        world.report(&mut elections, id, (0, log_end, 0));
+    }
+    assert_eq!(world.partition().leader, NodeId(2));
+    world
+}
+
+#[test]
+fn a_replica_that_an_election_passes_over_is_marked_until_it_is_in_sync() {
+    let mut world = elected_without_a_replica();
+    assert_eq!(
+        [1, 2, 3].map(|id| world.partition().is_uncompared(NodeId(id))),
+        [false, false, true]
+    );
+    world.restart(3, 1);
+    let directory = world.image.broker(NodeId(3)).unwrap().log_dirs[0];
+    world.assign_to(3, directory);
+    assert!(world.partition().is_uncompared(NodeId(3)));
+    let wish = world.wish(&[2, 3]);
+    assert_eq!(world.alter(&wish).error_code, ErrorCode::NONE);
+    world.assign_to(3, directory);
+    assert_eq!(world.partition().directory_of(NodeId(3)), Some(directory));
+}
+
+#[test]
+fn only_an_unclean_election_releases_a_marked_replica() {
+    let mut world = elected_without_a_replica();
+    for (kind, is_marked) in [
+        (ElectionKind::Preferred, true),
+        (ElectionKind::Unclean, false),
+    ] {
+        let decision = world.cluster().elect_leaders(kind, None);
+        world.apply(decision);
+        assert_eq!(world.partition().is_uncompared(NodeId(3)), is_marked);
+        assert_eq!(world.partition().leader, NodeId(2));
+    }
+}
+
+#[test]
+fn a_sole_replica_that_gains_others_during_an_unclean_restart_is_compared_with_them() {
+    let mut world = World::empty();
+    world.restart(1, 0);
+    world.restart(2, 0);
+    world.create("t", &[&[1]]);
+    world.sessions.end(NodeId(1));
+    let mut asked = registration(1, 1);
+    asked.broker.features.push((LOG_REPORTS.into(), 0, 0));
+    world.register(&asked).unwrap();
+    assert_eq!(world.partition().elr, nodes(&[1]));
+    let wanted = Reassignment {
+        topic: "t".into(),
+        index: PartitionIndex(0),
+        replicas: Some(nodes(&[1, 2])),
+    };
+    let records = world.cluster().reassign(&[wanted], true).records;
+    let records = world
+        .cluster()
+        .withdraw_restarting(&world.sessions, records);
+    world.apply(Decision {
+        records,
+        outcome: (),
+    });
+    world.beat(1, |_| {}).unwrap();
+    assert_eq!(world.standing(), (-1, vec![], vec![]));
+    assert_eq!(world.partition().last_known_elr, nodes(&[1]));
 }

@@ -220,7 +220,7 @@ impl Leadership {
         if records.is_empty() {
             return;
         }
-        self.active.note_settings(&records);
+        self.active.note_records(now, &records);
         let (state, mut entry, mut unclean) = (&mut self.active.state, Vec::new(), Vec::new());
         for records in records.chunks(limits::METADATA_BATCH_RECORDS_MAX) {
             entry.extend(state.batch_of(records, self.epoch, now.wall));

@@ -11,6 +11,7 @@ use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::FetchFault;
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
+use std::ops::Range;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
 /// disk where `flush.messages` demands that: the next fetch confirms these records.
@@ -163,6 +164,15 @@ impl Shard {
         self.partitions
             .find(id)
             .map(|(_, it)| position(it.store.log()))
+    }
+
+    /// The committed offsets that a truncation would remove, if no operator has given them up (`controller::uncompared`).
+    pub(crate) fn protected_offsets(&self, id: PartitionId, from: Offset) -> Option<Range<Offset>> {
+        let env = self.partitions.env();
+        let (_, assigned) = env.newest_image.partition(id.topic, id.index)?;
+        let log = self.partitions.by_id(id)?.store.log();
+        let offsets = from.max(log.log_start())..log.high_watermark();
+        (assigned.is_uncompared(env.config.node_id) && !offsets.is_empty()).then_some(offsets)
     }
 
     /// Where a log would start after a crash.

@@ -219,7 +219,8 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         let (id, log) = (partition.id, partition.store.log());
         // An incomplete copy would lead with the log that it is to replace.
-        let (last_epoch, log_end) = match self.replication.recopies.fallback_end(partition) {
+        let fallback_end = self.replication.recopies.fallback_end(partition);
+        let (last_epoch, log_end) = match fallback_end {
             Some(end) => {
                 let last = Offset(end.min(log.log_end()).0 - 1);
                 (log.epochs().epoch_of(last).unwrap_or(LeaderEpoch(0)), end)
@@ -237,6 +238,7 @@ impl Shard {
             is_epoch_doubted: log.doubted_batch().is_some(),
             is_salvaging: self.replication.salvages.is_under_way(id, epoch),
             has_later_records: self.replication.salvages.is_fetching(id, epoch),
+            is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
         };
         let (from, ask) = (
             Desk::Cluster.of(self.id()),
