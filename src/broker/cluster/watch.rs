@@ -72,6 +72,8 @@ struct Inbound {
     heard_us: u64,
     /// The longest recent interval between two pulses on this connection, in microseconds.
     interval_us: Option<u64>,
+    /// This node has stood still since the last pulse.
+    is_interrupted: bool,
     closed_us: Option<u64>,
 }
 
@@ -81,15 +83,26 @@ impl Evidence {
         if !pulse.is_closed {
             let before = latest.filter(|it| it.id == pulse.connection);
             *latest = Some(Inbound {
-                interval_us: before.map(|it| {
-                    (now_us - it.heard_us).max(it.interval_us.map_or(0, |us| us - us / 8))
+                interval_us: before.and_then(|it| match it.is_interrupted {
+                    true => it.interval_us,
+                    false => {
+                        Some((now_us - it.heard_us).max(it.interval_us.map_or(0, |us| us - us / 8)))
+                    }
                 }),
+                is_interrupted: false,
                 id: pulse.connection,
                 heard_us: now_us,
                 closed_us: None,
             });
         } else if let Some(latest) = latest.as_mut().filter(|it| it.id == pulse.connection) {
             latest.closed_us = Some(now_us);
+        }
+    }
+
+    /// This node has stood still. The time until the next pulse says nothing about the other's interval.
+    fn skip_pause(&mut self, now_us: u64) {
+        for connection in self.connections.iter_mut().flatten() {
+            connection.is_interrupted = connection.heard_us < now_us;
         }
     }
 
@@ -174,6 +187,7 @@ impl Watch {
         context: &mut PeerContext<'_>,
     ) {
         let now_us = context.now.monotonic_us;
+        self.notice_pause(now_us);
         if self.probe_us.take_if(|due_us| *due_us <= now_us).is_none()
             || !shard.config().detects_dead_machines()
         {
@@ -192,7 +206,7 @@ impl Watch {
             let silent = peer
                 .zip(silent_us)
                 .filter(|(_, silent_us)| hears_others && *silent_us <= now_us);
-            // A node whose shard is blocked by its disk stops answering only after a moment.
+            // A node whose shard is blocked by its disk stops answering once a connection waits in its queue.
             let is_repeated = watched.probed_us + PROBE_US / 2 <= now_us
                 && silent_us.is_some_and(|silent_us| now_us < silent_us + REPROBE_US);
             if let Some(probe) = watched
@@ -218,6 +232,20 @@ impl Watch {
                 due_us = Some(now_us + PROBE_US / 4);
             }
             self.probe_us = self.probe_us.into_iter().chain(due_us).min();
+        }
+    }
+
+    /// Keeps a pause of this node, which an overdue probe shows, out of the other nodes' intervals.
+    fn notice_pause(&mut self, now_us: u64) {
+        if let Some(due_us) = self
+            .probe_us
+            .as_mut()
+            .filter(|due_us| **due_us + PROBE_US < now_us)
+        {
+            *due_us = now_us;
+            self.brokers
+                .values_mut()
+                .for_each(|watched| watched.evidence.skip_pause(now_us));
         }
     }
 
@@ -251,6 +279,7 @@ impl Watch {
 
     /// A node has been heard on a controller listener, or has closed that connection.
     pub(super) fn on_pulse(&mut self, now: Now, pulse: Pulse, peers: &Peers, shard: &mut Shard) {
+        self.notice_pause(now.monotonic_us);
         let Some(watched) = self.brokers.get_mut(&pulse.node) else {
             return;
         };
@@ -364,6 +393,21 @@ mod tests {
         assert_eq!(evidence.silent_us(), Some(6_000_000));
         evidence.on_pulse(2_000_001, pulse);
         assert_eq!(evidence.silent_us(), Some(5_500_001));
+    }
+
+    #[test]
+    fn pause_of_this_node_does_not_lengthen_a_brokers_interval() {
+        let mut evidence = refused(0, &[(HEARTBEAT, 1, false)]);
+        let pulse = Pulse {
+            node: NodeId(2),
+            source: HEARTBEAT,
+            connection: 1,
+            is_closed: false,
+        };
+        evidence.on_pulse(250_000, pulse);
+        evidence.skip_pause(5_000_000);
+        evidence.on_pulse(5_000_000, pulse);
+        assert_eq!(evidence.silent_us(), Some(5_500_000));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Has a broker fenced within about a second when a hanging disk blocks one of its shards in an inline append.
 //!
-//! Such a shard cannot make its replicas step aside. If it is shard 0, the heartbeats stop, and a thread has the listeners
-//! ignore new connections, so that the controller's probes find a dead machine (`cluster::watch`). If it is another, shard 0 asks
+//! Such a shard cannot make its replicas step aside. If it is shard 0, the heartbeats stop, and a thread takes the listeners'
+//! backlog away, so that the controller's probes go unanswered as by a dead machine (`cluster::watch`). If it is another, shard 0 asks
 //! to be fenced. Only a blocked write counts: a shard that is busy or short of CPU has its whole session.
 
 use crate::io::Socket;
@@ -38,12 +38,14 @@ impl WatchedShard {
 pub(super) struct HungWrites {
     shards: Vec<WatchedShard>,
     listeners: Vec<Socket>,
+    /// `socket.listen.backlog.size`.
+    backlog: u32,
     is_silent: bool,
     is_hung: Arc<AtomicBool>,
 }
 
 impl HungWrites {
-    pub(super) fn new(shards: usize, listeners: Vec<Socket>) -> HungWrites {
+    pub(super) fn new(shards: usize, listeners: Vec<Socket>, backlog: u32) -> HungWrites {
         let shards = (0..shards).map(|_| WatchedShard {
             writes: Arc::default(),
             seen: None,
@@ -51,6 +53,7 @@ impl HungWrites {
         HungWrites {
             shards: shards.collect(),
             listeners,
+            backlog: backlog.max(1),
             is_silent: false,
             is_hung: Arc::default(),
         }
@@ -77,19 +80,12 @@ impl HungWrites {
         let checks: Vec<u32> = self.shards.iter_mut().map(WatchedShard::check).collect();
         let is_silent = checks[0] >= SILENT_CHECKS;
         if std::mem::replace(&mut self.is_silent, is_silent) != is_silent {
-            let results: Vec<_> = self
-                .listeners
-                .iter()
-                .map(|listener| sys::ignore_connections(listener, is_silent))
-                .collect();
-            if let Some(error) = results
-                .into_iter()
-                .find_map(Result::err)
-                .filter(|_| is_silent)
-            {
-                tracing::warn!(
-                    "failed to silence a listener while a write blocks shard 0: {error}"
-                );
+            for listener in &self.listeners {
+                if let Err(error) =
+                    sys::set_backlog(listener, if is_silent { 0 } else { self.backlog })
+                {
+                    tracing::warn!("failed to change the backlog of a listener: {error}");
+                }
             }
         }
         let hung = checks.iter().position(|checks| *checks >= HUNG_CHECKS);
@@ -114,7 +110,7 @@ mod tests {
         let address = sys::local_address(&listener).unwrap();
         let answers =
             move |ms| TcpStream::connect_timeout(&address, Duration::from_millis(ms)).is_ok();
-        (HungWrites::new(2, vec![listener]), answers)
+        (HungWrites::new(2, vec![listener], 8), answers)
     }
 
     #[test]

@@ -51,7 +51,11 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &dyn Fn(Node)) -> Result<
         .map_while(|listener| sys::local_address(&listener.socket).ok())
         .collect();
     let sockets = listeners.iter().map(|listener| listener.socket.clone());
-    let hung_writes = HungWrites::new(config.shards.into(), sockets.collect());
+    let hung_writes = HungWrites::new(
+        config.shards.into(),
+        sockets.collect(),
+        config.socket_listen_backlog,
+    );
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.to_owned());
     for directory in &config.log_dirs {
         tracing::info!("the data is in {}", absolute(directory).display());

@@ -5,8 +5,8 @@ use super::retry::retry;
 use crate::io::{Closer, Socket};
 use bytes::{Bytes, BytesMut};
 use nix::sys::socket::{
-    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, getsockname, setsockopt,
-    sockopt,
+    AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, getsockname, getsockopt,
+    setsockopt, sockopt,
 };
 use rustix::io::retry_on_intr;
 use rustix::net::{RecvFlags, SendFlags};
@@ -29,6 +29,16 @@ pub fn listen(address: SocketAddr, backlog: u32) -> Result<Socket> {
     let backlog = Backlog::new(backlog.clamp(1, 65_535) as i32)?;
     nix::sys::socket::listen(&socket, backlog)?;
     Ok(wrap(socket))
+}
+
+/// Changes how many connections may wait for a listener, unless it has been shut down. Linux queues one more, and leaves further
+/// ones unanswered.
+pub(crate) fn set_backlog(listener: &Socket, backlog: u32) -> Result<()> {
+    let socket = borrowed(listener.number());
+    if getsockopt(&socket, sockopt::AcceptConn)? {
+        nix::sys::socket::listen(&socket, Backlog::new(backlog.min(65_535) as i32)?)?;
+    }
+    Ok(())
 }
 
 /// Begins a connection without waiting for it: ready to write when it stands or has failed.
