@@ -288,31 +288,38 @@ fn a_replica_that_may_have_moved_to_an_unreadable_directory_is_not_created_empty
     assert_eq!(values(&three.log(3, &topic)), ["both", "leader"]);
 }
 
-/// Broker 2 returns from a backup and is elected after the timeout, while broker 3 is down. Then that one returns with a committed record
-/// which its leader has overwritten.
-fn with_passed_over_replica() -> (Three, Topic) {
+/// Broker 2 loses all but so many of three records, and is elected after the timeout, while broker 3 is down. Then that one returns
+/// with records which its leader has overwritten.
+fn with_passed_over_replica(kept: usize) -> (Three, Topic) {
     let mut three = Three::start(&[
         "replica.fetch.backoff.ms=50",
         "millstream.unclean.recovery.timeout.ms=0",
     ]);
     let topic = three.topic_on("t", &[2, 3]);
     let log = three.broker(2).partition(&topic, 0);
-    three.client(2).append(&topic, 0, batch(&["old"]));
-    let backup = three.log(2, &topic);
     // The follower learns with the last record that the one before is committed.
-    three.client(2).append(&topic, 0, batch(&["committed"]));
-    three.client(2).append(&topic, 0, batch(&["last"]));
+    let backups = ["old", "committed", "last"].map(|value| {
+        three.client(2).append(&topic, 0, batch(&[value]));
+        three.log(2, &topic)
+    });
     three.take(3).stop();
     three.take(2).kill();
-    fs::write(log.join(FIRST_SEGMENT), backup).unwrap();
+    fs::write(log.join(FIRST_SEGMENT), &backups[kept - 1]).unwrap();
 
     three.start_broker(2);
     three.wait_for_leader(&topic, 2);
     three.client(2).append(&topic, 0, batch(&["new"]));
     three.start_broker(3);
+    (three, topic)
+}
+
+fn with_kept_records() -> (Three, Topic) {
+    let (three, topic) = with_passed_over_replica(1);
     until(
         || three.broker(3).said(),
-        |said| said.contains("keeping offsets 1 to "),
+        |said| {
+            said.contains("keeping offsets 1 to ") && said.contains(" of t-0, which are committed")
+        },
     );
     assert_eq!(values(&three.log(3, &topic)), ["old", "committed", "last"]);
     assert_eq!(
@@ -326,7 +333,7 @@ fn with_passed_over_replica() -> (Three, Topic) {
 
 #[test]
 fn a_follower_keeps_committed_records_until_an_operator_asks_for_an_unclean_election() {
-    let (three, topic) = with_passed_over_replica();
+    let (three, topic) = with_kept_records();
     assert_eq!(
         elect(&mut three.client(1), 1, "t", 0).error_code,
         ErrorCode::NONE
@@ -345,7 +352,7 @@ fn a_follower_keeps_committed_records_until_an_operator_asks_for_an_unclean_elec
 
 #[test]
 fn a_follower_keeps_committed_records_until_its_topic_allows_unclean_elections() {
-    let (three, topic) = with_passed_over_replica();
+    let (three, topic) = with_kept_records();
     three
         .run(
             "configs alter topic t --set unclean.leader.election.enable=true",
@@ -354,4 +361,32 @@ fn a_follower_keeps_committed_records_until_its_topic_allows_unclean_elections()
         .ok();
     wait_for_isr(&three, &topic, 2);
     assert_eq!(values(&three.log(3, &topic)), ["old", "new"]);
+}
+
+#[test]
+fn a_reassignment_quarantines_the_records_that_a_follower_keeps() {
+    let (three, topic) = with_kept_records();
+    let log = three.broker(3).partition(&topic, 0);
+    three.move_to(&topic, &[2]);
+    let entries = until(
+        || ending_with(log.parent().unwrap(), "-unassigned-stray"),
+        |entries| !entries.is_empty(),
+    );
+    assert_eq!(
+        values(&fs::read(entries[0].join(FIRST_SEGMENT)).unwrap()),
+        ["old", "committed", "last"]
+    );
+}
+
+#[test]
+fn a_replica_that_was_passed_over_quarantines_records_above_its_high_watermark() {
+    let (three, topic) = with_passed_over_replica(2);
+    // It may have learnt that the last record is committed, and then it waits.
+    elect(&mut three.client(1), 1, "t", 0);
+    wait_for_isr(&three, &topic, 2);
+    let log = three.broker(3).partition(&topic, 0);
+    assert_eq!(
+        ending_with(log.parent().unwrap(), "-truncated-stray").len(),
+        1
+    );
 }

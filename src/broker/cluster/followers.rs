@@ -512,7 +512,7 @@ fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'
 
 /// `<topic>-<partition>`, with the topic's id while its name is not known.
 fn partition_name(shard: &Shard, id: PartitionId) -> String {
-    match shard.image().topic_by_id(id.topic) {
+    match shard.newest_image().topic_by_id(id.topic) {
         Some(topic) => format!("{}-{}", topic.name, id.index),
         None => format!("{}-{}", id.topic, id.index),
     }

@@ -68,7 +68,14 @@ impl Cluster<'_> {
             }
             None => {
                 let topics = self.image.topics().map(|topic| {
-                    let indexes = topic.partitions.keys();
+                    // A replica that keeps committed records is released only by name.
+                    let indexes = topic
+                        .partitions
+                        .iter()
+                        .filter(|(_, partition)| {
+                            kind != ElectionKind::Unclean || partition.leader == NO_LEADER
+                        })
+                        .map(|(index, _)| index);
                     let results =
                         indexes.map(|index| (*index, draft.elect(logs, kind, &topic.name, *index)));
                     let needed = results.filter(|(_, result)| match result {

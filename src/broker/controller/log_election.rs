@@ -362,6 +362,11 @@ impl LogElections {
         passed_over.retain(|node| {
             *node != leader && image.broker(*node).is_some() && !partition.has_lost_log(*node)
         });
+        for node in &passed_over {
+            tracing::warn!(
+                "{name}-{index} goes on without the log of broker {node}, which keeps any committed records that it alone has"
+            );
+        }
         change.most_complete = Some(leader);
         change
             .record()

@@ -54,11 +54,12 @@ impl Store {
 
     /// [`Store::remembered`] for the load that truncates the log. The high watermark is unknown if the log was found with
     /// records and neither a checkpoint nor a leader has raised it above the log start offset since. It also counts as unknown
-    /// if corruption has held it back, so that the intact records after that are quarantined.
-    pub(crate) fn remembered_for_truncation(&self) -> Remembered {
+    /// if corruption has held it back, or an election has passed the replica over, so that the records after it are quarantined.
+    pub(crate) fn remembered_for_truncation(&self, is_passed_over: bool) -> Remembered {
         let mut remembered = self.remembered();
-        if remembered.high_watermark <= remembered.log_start
-            && remembered.high_watermark < self.replica.recovered_end
+        if is_passed_over
+            || remembered.high_watermark <= remembered.log_start
+                && remembered.high_watermark < self.replica.recovered_end
             || self
                 .corruptions()
                 .any(|it| it.offsets.end > remembered.high_watermark)

@@ -326,13 +326,15 @@ fn a_replica_that_an_election_passes_over_is_marked_until_it_is_in_sync() {
 }
 
 #[test]
-fn only_an_unclean_election_releases_a_marked_replica() {
+fn only_an_unclean_election_that_names_its_partition_releases_a_marked_replica() {
     let mut world = elected_without_a_replica();
-    for (kind, is_marked) in [
-        (ElectionKind::Preferred, true),
-        (ElectionKind::Unclean, false),
+    let named = [("t".to_owned(), vec![PartitionIndex(0)])];
+    for (kind, asked, is_marked) in [
+        (ElectionKind::Preferred, Some(&named[..]), true),
+        (ElectionKind::Unclean, None, true),
+        (ElectionKind::Unclean, Some(&named[..]), false),
     ] {
-        let decision = world.cluster().elect_leaders(kind, None);
+        let decision = world.cluster().elect_leaders(kind, asked);
         world.apply(decision);
         assert_eq!(world.partition().is_uncompared(NodeId(3)), is_marked);
         assert_eq!(world.partition().leader, NodeId(2));

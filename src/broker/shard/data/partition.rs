@@ -55,6 +55,11 @@ pub(crate) struct Partition {
     pub(crate) is_being_repaired: bool,
     /// In that epoch, no follower could fetch beyond that offset. A later epoch begins by truncating the log there.
     pub(crate) abandoned: Option<(LeaderEpoch, Offset)>,
+    /// The leader epoch in which the log was last reported to the controller.
+    pub(crate) reported_in: LeaderEpoch,
+    /// An election has passed this replica over, and it has not been in sync since. Any of its records may be the last copy of a
+    /// committed one.
+    pub(crate) is_passed_over: bool,
     /// The offset that consumers have last read in the active segment, and how many times in a row.
     pub(super) last_read: (Offset, u32),
 }
@@ -116,6 +121,8 @@ impl Partition {
             is_being_opened: false,
             is_being_repaired: false,
             abandoned: None,
+            is_passed_over: false,
+            reported_in: LeaderEpoch::UNKNOWN,
             last_read: (Offset::UNKNOWN, 0),
         }
     }

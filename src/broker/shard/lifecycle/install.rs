@@ -31,8 +31,9 @@ pub(crate) struct Install {
     from: ReturnTo,
     change: Arc<Change>,
     missing: usize,
-    /// When it began, if the image does not follow from the previous one by records: logs that it lacks are quarantined.
-    inferred_at: Option<Timestamp>,
+    began_at: Timestamp,
+    /// The image does not follow from the previous one by records, so logs that it lacks are quarantined.
+    is_inferred: bool,
 }
 
 /// A partition being made, or opened.
@@ -139,7 +140,8 @@ impl Shard {
                 from,
                 change: change.clone(),
                 missing: 1,
-                inferred_at: (!is_replayed).then_some(now.wall),
+                began_at: now.wall,
+                is_inferred: !is_replayed,
             },
         );
         let mut missing = 0;
@@ -512,7 +514,26 @@ impl Shard {
         }
         let partition = self.vacate(slot, out);
         let directory = partition.store.directory().to_owned();
+        let is_reassigned = self
+            .partitions
+            .env()
+            .newest_image
+            .topic_by_id(partition.id.topic)
+            .is_some();
+        if partition.is_passed_over && is_reassigned {
+            return self.quarantine_unassigned(install, directory, out);
+        }
         self.put_aside(install, directory, &partition.topic, partition.id, out);
+    }
+
+    fn quarantine_unassigned(&mut self, install: u64, directory: PathBuf, out: &mut Outbox) {
+        let now = self.lifecycle.installs[&install].began_at;
+        self.quarantine(
+            vec![(directory, Reason::Unassigned)],
+            now,
+            AfterQuarantine::Install(install),
+            out,
+        );
     }
 
     /// Has a deleted partition's directory renamed, then removed; or quarantined, if no record has deleted it.
@@ -524,9 +545,8 @@ impl Shard {
         id: PartitionId,
         out: &mut Outbox,
     ) {
-        if let Some(now) = self.lifecycle.installs[&install].inferred_at {
-            let logs = vec![(directory, Reason::Unassigned)];
-            return self.quarantine(logs, now, AfterQuarantine::Install(install), out);
+        if self.lifecycle.installs[&install].is_inferred {
+            return self.quarantine_unassigned(install, directory, out);
         }
         let name = deleted_name(topic, id, self.partitions.env_mut().next_ticket());
         let renamed = directory.with_file_name(name);

@@ -172,7 +172,9 @@ impl Shard {
             directory: partition.store.directory().to_owned(),
             topic: id.topic,
             config: partition.store.log().config().clone(),
-            remembered: partition.store.remembered_for_truncation(),
+            remembered: partition
+                .store
+                .remembered_for_truncation(partition.is_passed_over),
             is_replicated: true,
             cut: Some(cut),
             now,

@@ -3,6 +3,7 @@
 use crate::io::Pieces;
 use crate::log::{Corruption, Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
+use crate::metadata::Image;
 use crate::metrics::Replicated;
 use crate::replica::{EpochEnd, Marks, Position};
 use crate::shard::Shard;
@@ -164,6 +165,11 @@ impl Shard {
         self.partitions
             .find(id)
             .map(|(_, it)| position(it.store.log()))
+    }
+
+    /// The image that the partitions have their roles from. Clients may not see it yet.
+    pub(crate) fn newest_image(&self) -> &Image {
+        &self.partitions.env().newest_image
     }
 
     /// The committed offsets that a truncation would remove, if no operator has given them up (`controller::uncompared`).

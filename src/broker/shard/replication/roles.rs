@@ -38,6 +38,8 @@ impl Shard {
         if assigned.leader_epoch < partition.epoch {
             return;
         }
+        partition.is_passed_over =
+            assigned.is_uncompared(me) || partition.is_passed_over && !assigned.isr.contains(&me);
         if assigned.leader != NO_LEADER {
             self.replication.salvages.interrupt(id);
         }
@@ -48,6 +50,13 @@ impl Shard {
             let is_back_online = assigned.leader == me && !partition.leadership.leads();
             if gets_followers || is_back_online || matches!(partition.turn, Some(Turn::Lead(_))) {
                 partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
+                self.take_turn(now, slot, image, out);
+            } else if assigned.leader == NO_LEADER
+                && assigned.replicas.len() > 1
+                && partition.reported_in != partition.epoch
+            {
+                // A sole replica has gained others, which does not begin a new epoch.
+                partition.turn = Some(Turn::Report);
                 self.take_turn(now, slot, image, out);
             } else {
                 take_followers(&mut self.partitions, now, slot, assigned, image, out);
@@ -217,6 +226,7 @@ impl Shard {
         out: &mut Outbox,
     ) {
         let partition = self.partitions.slot(slot);
+        partition.reported_in = epoch;
         let (id, log) = (partition.id, partition.store.log());
         // An incomplete copy would lead with the log that it is to replace.
         let fallback_end = self.replication.recopies.fallback_end(partition);
