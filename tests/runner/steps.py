@@ -226,8 +226,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     blocked = "leader/client/both/reject follower1/client/in/drop leader/controller/in/drop leader/all/out/reject"
     yield suite("cluster/firewall", CI, HEAVY, "python nftables", f"tests/cluster/firewall {size(blocked, '')}")
     yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
-    ext4_rounds = size("2 --only freeze", 100)
-    yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {ext4_rounds}")
+    rounds = size("2 --only freeze", 100)
+    yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", CI, WHOLE, "java python debian",
                 f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")

@@ -29,7 +29,7 @@ const SILENCE_US_MIN: u64 = 500_000;
 const PROBE_US: u64 = 300_000;
 /// For so long into a silence, a probe that was answered is repeated, in microseconds. Later ones would fill the listen queue of a
 /// process that is only paused.
-const REPROBE_US: u64 = 1_500_000;
+const REPROBE_US: u64 = 900_000;
 /// So many unanswered probes in a row show a dead machine.
 const PROBES: u32 = 2;
 
