@@ -6,6 +6,7 @@ mod machine;
 #[allow(dead_code)]
 #[path = "../benches/machine/requests.rs"]
 mod requests;
+#[allow(dead_code)]
 #[path = "../benches/machine/sessions.rs"]
 mod sessions;
 

@@ -17,7 +17,7 @@ use machine::Machine;
 use millstream::batch::{self, Look, Rules, TimestampType};
 use millstream::types::Timestamp;
 use millstream::wire::{Message, MetadataRequest, ProduceRequest, Reader, RequestHeader};
-use sessions::{SessionReader, TailSession};
+use sessions::{Cycle, SessionReader, TailSession};
 use std::hint::black_box;
 
 /// How often each is done while it is counted.
@@ -88,6 +88,12 @@ const BENCHES: &[Bench] = &[
     }),
     ("follower-fetch-4000-partitions", || {
         session_fetch(SessionReader::Follower, 1, 4000)
+    }),
+    ("session-fetch-64-batches-of-100", || {
+        keyed_session_fetch(SessionReader::Consumer)
+    }),
+    ("follower-fetch-64-batches-of-100", || {
+        keyed_session_fetch(SessionReader::Follower)
     }),
     ("batch-check-1k", || check(1, 1000)),
     ("batch-check-100-records", || check(100, 100)),
@@ -265,7 +271,19 @@ fn fetch_again(mut machine: Machine, socket: i32, partition: i32, offset: i64, b
 /// A fetch that waits in a session of so many partitions, and the produce to one of them that wakes it.
 fn session_fetch(reader: SessionReader, shards: u16, partitions: i32) {
     let mut session = TailSession::open(reader, shards, partitions);
-    let cycles: Vec<_> = (0..WARM_UP + TIMES).map(|_| session.next_cycle()).collect();
+    run_cycles(&mut session, TailSession::next_cycle);
+    session.assert_at_tail();
+}
+
+/// The same with a batch of one record of 100 bytes for each of 64 partitions.
+fn keyed_session_fetch(reader: SessionReader) {
+    let mut session = TailSession::open(reader, 1, 64);
+    run_cycles(&mut session, |session| session.next_keyed_cycle(100));
+    session.assert_keyed_at_tail(100);
+}
+
+fn run_cycles(session: &mut TailSession, next: fn(&mut TailSession) -> Cycle) {
+    let cycles: Vec<_> = (0..WARM_UP + TIMES).map(|_| next(session)).collect();
     let mut cycles = cycles.iter();
     bench(|| {
         for (socket, request) in cycles.next().expect("one for each turn") {
@@ -273,7 +291,6 @@ fn session_fetch(reader: SessionReader, shards: u16, partitions: i32) {
             session.machine.run();
         }
     });
-    session.assert_at_tail();
 }
 
 fn check(records: usize, value_bytes: usize) {

@@ -24,6 +24,9 @@ pub enum SessionReader {
     Follower,
 }
 
+/// A fetch and the produce that wakes it, each with its connection.
+pub type Cycle = [(i32, Vec<u8>); 2];
+
 /// The broker and its two clients.
 pub struct TailSession {
     /// The broker.
@@ -130,7 +133,7 @@ impl TailSession {
     }
 
     /// A fetch that confirms the last record and waits, and the produce that wakes it, each with its connection.
-    pub fn next_cycle(&mut self) -> [(i32, Vec<u8>); 2] {
+    pub fn next_cycle(&mut self) -> Cycle {
         let last = self.appends - 1;
         let confirmed = (last >= 0).then_some((last % ACTIVE, i64::from(last / ACTIVE + 1)));
         let fetch = self.fetch(confirmed.as_slice(), 500);
@@ -139,10 +142,44 @@ impl TailSession {
         [(self.reader, fetch), (self.producer, produce)]
     }
 
+    /// Like [`TailSession::next_cycle`], with one idempotent record of that size for each active partition. The two do not mix.
+    pub fn next_keyed_cycle(&mut self, value_bytes: usize) -> Cycle {
+        let (partitions, round): (Vec<i32>, i32) = ((0..ACTIVE).collect(), self.appends / ACTIVE);
+        let confirmed: Vec<_> = partitions
+            .iter()
+            .map(|partition| (*partition, i64::from(round)))
+            .collect();
+        let fetch = self.fetch(&confirmed, 500);
+        let produce = requests::produce_to(
+            TOPIC,
+            &partitions,
+            &requests::idempotent_batch(round, value_bytes),
+        );
+        self.appends += ACTIVE;
+        [(self.reader, fetch), (self.producer, produce)]
+    }
+
+    /// Runs one more keyed cycle, and panics unless the fetch waits and then gets exactly the new records.
+    pub fn assert_keyed_at_tail(&mut self, value_bytes: usize) {
+        let bytes = requests::idempotent_batch(0, value_bytes).len();
+        let cycle = self.next_keyed_cycle(value_bytes);
+        let expected: Vec<_> = (0..ACTIVE).map(|partition| (partition, bytes)).collect();
+        assert_eq!(self.fetched_in(cycle), expected);
+    }
+
     /// Runs one more cycle, and panics unless the fetch waits and then gets exactly the new record.
     pub fn assert_at_tail(&mut self) {
         let expected = self.appends % ACTIVE;
-        let [(reader, fetch), (producer, produce)] = self.next_cycle();
+        let cycle = self.next_cycle();
+        assert_eq!(
+            self.fetched_in(cycle),
+            [(expected, requests::batch(1, 1000).len())]
+        );
+    }
+
+    /// The partitions for which the cycle's fetch gets records, and their bytes. Panics unless it waits for them.
+    fn fetched_in(&mut self, cycle: Cycle) -> Vec<(i32, usize)> {
+        let [(reader, fetch), (producer, produce)] = cycle;
         assert!(
             self.machine.ask(reader, &fetch).is_empty(),
             "the fetch waits"
@@ -154,10 +191,11 @@ impl TailSession {
             .responses
             .iter()
             .flat_map(|topic| &topic.partitions);
-        let with_records: Vec<_> = partitions
+        let mut with_records: Vec<_> = partitions
             .filter(|partition| !partition.records.is_empty())
             .map(|partition| (partition.partition_index, partition.records.len()))
             .collect();
-        assert_eq!(with_records, [(expected, requests::batch(1, 1000).len())]);
+        with_records.sort_unstable();
+        with_records
     }
 }
