@@ -58,7 +58,7 @@ pub enum Mutation {
     CancelDropsEligibleReplica,
     /// A change of `min.insync.replicas` leaves a leaderless partition without candidates, and any replica is elected.
     ElectedWithoutCandidates,
-    /// A broker does not report that it has lost a log, and is elected with an empty one.
+    /// A broker that has lost a log or a disk does not report it, counts as shut down cleanly, and is elected with an empty log.
     LostLogElected,
     /// A follower's fetch waits for the request budget behind the produces that wait for it.
     FollowersWaitForBudget,

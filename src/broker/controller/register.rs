@@ -80,7 +80,9 @@ impl Cluster<'_> {
         // Replicas in a log directory that is gone come back empty, whatever the other directories say.
         let was_clean = known.is_some_and(|known| {
             known.epoch == asked.previous_epoch && !has_other_directory(known, &broker)
-        }) || planted(Mutation::OwnShutdownAssumedClean) && id == self.rules.node;
+        }) || planted(Mutation::OwnShutdownAssumedClean) && id == self.rules.node
+            || planted(Mutation::LostLogElected)
+                && known.is_some_and(|known| has_other_directory(known, &broker));
         let event = match was_clean {
             true => BrokerEvent::Leaves(id),
             false => BrokerEvent::StoppedUncleanly(id),

@@ -94,7 +94,7 @@ const REPLICATION: &[Search] = &[
         Theme::Topics,
         398,
     ),
-    search(Released(Mutation::LostLogElected), Theme::Disks, 46116),
+    search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
         Released(Mutation::OwnShutdownAssumedClean),
         Theme::Disks,
@@ -126,7 +126,7 @@ const REPLICATION: &[Search] = &[
 
 const HEALTH: &[Search] = &[
     search(Bug::TailNotSalvaged, Theme::FlippedBits, 1530).with_harm("intact"),
-    search(Bug::DeadMachineAwaited, Theme::SickMachines, 425)
+    search(Bug::DeadMachineAwaited, Theme::SickMachines, 1690)
         .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Cut(..))))
         .with_harm("has taken no write"),
     search(Bug::SilentFollowerAwaited, Theme::SickMachines, 747)
@@ -137,7 +137,7 @@ const HEALTH: &[Search] = &[
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
-    search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 357).with_harm("is still corrupt"),
+    search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 449).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)
         .among(has_clock_ahead)
         .with_harm("is committed"),
