@@ -202,7 +202,7 @@ impl Broker {
         self.log_dirs.is_empty() || !is_named || self.log_dirs.contains(&directory)
     }
 
-    /// Whether a replica with this assignment may lead or join the ISR. The controller's marks say nothing about a disk.
+    /// Whether a replica with this assignment may be elected. The controller's marks say nothing about a disk.
     pub(crate) fn may_serve_from(&self, directory: Uuid) -> bool {
         self.has_online(directory) || [NO_LOG_DIRECTORY, UNCOMPARED_DIRECTORY].contains(&directory)
     }
