@@ -88,8 +88,7 @@ command_line() {
 
 java_logins() {
     [ -f "$WORK/ca.p12" ] || keytool -importcert -noprompt -file "$WORK/ca.pem" -keystore "$WORK/ca.p12" -storepass "$PASSWORD"
-    java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.configurationFile="$HERE/java/log4j2.xml" \
-        -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls="$TOKEN_URL" -cp "$CACHE/classes:$1/*" Logins
+    JARS=$1 java_run -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls="$TOKEN_URL" Logins
 }
 
 rejections() { grep -c 'user "alice": wrong password' "$WORK/broker/broker.log"; }

@@ -143,7 +143,7 @@ connected() {
     if [ "$step" = 1 ]; then
         make connected 1
         mkfifo "$WORK/members"
-        java -Xmx256m -cp "$CACHE/classes:$CACHE/jars/*" Member "$BROKER" <"$WORK/members" >"$said" 2>"$WORK/members.err" &
+        EXEC=exec JARS= java_run Member "$BROKER" <"$WORK/members" >"$said" 2>"$WORK/members.err" &
         exec 9>"$WORK/members"
         printf 'start %s group=%s topics=connected strategy=%s poll=300000 session=45000 heartbeat=1000\n' \
             consumer connected-consumers consumer classic connected-classic-members cooperative-sticky >&9

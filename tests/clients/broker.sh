@@ -46,23 +46,16 @@ leave() {
 # free_ports N: prints N ports that no other call, in this suite or another, is given.
 free_ports() { python3 "$ROOT/tests/cluster/ports.py" "$1"; }
 
-# java_run MAIN ARGUMENT...: one of Kafka's own programs, by its main class. The classes that the first run of
-# a tool loads are kept in an archive (java_archive), which halves the start of each later one. JARS is another directory
-# of jars than Apache Kafka's.
+# java_run [OPTION...] MAIN ARGUMENT...: one of Kafka's own programs or of java/, by its main class. JARS is another directory
+# of jars than Apache Kafka's, and JAVA_OPTS replaces the options for a quick start.
 java_run() {
-    local archive=()
-    [ -z "${JARS:-}" ] && [ -s "$CACHE/tools.jsa" ] && archive=(-XX:SharedArchiveFile="$CACHE/tools.jsa")
-    # shellcheck disable=SC2086
-    ${EXEC:-} java ${JAVA_OPTS:--Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 ${archive[@]+"${archive[@]}"}} \
-        -Xlog:disable -Xlog:all=error:stderr \
-        -Dlog4j2.configurationFile="$HERE/java/log4j2.xml" -cp "${JARS:-$CACHE/jars}/*" "$@"
-}
-
-java_archive() {
-    [ ! -s "$CACHE/tools.jsa" ] || return 0
-    JAVA_OPTS="-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:ArchiveClassesAtExit=$CACHE/tools.$$" \
-        java_run org.apache.kafka.tools.TopicCommand --bootstrap-server "$BROKER" --list >/dev/null 2>&1
-    mv "$CACHE/tools.$$" "$CACHE/tools.jsa"
+    local jars=${JARS:-$CACHE/jars} options=("@$HERE/java/quick.options")
+    [ ! -s "$jars.jsa" ] || options+=(-XX:SharedArchiveFile="$jars.jsa")
+    # shellcheck disable=SC2206
+    [ -z "${JAVA_OPTS:-}" ] || options=($JAVA_OPTS)
+    # The jars come first, because their class archive is valid only for a class path that begins with them.
+    ${EXEC:-} java "${options[@]}" -Xlog:disable -Xlog:all=error:stderr \
+        -Dlog4j2.configurationFile="$HERE/java/log4j2.xml" -cp "$jars/*:$CACHE/classes" "$@"
 }
 
 # kafka_properties DIR PORT CONTROLLER_PORT: Kafka's sample configuration of combined roles, with our ports and paths.
@@ -90,8 +83,8 @@ broker_start() {
     fi
     port=$(<"$dir/port")
     if [ "$KIND" = kafka ]; then
-        # exec: the pid must be the JVM's, not that of a shell around it.
-        EXEC=exec JAVA_OPTS="${KAFKA_HEAP:--Xms256m -Xmx768m} -XX:+UseG1GC" java_run kafka.Kafka "$dir/server.properties" \
+        # exec: the pid must be the JVM's, not that of a shell around it. With KAFKA_HEAP it has all of its compilers.
+        EXEC=exec JAVA_OPTS=${KAFKA_HEAP:+$KAFKA_HEAP -XX:+UseG1GC} java_run kafka.Kafka "$dir/server.properties" \
             >>"$dir/broker.log" 2>&1 &
     elif [ "${PROPERTIES:-}" = 1 ]; then
         "$MILLSTREAM" serve "$dir/server.properties" --override millstream.metrics.listener= >>"$dir/broker.log" 2>&1 &

@@ -10,8 +10,7 @@ tested=$KIND
 export PROPERTIES=1
 
 run() { # PART [JAVA_OPTION...]: one part of the list, in one JVM for both brokers
-    java -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.configurationFile="$HERE/java/log4j2.xml" \
-        "${@:2}" -cp "$CACHE/classes:$CACHE/jars/*" Tools "$WORK/commands.$1" "$WORK/out.$1" \
+    java_run "${@:2}" Tools "$WORK/commands.$1" "$WORK/out.$1" \
         "kafka=$reference=$WORK/kafka" "tested=$address=$WORK/tested" >"$WORK/times.$1" 2>&1 || { tail -n 30 "$WORK/times.$1" >&2; fail "the commands of part $1"; }
 }
 

@@ -10,6 +10,7 @@ source "$(dirname "$0")/broker.sh"
 work_dir joining
 [ $# -gt 0 ] || set -- 3 20 200
 tested=$KIND
+export KAFKA_HEAP="-Xms256m -Xmx768m"
 for side in kafka tested; do
     if [ $side = kafka ]; then KIND=kafka; else KIND=$tested; fi
     broker_start "$WORK/$side" offsets.topic.num.partitions=5

@@ -7,6 +7,7 @@ set -u -o pipefail
 source "$(dirname "$0")/broker.sh"
 work_dir rebalance
 tested=$KIND
+export KAFKA_HEAP="-Xms256m -Xmx768m"
 for side in kafka tested; do
     if [ $side = kafka ]; then KIND=kafka; else KIND=$tested; fi
     broker_start "$WORK/$side" group.initial.rebalance.delay.ms=1000 offsets.topic.num.partitions=5 \

@@ -9,7 +9,6 @@ TOOLS=org.apache.kafka.tools
 # Each broker has a replica of every topic.
 brokers=${BROKERS:-1} one="[1-${BROKERS:-1}]"
 all="$one(,$one){$((brokers - 1))}"
-java_archive
 
 run() {
     local main=$1

@@ -4,16 +4,19 @@
 set -u
 source "$(dirname "$0")/broker.sh"
 
-# need COMMAND PACKAGE: the command, installed through apt where it is absent and we may.
+# Compilers and installers end too soon to gain from collecting garbage early, or from the JVM's second compiler.
+export GOGC=800 MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+
+# need COMMAND PACKAGE [OPTION...]: the command, installed through apt where it is absent and we may.
 need() {
     command -v "$1" >/dev/null && return
     say "installing $2"
-    { [ "$(id -u)" = 0 ] && { apt-get install -y -qq "$2" || { apt-get update -qq && apt-get install -y -qq "$2"; }; } >/dev/null 2>&1; }
+    { [ "$(id -u)" = 0 ] && { apt-get install -y -qq "${@:2}" || { apt-get update -qq && apt-get install -y -qq "${@:2}"; }; } >/dev/null 2>&1; }
     command -v "$1" >/dev/null || { say "no $1, and no way to install $2"; exit 3; }
 }
 
 setup_oci() {
-    need skopeo skopeo
+    need skopeo skopeo --no-install-recommends
     need umoci umoci
     need openssl openssl
 }
@@ -52,7 +55,7 @@ setup_nftables() {
 
 # The server and promtool.
 setup_prometheus() {
-    need promtool prometheus
+    need promtool prometheus --no-install-recommends
     need python3 python3
 }
 
@@ -71,7 +74,7 @@ virtual_environment() {
     cmp -s "$wanted" "$at/requirements.txt" && return
     rm -rf "$at"
     "$python" -m venv "$at" || { need pip3 python3-venv && "$python" -m venv "$at"; } || exit 1
-    "$at/bin/pip" install -q --disable-pip-version-check --require-hashes -r "$wanted" || exit 1
+    "$at/bin/pip" install -q --no-compile --disable-pip-version-check --require-hashes -r "$wanted" || exit 1
     cp "$wanted" "$at/requirements.txt"
 }
 
@@ -107,20 +110,35 @@ copy_jars() {
     mvn -q -B -f "$HERE/java/$2" "${@:3}" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$CACHE/$1" >&2 || exit 1
 }
 
+# Archives the classes that Apache Kafka and its tools load, which halves the CPU time of each later start.
+archive_classes() {
+    local quick=@$HERE/java/quick.options record=-XX:DumpLoadedClassList
+    work_dir classes
+    JDK_JAVA_OPTIONS=$record=$WORK/%p.list KIND=kafka broker_start "$WORK/kafka"
+    java_run "$record=$WORK/tool.list" org.apache.kafka.tools.ProducerPerformance --bootstrap-server "$BROKER" \
+        --topic classes --num-records 1 --record-size 1 --throughput -1 >/dev/null || fail "Apache Kafka takes no record"
+    KIND=kafka broker_stop
+    awk '!seen[$0]++' "$WORK"/*.list >"$WORK/classes"
+    java "$quick" -Xshare:dump -XX:SharedClassListFile="$WORK/classes" -XX:SharedArchiveFile="$CACHE/jars.jsa.new" \
+        -cp "$CACHE/jars/*" >"$WORK/dump.log" || fail "cannot archive the classes: $(tail -n 3 "$WORK/dump.log")"
+    mv "$CACHE/jars.jsa.new" "$CACHE/jars.jsa"
+}
+
 setup_java() {
     need java openjdk-17-jdk-headless
     need javac openjdk-17-jdk-headless
     need mvn maven
     if ! pinned jars jars.sha256; then
-        rm -rf "$CACHE/jars" "$CACHE/tools.jsa" "$CACHE/classes"
+        rm -rf "$CACHE/jars" "$CACHE/jars.jsa" "$CACHE/classes"
         copy_jars jars pom.xml
         pinned jars jars.sha256 || fail "the jars are not the pinned ones"
     fi
+    [ -s "$CACHE/jars.jsa" ] || (archive_classes) || exit 1
     # Checkouts share the cache, so sources are compared by content.
     local sources
     sources=$(cat "$HERE"/java/*.java | sha256sum)
     [ "$(cat "$CACHE/classes/made" 2>/dev/null)" = "$sources" ] && return
-    javac -Xlint:all -Werror -cp "$CACHE/jars/kafka-clients-4.4.0.jar" -d "$CACHE/classes" "$HERE"/java/*.java || exit 1
+    javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp "$CACHE/jars/kafka-clients-4.4.0.jar" -d "$CACHE/classes" "$HERE"/java/*.java || exit 1
     echo "$sources" >"$CACHE/classes/made"
 }
 
@@ -210,7 +228,7 @@ setup_javascript() {
 
 setup_chromium() {
     setup_javascript
-    need chromium chromium
+    need chromium chromium --no-install-recommends
     need openssl openssl
 }
 

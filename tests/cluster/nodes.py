@@ -35,7 +35,7 @@ JAVA_LOG = ROOT / "tests/clients/java/log4j2.xml"
 START_SECONDS = 180
 
 # How a JVM is started that is there for its answers, and how Kafka's own scripts start a broker, for its speed.
-QUICK = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+QUICK = [f"@{ROOT}/tests/clients/java/quick.options"]
 AS_SHIPPED = """-server -Xms1g -Xmx1g -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35
     -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true""".split()
 
@@ -50,10 +50,16 @@ def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def java(main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars") -> list[str]:
-    """The command line of one of Kafka's programs."""
+def java(
+    main: str, *arguments: str, options: list[str] = QUICK, jars: Path = CACHE / "jars", classes: Path = CACHE / "classes"
+) -> list[str]:
+    """The command line of one of Kafka's programs, or of one of ours in `classes`."""
+    archive = Path(f"{jars}.jsa")
+    if QUICK[0] in options and archive.exists():
+        options = [*options, f"-XX:SharedArchiveFile={archive}"]
     options = [*options, "-Xlog:disable", "-Xlog:all=error:stderr", f"-Dlog4j2.configurationFile={JAVA_LOG}"]
-    return ["java", *options, "-cp", f"{jars}/*", main, *arguments]
+    # The jars come first, because their class archive is valid only for a class path that begins with them.
+    return ["java", *options, "-cp", f"{jars}/*:{classes}", main, *arguments]
 
 
 def tool(main: str, *arguments: str, seconds: float = 60) -> str:

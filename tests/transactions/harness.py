@@ -81,7 +81,7 @@ def java_program(main: str, *arguments: str, jars: str = "jars", options: tuple[
             # Another suite may have been faster.
             if not classes.exists():
                 compiled.rename(classes)
-    return java(main, *arguments, options=[*QUICK, *options], jars=Path(f"{classes}:{CACHE / jars}"))
+    return java(main, *arguments, options=[*QUICK, *options], jars=CACHE / jars, classes=classes)
 
 
 def consumer(cluster: Cluster, group: str = "checker", isolation: str = "read_committed") -> Consumer:

@@ -672,10 +672,8 @@ def python(name, venv="venv"):
 
 
 def java(jars="jars"):
-    return [
-        "java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Dlog4j2.configurationFile={HERE.parent}/java/log4j2.xml",
-        "-cp", f"{CACHE}/classes:{CACHE}/{jars}/*", "Member", BROKER,
-    ]
+    script = 'source "$0" && EXEC=exec JARS=$1 java_run Member "$2"'
+    return ["bash", "-c", script, HERE.parent / "broker.sh", CACHE / jars, BROKER]
 
 
 def node():

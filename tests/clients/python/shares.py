@@ -36,13 +36,12 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent.parent / "cluster"))
-from nodes import CACHE, JAVA_LOG, QUICK, Cluster, Failed, say, wait  # noqa: E402
+from nodes import CACHE, Cluster, Failed, java, say, wait  # noqa: E402
 
 CLIENTS = {
     "franz-go": [str(CACHE / "bin/shareworker")],
     "librdkafka": [sys.executable, str(HERE / "share_worker.py")],
-    "java": ["java", *QUICK, f"-Dlog4j2.configurationFile={JAVA_LOG}", "-cp", f"{CACHE}/classes:{CACHE}/jars/*",
-             "ShareWorker"],
+    "java": java("ShareWorker"),
 }
 DELIVERY_LIMIT = 5
 # A record may wait this long in a client before the application sees it, in seconds.
