@@ -6,7 +6,7 @@ use crate::io::{Completion, Outcome, Token};
 use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, QuarantineEvent};
 use crate::shard::coordinators::list_transactions;
-use crate::shard::data::{LeaderRequest, Life, RemoteQueues, Requester, Verified};
+use crate::shard::data::{LeaderRequest, RemoteQueues, Requester, Verified};
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::durable;
 use crate::types::{Now, ReturnTo};
@@ -439,7 +439,7 @@ impl Shard {
                     self.tiers.copier.on_durable(partition, now);
                 }
                 self.partitions.commit(now, slot, out);
-                if self.partitions.slot(slot).life == Life::Serving {
+                if self.partitions.slot(slot).state.is_serving() {
                     follower_appended(&mut self.partitions, slot);
                 }
             }

@@ -15,6 +15,8 @@
 //! All but the last three own their state and never see the [`Shard`]. Those coordinate several of them, so they have
 //! methods of it. `tests/tidy.rs` checks the imports, but not what a method reaches through the shard's fields.
 //!
+//! Before a service works on a partition, it asks whether its activity may begin. `data/activity.rs` has the table.
+//!
 //! The shard never waits. What needs the disk is an operation of a partition's store, or a job that is submitted with
 //! its continuation (`ShardEnv::submit`).
 
@@ -40,8 +42,8 @@ pub use control::{
 pub(crate) use data::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,
 };
-pub(crate) use lifecycle::{Activity, LogCounts};
 pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective};
+pub(crate) use lifecycle::{InFlight as Activity, LogCounts};
 pub use replication::address_of;
 pub(crate) use shared_limits::SharedLimits;
 

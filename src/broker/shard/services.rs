@@ -11,19 +11,21 @@ use crate::shard::shares::Shares;
 use crate::shard::tiers::Tiers;
 use crate::shard::upkeep::{Moves, Scrubber};
 use crate::shard_env::{Service, ShardEnv};
-use crate::types::{Few, Now};
+use crate::types::Now;
 use std::any::Any;
 
-/// Declares each service as `type, context => how a continuation is called`.
+/// Declares each service as `type, context => how a continuation is called`. The partitions that it wakes are settled after it.
 macro_rules! services {
     (|$shard:ident, $now:ident, $out:ident, $then:ident| $($service:ty, $context:ty => $call:expr;)*) => {$(
         impl Service for $service {
             type Context = $context;
 
-            #[allow(unused_variables, reason = "few services need the time")]
             fn resume($shard: &mut dyn Any, $now: Now, $out: &mut Outbox, $then: impl FnOnce(&mut Self, &mut $context, &mut Outbox)) {
                 let $shard: &mut Shard = $shard.downcast_mut().expect("only shards run continuations");
                 $call;
+                while let Some(slot) = $shard.partitions.pop_woken() {
+                    $shard.settle($now, slot, $out);
+                }
             }
         }
     )*};
@@ -32,14 +34,7 @@ macro_rules! services {
 services! { |shard, now, out, then|
     Shard, () => then(shard, &mut (), out);
     ShardEnv, () => then(shard.partitions.env_mut(), &mut (), out);
-    // A continuation lists the slots whose job has completed.
-    Partitions, Few<u32> => {
-        let mut settled = Few::new();
-        then(&mut shard.partitions, &mut settled, out);
-        for slot in settled {
-            shard.settle(now, slot, out);
-        }
-    };
+    Partitions, () => then(&mut shard.partitions, &mut (), out);
     Journals, FlushCompletions => {
         let mut completions = Vec::new();
         then(shard.partitions.journals_mut(), &mut completions, out);

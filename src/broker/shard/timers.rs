@@ -74,8 +74,6 @@ timers! { |shard, now, out|
         };
     shard.control.controller.as_ref().and_then(|it| it.metadata_snapshot_due_us(shard.partitions.env())) =>
         shard.control.controller().snapshot_metadata(shard.partitions.env_mut(), now, out);
-    shard.upkeep.cleaner.compaction_due_us(&shard.partitions) => {
-        let is_to_move = |id| shard.upkeep.moves.is_to_move(id);
-        shard.upkeep.cleaner.compact(&mut shard.partitions, is_to_move, now, out);
-    };
+    shard.upkeep.cleaner.compaction_due_us(&shard.partitions) =>
+        shard.upkeep.cleaner.compact(&mut shard.partitions, now, out);
 }

@@ -42,6 +42,8 @@ pub(crate) struct ShardEnv {
     pub(crate) placement: Placement,
     /// Log directories whose disk has failed, by index.
     pub(crate) failed_dirs: SortedSet<usize>,
+    /// Partitions that the shard may have: the process can open no more files.
+    pub(crate) partitions_max: Option<usize>,
     /// What has become of partitions with several replicas.
     pub(crate) replica_news: Vec<ReplicaNews>,
     /// Replicas that are sick, and have asked to leave their ISR.
@@ -98,6 +100,7 @@ impl ShardEnv {
             newest_owners: Owners::default(),
             placement,
             failed_dirs: SortedSet::new(),
+            partitions_max: None,
             replica_news: Vec::new(),
             aside: SortedSet::new(),
             has_hung_write: Arc::default(),

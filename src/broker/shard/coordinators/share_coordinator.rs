@@ -6,7 +6,7 @@ use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::{Context, Record};
 use crate::mail::{Answer, Outbox};
 use crate::metadata::Refusal;
-use crate::shard::data::Partitions;
+use crate::shard::data::{Activity, Partitions};
 use crate::share_state::{self, Call, Config, Coordinator, Pruning};
 use crate::types::{Now, Offset, PartitionId, PartitionIndex, ProducerId, ReturnTo, TopicId};
 use crate::wire::ErrorCode;
@@ -71,7 +71,7 @@ impl Coordinators {
 pub(super) fn prune(partitions: &mut Partitions, slot: u32, pruning: Pruning, out: &mut Outbox) {
     let partition = partitions.slot(slot);
     let log = partition.store.log();
-    if pruning.start <= log.log_start() || partition.is_being_opened {
+    if pruning.start <= log.log_start() || partition.state.is_running(Activity::Reopen) {
         return;
     }
     let is_safe = pruning.end <= log.high_watermark().min(log.flushed());

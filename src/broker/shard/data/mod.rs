@@ -1,6 +1,7 @@
 //! The data path: a shard's partitions, appends and commits ([`Partitions`]), and reads ([`Readers`]). It calls no other
 //! part of the shard.
 
+mod activity;
 mod gathers;
 mod leader_channel;
 mod leadership;
@@ -10,17 +11,20 @@ mod readers;
 mod replica_timers;
 mod responses;
 mod slot_set;
+mod state;
 mod waiters;
 mod work;
 
+pub(crate) use activity::Activity;
 pub(crate) use leader_channel::{LeaderChannel, RemoteQueues, Requester, Verification, Verified};
 pub(crate) use leader_channel::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,
 };
 pub(crate) use leadership::Leadership;
-pub(crate) use partition::{AttachedCoordinator, CutStep, Life, MoveStep, Partition, Turn};
+pub(crate) use partition::{AttachedCoordinator, Partition};
 pub(crate) use partitions::{
     FirstSequences, FlushCompletions, Journals, Partitions, WRITE_CHECK_US,
 };
+pub(crate) use state::{CutStep, Life, MoveStep, Turn};
 
 pub(crate) use readers::{LookUp, REMOTE_TIER, Readers, StoredLog, To, may_repair_from_remote};

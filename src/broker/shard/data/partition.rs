@@ -1,19 +1,20 @@
 //! One partition on the shard that owns it.
 
+use super::activity::Activity;
 use super::leader_channel::LeaderChannel;
 use super::leadership::Leadership;
 use super::partitions::Converting;
 use super::readers::Watcher;
+use super::state::{CutStep, Life, PartitionState};
 use super::waiters::Waiters;
 use super::work::Work;
 use crate::batch::TimeSampling;
-use crate::config::{Address, TopicConfig, TopicTiering};
-use crate::log::{Cut, TxnMarker};
+use crate::config::{TopicConfig, TopicTiering};
+use crate::log::TxnMarker;
 use crate::mail::{ControlMessage, CutLog, Outbox};
-use crate::metadata;
 use crate::metrics::Traffic;
 use crate::store::Store;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use crate::wire::ErrorCode;
 use std::any::Any;
 use std::collections::VecDeque;
@@ -31,8 +32,7 @@ pub(crate) struct Partition {
     pub(crate) store: Store,
     /// The replicas that must have a record before it is committed.
     pub(crate) leadership: Leadership,
-    /// The role that it takes up when nothing is on its way into its log.
-    pub(crate) turn: Option<Turn>,
+    pub(crate) state: PartitionState,
     /// Produces whose batches are in the store.
     pub(super) waiters: Waiters,
     /// When the first of them has waited for followers too long, as `Partitions::late_acks` has it.
@@ -52,46 +52,62 @@ pub(crate) struct Partition {
     pub(crate) work: Work,
     /// While this broker leads a partition of `__consumer_offsets` or `__transaction_state`.
     pub(crate) groups: Option<Box<dyn AttachedCoordinator>>,
-    pub(crate) life: Life,
-    /// A task has its files to itself: its log is being opened anew.
-    pub(crate) is_being_opened: bool,
-    /// A job overwrites a corrupt part of its files.
-    pub(crate) is_being_repaired: bool,
-    /// In that epoch, no follower could fetch beyond that offset. A later epoch begins by truncating the log there.
-    pub(crate) abandoned: Option<(LeaderEpoch, Offset)>,
     /// The leader epoch in which the log was last reported to the controller.
     pub(crate) reported_in: LeaderEpoch,
-    /// An election has passed this replica over, and it has not been in sync since. Any of its records may be the last copy of a
-    /// committed one.
-    pub(crate) is_passed_over: bool,
     /// The offset that consumers have last read in the active segment, and how many times in a row.
     pub(super) last_read: (Offset, u32),
-}
-
-/// Where a partition is in its life on this shard.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Life {
-    Serving,
-    /// Some of its log is to go, and has not yet.
-    Cutting(CutStep),
-    /// Its log is about to lie in another log directory.
-    Moving(MoveStep),
-    /// Its log is being closed for a clean stop.
-    Closing,
-    Closed,
-    /// Deleted; its directory goes when nothing of it is in flight, and that install waits for it.
-    Dying {
-        install: u64,
-    },
 }
 
 impl Partition {
     /// Whether nothing of it is queued or in flight.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.store.is_quiet()
-            && self.converting.is_empty()
-            && !self.is_being_opened
-            && !self.is_being_repaired
+        self.store.is_quiet() && self.converting.is_empty() && !self.state.has_file_job()
+    }
+
+    /// Whether the running activities allow this one, and the log is in a condition for it.
+    #[inline]
+    pub(crate) fn may_begin(&self, activity: Activity) -> bool {
+        self.state.allows(activity) && self.is_ready_for(activity)
+    }
+
+    /// Begins a file job or a task if it may, and returns whether it has. `Partitions::end` ends it.
+    #[must_use]
+    pub(crate) fn try_begin(&mut self, activity: Activity) -> bool {
+        let may_begin = self.may_begin(activity);
+        if may_begin {
+            self.state.begin(activity);
+        }
+        may_begin
+    }
+
+    /// What an activity needs of the log. The store goes on compacting after an aborted pass, until it has cleaned up.
+    #[inline]
+    fn is_ready_for(&self, activity: Activity) -> bool {
+        let store = &self.store;
+        let is_compactable = || self.config.cleanup_policy.compact && !store.is_offline();
+        match activity {
+            Activity::Repair => store.is_repairable(),
+            Activity::Scrub => store.is_verifiable(),
+            Activity::Compaction => is_compactable() && !self.is_loading(),
+            Activity::CompactionStep => is_compactable(),
+            // While the cleaner swaps segments, their files are not yet what the log says.
+            Activity::DirectoryCopy => !store.is_compacting(),
+            Activity::Tiering => !store.is_shut(),
+            // It must not move the log start past a truncation.
+            Activity::Retention => match self.state.life() {
+                Life::Cutting(CutStep::Noting(cut)) => cut.at() >= store.log().high_watermark(),
+                _ => true,
+            },
+            Activity::ShardMove => {
+                store.is_healthy() && store.durable_log_start() >= store.log().log_start()
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether a coordinator is loading its state from the log.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.groups.as_ref().is_some_and(|it| it.is_loading())
     }
 
     /// A partition that this broker serves alone.
@@ -112,7 +128,7 @@ impl Partition {
             epoch,
             store,
             leadership: Leadership::Alone,
-            turn: None,
+            state: PartitionState::new(),
             waiters: Waiters::default(),
             acks_due_us: None,
             converting: VecDeque::new(),
@@ -123,11 +139,6 @@ impl Partition {
             traffic: Traffic::default(),
             work: Work::default(),
             groups: None,
-            life: Life::Serving,
-            is_being_opened: false,
-            is_being_repaired: false,
-            abandoned: None,
-            is_passed_over: false,
             reported_in: LeaderEpoch::UNKNOWN,
             last_read: (Offset::UNKNOWN, 0),
         }
@@ -145,32 +156,9 @@ impl Partition {
         !self.waiters.is_empty()
     }
 
-    /// Whether a job may overwrite a part of its files now.
-    pub(crate) fn may_be_repaired(&self) -> bool {
-        self.life == Life::Serving && !self.is_being_repaired && self.store.is_repairable()
-    }
-
     /// Whether nothing is on its way into its log.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.store.log().staged() == 0 && self.converting.is_empty()
-    }
-
-    /// Whether its checkpoint entries are lowered for a truncation, and must not rise before that is done.
-    pub(crate) fn has_lowered_checkpoints(&self) -> bool {
-        matches!(
-            self.life,
-            Life::Cutting(CutStep::Noting(_) | CutStep::Noted(..))
-        )
-    }
-
-    /// Whether retention may delete segments. It goes on while a truncation waits for its checkpoints, which may need
-    /// the room, unless it could move the log start past the truncation.
-    pub(crate) fn allows_retention(&self) -> bool {
-        match self.life {
-            Life::Serving | Life::Cutting(CutStep::Truncated) => true,
-            Life::Cutting(CutStep::Noting(cut)) => cut.at() >= self.store.log().high_watermark(),
-            _ => false,
-        }
     }
 
     pub(crate) fn cut_log(&self, at: Offset) -> CutLog {
@@ -201,42 +189,6 @@ impl Partition {
             _ => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
         }
     }
-}
-
-/// A role that a partition takes up when nothing is on its way into its log. It has all that the image said which
-/// brought it: the shard's own image may be an older one until that is in force.
-#[derive(Clone, Debug)]
-pub(crate) enum Turn {
-    /// To lead it.
-    Lead(Box<metadata::Partition>),
-    /// To follow that broker, which listens there.
-    Follow(NodeId, Option<Address>),
-    /// To tell the controller where its log ends, because nobody leads.
-    Report,
-}
-
-/// What a truncation is waiting for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum CutStep {
-    /// Whatever is in flight.
-    Emptying(Cut),
-    /// The log's closing.
-    Closing(Cut),
-    /// The checkpoints' being written.
-    Noting(Cut),
-    /// Operations that began while the checkpoints were written, which ended at that time.
-    Noted(Cut, Timestamp),
-    /// The write of the high watermark checkpoint. The log is truncated, and its new store is shut.
-    Truncated,
-}
-
-/// What has to end before a log lies elsewhere.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum MoveStep {
-    /// Whatever is in flight; since that time.
-    Emptying(Timestamp),
-    /// The log's closing, and what follows from it.
-    Closing(Timestamp),
 }
 
 /// What the data path tells and asks the coordinator that keeps its state in a partition.

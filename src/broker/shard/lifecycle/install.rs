@@ -14,7 +14,7 @@ use crate::metadata::{self, Image, NO_LEADER, NO_LOG_DIRECTORY, Topic, UNASSIGNE
 use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::shard::coordinators::configure_coordinator;
-use crate::shard::data::{Leadership, Life, Partition};
+use crate::shard::data::{Activity, Leadership, Life, Partition};
 use crate::shard::replication::meet_brokers;
 use crate::shard::upkeep::correct_checkpoints;
 use crate::shard_env::{deleted_name, emptiest, log_config, topic_config, topic_tiering};
@@ -445,7 +445,9 @@ impl Shard {
         };
         // Also without a leader, and so without a role.
         let assigned = image.partition(id.topic, id.index);
-        partition.is_passed_over |= assigned.is_some_and(|(_, it)| it.is_uncompared(me));
+        let is_uncompared = assigned.is_some_and(|(_, it)| it.is_uncompared(me));
+        partition.state.update_passed_over(is_uncompared, false);
+        let may_salvage = partition.state.is_running(Activity::Salvage);
         let (log_dir, is_empty) = (
             partition.log_dir,
             partition.store.log().log_end() == Offset(0),
@@ -465,7 +467,6 @@ impl Shard {
         self.coordinators
             .give_groups_up(&mut self.partitions, slot, out);
         // One that was missing is shown without a leader: the next image has its role.
-        let may_salvage = self.replication.salvages.contains(id);
         if let Some((_, assigned)) = assigned
             && (assigned.leader != NO_LEADER || may_salvage && assigned.isr.is_empty())
         {
@@ -534,7 +535,7 @@ impl Shard {
 
     fn retire(&mut self, install: u64, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
-        partition.life = Life::Dying { install };
+        partition.state.enter(Life::Dying { install });
         let id = partition.id;
         self.partitions
             .env_mut()
@@ -549,7 +550,7 @@ impl Shard {
     /// Sets the directory of a dying partition aside once nothing of it is in flight.
     pub(super) fn bury_when_quiet(&mut self, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
-        let Life::Dying { install } = partition.life else {
+        let Life::Dying { install } = partition.state.life() else {
             return;
         };
         if !partition.is_quiet() {
@@ -563,7 +564,7 @@ impl Shard {
             .newest_image
             .topic_by_id(partition.id.topic)
             .is_some();
-        if partition.is_passed_over && is_reassigned {
+        if partition.state.is_running(Activity::PassedOver) && is_reassigned {
             return self.quarantine_unassigned(install, directory, out);
         }
         self.put_aside(install, directory, &partition.topic, partition.id, out);
@@ -624,13 +625,15 @@ impl Shard {
     /// Takes a partition out of its slot. No client is left waiting for it.
     pub(super) fn vacate(&mut self, slot: u32, out: &mut Outbox) -> Partition {
         self.send_clients_away(slot, out);
+        self.upkeep.cleaner.forget_store(&mut self.partitions, slot);
         let partition = self.partitions.remove(slot);
         self.readers.forget(slot);
-        self.upkeep.cleaner.forget_store(partition.id);
         self.upkeep.moves.forget_store(partition.id);
         self.upkeep.scrubber.forget(partition.id);
         self.replication.handovers.forget(partition.id);
-        self.replication.salvages.forget(partition.id);
+        self.replication
+            .salvages
+            .forget(&mut self.partitions, partition.id);
         self.replication
             .health
             .forget(&mut self.partitions, partition.id);

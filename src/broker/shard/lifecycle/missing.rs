@@ -53,8 +53,6 @@ pub(crate) struct Missing {
     due_us: Option<u64>,
     /// When a partition last went offline, and the pause before its first retry.
     last_outage: Option<(u64, u64)>,
-    /// Partitions that the shard may have: the process can open no more files.
-    pub(super) partitions_max: Option<usize>,
 }
 
 impl Missing {
@@ -153,7 +151,8 @@ impl Shard {
     /// comes only when one of these goes.
     pub fn limit_partitions(&mut self) {
         let tried = self.lifecycle.missing.waiting.len();
-        self.lifecycle.missing.partitions_max = Some(self.partitions.listed().count() + tried);
+        let max = self.partitions.listed().count() + tried;
+        self.partitions.env_mut().partitions_max = Some(max);
     }
 
     /// A partition could not be made.
@@ -214,8 +213,8 @@ impl Shard {
         }
         let has = self.partitions.count();
         if self
-            .lifecycle
-            .missing
+            .partitions
+            .env()
             .partitions_max
             .is_some_and(|max| has >= max)
         {

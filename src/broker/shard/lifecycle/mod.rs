@@ -16,7 +16,7 @@ pub(crate) use install::Install;
 pub use missing::MissingPartition;
 pub(crate) use opening::LogCounts;
 pub use settings::effective;
-pub(crate) use shard_moves::Activity;
+pub(crate) use shard_moves::InFlight;
 pub use strays::FoundDirectory;
 
 use crate::config::TopicConfig;

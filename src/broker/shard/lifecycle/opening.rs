@@ -158,7 +158,10 @@ impl Shard {
             shard.set_start_conditions(files_max, failed_dirs);
             shard.lifecycle.found = found;
             shard.replication.recopies = recopies;
-            shard.replication.salvages = salvages;
+            shard
+                .replication
+                .salvages
+                .inherit(&mut shard.partitions, salvages);
             shard
         }
     }
@@ -218,7 +221,7 @@ impl Shard {
         if over.is_empty() {
             return;
         }
-        self.lifecycle.missing.partitions_max = Some(self.lifecycle.opening.expected);
+        self.partitions.env_mut().partitions_max = Some(self.lifecycle.opening.expected);
         if self.partitions.env().id == ShardId(0) {
             tracing::error!(
                 "{} partitions and {files} open files: {} partitions stay offline. Raise the limit of \

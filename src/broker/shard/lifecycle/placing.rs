@@ -3,7 +3,7 @@
 use super::install::is_candidate;
 use crate::mail::Outbox;
 use crate::shard::Shard;
-use crate::shard::data::{Life, MoveStep, Partitions};
+use crate::shard::data::{Activity, Life, MoveStep, Partitions};
 use crate::shard::replication::follower_failed;
 use crate::shard::upkeep::durable;
 use crate::store::{Placed, is_of_the_disk};
@@ -14,13 +14,17 @@ use std::path::PathBuf;
 impl Shard {
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
     pub fn resume_move(&mut self, id: PartitionId, to: usize, found: Option<PathBuf>) {
-        self.upkeep.moves.resume_move(id, to, found)
+        self.upkeep
+            .moves
+            .resume_move(&mut self.partitions, id, to, found)
     }
 
     /// Closes the log, for whose last bytes appends wait: clients and followers come again.
     pub(crate) fn close_to_move(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
-        partition.life = Life::Moving(MoveStep::Emptying(now.wall));
+        partition
+            .state
+            .enter(Life::Moving(MoveStep::Emptying(now.wall)));
         partition.store.shut();
         if partition.store.log().staged() == 0 {
             follower_failed(&mut self.partitions, slot);
@@ -56,8 +60,8 @@ impl Shard {
             directory,
             left,
         } = placed;
+        self.partitions.end(slot, Activity::Reopen);
         let partition = self.partitions.slot(slot);
-        partition.is_being_opened = false;
         let (id, source, shown) = (partition.id, partition.log_dir, directory.display());
         let has_moved = directory != partition.store.directory();
         if has_moved {
@@ -93,7 +97,7 @@ impl Shard {
             true => Err(io::Error::other("its log is shorter than before the move").into()),
             false => Ok(opened),
         });
-        match (opened, self.partitions.slot(slot).life) {
+        match (opened, self.partitions.slot(slot).state.life()) {
             (Ok(opened), _) => self.replace_store(now, slot, directory, opened, out),
             (Err(_), Life::Dying { install }) => {
                 // The closed store still names the source.

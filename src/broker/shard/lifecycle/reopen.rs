@@ -3,7 +3,7 @@
 use super::missing::MissingPartition;
 use crate::mail::{Outbox, QuarantineEvent, ReplicaNews};
 use crate::shard::Shard;
-use crate::shard::data::{Leadership, Life};
+use crate::shard::data::{Activity, Leadership, Life};
 use crate::shard::replication::follower_moved;
 use crate::store::quarantine::Swap;
 use crate::store::{LoadFault, OpenedLog, Remembered, Store};
@@ -21,10 +21,10 @@ impl Shard {
         out: &mut Outbox,
     ) {
         self.install_store(slot, directory, opened, out);
-        if matches!(self.partitions.slot(slot).life, Life::Dying { .. }) {
-            return self.slot_is_quiet(slot, out);
+        let state = &self.partitions.slot(slot).state;
+        if !state.is_running(Activity::Deletion) {
+            self.serve_again(now, slot, out);
         }
-        self.serve_again(now, slot, out);
     }
 
     pub(crate) fn install_store(
@@ -59,7 +59,7 @@ impl Shard {
 
     pub(crate) fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
-        partition.life = Life::Serving;
+        partition.state.enter(Life::Serving);
         let topic = partition.topic.clone();
         let image = self.partitions.env().newest_image.clone();
         let config = self.topic_config(&image, &topic);

@@ -11,7 +11,7 @@ use crate::metadata::{
 };
 use crate::mutation::bug::Bug;
 use crate::shard::Shard;
-use crate::shard::data::{FirstSequences, Leadership, Life, Partition, Turn};
+use crate::shard::data::{Activity, FirstSequences, Leadership, Partition, Turn};
 use crate::shard::replication::address_of;
 use crate::shard::upkeep::ScrubProgress;
 use crate::store::quarantine::OutdatedLog;
@@ -32,7 +32,7 @@ struct Detached {
 
 /// What a partition that is to leave still has in flight, from the most to the least.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Activity {
+pub(crate) enum InFlight {
     /// The sync of a whole segment.
     LongSync,
     /// Appends that may wait for followers.
@@ -71,38 +71,24 @@ impl Shard {
         ) else {
             return false;
         };
-        let has_steady_role = partition.turn.is_none()
-            && partition.epoch == assigned.leader_epoch
+        let has_steady_role = partition.epoch == assigned.leader_epoch
             && assigned.leader != NO_LEADER
             && partition.leadership.leads() == (assigned.leader == env.config.node_id)
             && !matches!(&partition.leadership, Leadership::Leading(leadership) if !leadership.is_settled());
-        let is_healthy = partition.life == Life::Serving
-            && partition.store.is_healthy()
-            && !partition.is_being_repaired
-            && !partition.is_passed_over
-            && partition.abandoned.is_none()
-            && !self.replication.health.is_sick(id)
-            && !self.replication.salvages.contains(id);
-        let has_upkeep = self.upkeep.cleaner.is_compacting(id)
-            || self.upkeep.moves.concerns(id)
-            || self.upkeep.deletions.waits_for(id)
-            || partition.store.durable_log_start() < partition.store.log().log_start();
         // Only its fetcher knows that a copy began from an empty log. Another one would take the copy for a replica that has
         // missed tombstones, and start it over.
         let may_be_copying =
             partition.config.cleanup_policy.compact && !assigned.isr.contains(&env.config.node_id);
         // Each shard has its own share of the limit of open files.
-        let is_pinned = self.lifecycle.missing.partitions_max.is_some()
-            || self.shares.has(id)
+        let is_pinned = env.partitions_max.is_some()
             || [
                 OFFSETS_TOPIC_NAME,
                 TRANSACTIONS_TOPIC_NAME,
                 SHARE_STATE_TOPIC_NAME,
             ]
             .contains(&&*partition.topic);
-        has_steady_role
-            && is_healthy
-            && !has_upkeep
+        partition.may_begin(Activity::ShardMove)
+            && has_steady_role
             && !may_be_copying
             && !is_pinned
             && !env.is_leaving
@@ -139,15 +125,17 @@ impl Shard {
                 assigned.leader,
                 &env.config.inter_broker_listener,
             );
-            partition
-                .turn
-                .get_or_insert(Turn::Follow(assigned.leader, address));
+            if !partition.state.has_pending_role() {
+                partition
+                    .state
+                    .set_pending_role(Turn::Follow(assigned.leader, address));
+            }
             self.take_turn_if_due(now, slot, out);
         }
     }
 
     /// What is in flight of a partition that [`Shard::may_leave`].
-    pub(crate) fn activity(&self, id: PartitionId) -> Activity {
+    pub(crate) fn activity(&self, id: PartitionId) -> InFlight {
         let partition = self.partitions.by_id(id).expect("it may leave");
         let store = &partition.store;
         let has_appends = !partition.is_at_rest()
@@ -155,20 +143,20 @@ impl Shard {
             || store.awaited_write().is_some()
             || self.partitions.is_verifying(id);
         if store.owes_checkpoint() || store.is_sealing() {
-            Activity::LongSync
+            InFlight::LongSync
         } else if has_appends && partition.leadership.waits_for_others() {
-            Activity::ReplicatedAppends
+            InFlight::ReplicatedAppends
         } else if has_appends {
-            Activity::Appends
+            InFlight::Appends
         } else if !partition.is_quiet() || store.is_queued_for_commit() || self.readers.has_jobs(id)
         {
-            Activity::Other
+            InFlight::Other
         } else {
-            Activity::Idle
+            InFlight::Idle
         }
     }
 
-    /// Takes out a partition that is [`Activity::Idle`].
+    /// Takes out a partition that is [`InFlight::Idle`].
     pub(crate) fn detach(&mut self, id: PartitionId, out: &mut Outbox) -> DetachedPartition {
         let (slot, partition) = self.partitions.find(id).expect("it may leave");
         // Its counters go with it, instead of being added to those of deleted partitions.
@@ -205,7 +193,7 @@ impl Shard {
         self.upkeep.retention.look_again(slot);
         // Every shard starts with what the start has found of all partitions, and only the owner keeps that current.
         self.replication.recopies.replace_outdated(id, outdated_log);
-        self.replication.salvages.forget(id);
+        self.replication.salvages.forget(&mut self.partitions, id);
         if self.partitions.env().failed_dirs.contains(&log_dir) {
             self.partitions.slot(slot).store.take_offline();
             self.partition_failed(slot, "its log directory has failed", false, out);

@@ -3,19 +3,19 @@
 
 use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::shard::Shard;
-use crate::shard::data::{Life, Partitions};
+use crate::shard::data::{Activity, Life, Partitions};
 use crate::shard_env::Stopping;
 use crate::types::{Now, Offset, ShardId};
 
 fn close_when_quiet(partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
     let partition = partitions.slot(slot);
-    if !partition.is_quiet() {
+    if !partition.is_quiet() || !partition.may_begin(Activity::Shutdown) {
         return;
     }
-    partition.life = match partition.store.begin_close(&mut out.operations) {
-        true => Life::Closing,
-        false => Life::Closed,
-    };
+    partition.state.enter(Life::Closing);
+    if !partition.store.begin_close(&mut out.operations) {
+        partition.state.enter(Life::Closed);
+    }
 }
 
 /// Whether the stop has closed every log. This is asked once for each, so the search resumes where it ended.
@@ -26,9 +26,9 @@ fn has_closed_all(partitions: &mut Partitions) -> bool {
     let open = (open_slot..partitions.slot_count())
         .chain(0..open_slot)
         .find(|slot| {
-            partitions
-                .get(*slot)
-                .is_some_and(|partition| partition.life != Life::Closed || !partition.is_quiet())
+            partitions.get(*slot).is_some_and(|partition| {
+                partition.state.life() != Life::Closed || !partition.is_quiet()
+            })
         });
     partitions.env_mut().stopping = Stopping::Closing {
         open_slot: open.unwrap_or(0),
@@ -97,7 +97,7 @@ impl Shard {
         if !partition.is_quiet() {
             return;
         }
-        match partition.life {
+        match partition.state.life() {
             Life::Serving | Life::Cutting(_) | Life::Moving(_) if stopping => {
                 close_when_quiet(&mut self.partitions, slot, out);
                 self.report_closed(out);
@@ -108,7 +108,7 @@ impl Shard {
             // A read was begun before, or went on, when its log was closed already.
             Life::Closed => self.report_closed(out),
             Life::Closing => {
-                partition.life = Life::Closed;
+                partition.state.enter(Life::Closed);
                 self.report_closed(out);
             }
             Life::Dying { .. } => {

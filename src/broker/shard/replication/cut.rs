@@ -11,7 +11,7 @@
 use crate::log::{Cut, LogSeed};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox};
 use crate::shard::Shard;
-use crate::shard::data::{CutStep, Life};
+use crate::shard::data::{Activity, CutStep, Life};
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId, Timestamp};
@@ -51,10 +51,10 @@ impl Shard {
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
         let (slot, partition) = self.partitions.serving(id)?;
-        if partition.life != Life::Serving {
+        if !partition.may_begin(Activity::Truncation) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        partition.life = Life::Cutting(CutStep::Emptying(cut));
+        partition.state.enter(Life::Cutting(CutStep::Emptying(cut)));
         partition.store.shut_for_truncation(partition.epoch);
         match swap {
             Some(swap) => self.replication.recopies.swaps.insert(id, swap),
@@ -79,9 +79,11 @@ impl Shard {
         let Some((slot, partition)) = self.partitions.find(id) else {
             return;
         };
-        match partition.life {
+        match partition.state.life() {
             Life::Cutting(CutStep::Noting(cut)) => {
-                partition.life = Life::Cutting(CutStep::Noted(cut, now.wall));
+                partition
+                    .state
+                    .enter(Life::Cutting(CutStep::Noted(cut, now.wall)));
                 self.slot_is_quiet(slot, out);
             }
             Life::Cutting(CutStep::Truncated) if partition.store.is_offline() => {
@@ -104,10 +106,10 @@ impl Shard {
         loaded: Result<OpenedLog, LoadFault>,
         out: &mut Outbox,
     ) {
+        self.partitions.end(slot, Activity::Reopen);
         let partition = self.partitions.slot(slot);
-        partition.is_being_opened = false;
-        if !matches!(partition.life, Life::Cutting(_)) {
-            return self.slot_is_quiet(slot, out);
+        if partition.state.is_running(Activity::Deletion) {
+            return;
         }
         let log_dir = partition.log_dir;
         let loaded = self.partitions.env().unless_failed(&[log_dir], loaded);
@@ -141,7 +143,7 @@ impl Shard {
     fn lower_high_watermark_checkpoint(&mut self, slot: u32, out: &mut Outbox) {
         let from = self.partitions.env().id;
         let partition = self.partitions.slot(slot);
-        partition.life = Life::Cutting(CutStep::Truncated);
+        partition.state.enter(Life::Cutting(CutStep::Truncated));
         partition.store.shut();
         let log = partition.cut_log(partition.store.log().log_end());
         out.send_control(ControlMessage::Cut { from, log });
@@ -152,19 +154,19 @@ impl Shard {
     pub(crate) fn go_on_cutting(&mut self, slot: u32, step: CutStep, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         if partition.store.is_offline() {
-            partition.life = Life::Serving;
+            partition.state.enter(Life::Serving);
             return;
         }
         let cut = match step {
             CutStep::Emptying(cut) if partition.store.begin_close(&mut out.operations) => {
-                partition.life = Life::Cutting(CutStep::Closing(cut));
+                partition.state.enter(Life::Cutting(CutStep::Closing(cut)));
                 return;
             }
             CutStep::Emptying(cut) | CutStep::Closing(cut) => cut,
             CutStep::Noting(_) | CutStep::Truncated => return,
             CutStep::Noted(cut, noted) => return self.reopen_truncated(noted, slot, cut, out),
         };
-        partition.life = Life::Cutting(CutStep::Noting(cut));
+        partition.state.enter(Life::Cutting(CutStep::Noting(cut)));
         let log = partition.cut_log(cut.at());
         let from = self.partitions.env().id;
         if self.replication.recopies.is_restoring(log.partition) {
@@ -178,14 +180,14 @@ impl Shard {
     fn reopen_truncated(&mut self, now: Timestamp, slot: u32, cut: Cut, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         let id = partition.id;
-        partition.is_being_opened = true;
+        partition.state.begin(Activity::Reopen);
         let load = LogToLoad {
             directory: partition.store.directory().to_owned(),
             topic: id.topic,
             config: partition.store.log().config().clone(),
             remembered: partition
                 .store
-                .remembered_for_truncation(partition.is_passed_over),
+                .remembered_for_truncation(partition.state.is_running(Activity::PassedOver)),
             is_replicated: true,
             cut: Some(cut),
             now,

@@ -23,7 +23,7 @@ pub(crate) fn follower_appended(partitions: &mut Partitions, slot: u32) {
     if follows
         && log.staged() == 0
         && log.replica_end() == log.log_end()
-        && partition.turn.is_none()
+        && !partition.state.has_pending_role()
     {
         let Position {
             end, last_epoch, ..

@@ -7,7 +7,7 @@
 
 use crate::mail::ReplicaNews;
 use crate::metadata::{LOST_DIRECTORY, NO_LEADER, STEP_ASIDE_DIRECTORY, versions};
-use crate::shard::data::{Partitions, WRITE_CHECK_US};
+use crate::shard::data::{Activity, Partitions, WRITE_CHECK_US};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Now, PartitionId};
 
@@ -46,6 +46,7 @@ pub(crate) struct Health {
     pending: SortedMap<u32, (u32, u32)>,
     /// By log directory: at how many checks in a row writes were pending and none had completed.
     stuck: SortedMap<usize, u32>,
+    /// Each has a claim of [`Activity::Sickness`].
     sick: SortedMap<PartitionId, Sickness>,
     /// Replicas that have been sick: their last pause, and when it ended.
     recovered: SortedMap<PartitionId, (u64, u64)>,
@@ -63,12 +64,10 @@ impl Health {
             .map(|(id, sickness)| (*id, sickness.symptom))
     }
 
-    pub(crate) fn is_sick(&self, id: PartitionId) -> bool {
-        self.sick.contains_key(&id)
-    }
-
     pub(crate) fn forget(&mut self, partitions: &mut Partitions, id: PartitionId) {
-        self.sick.remove(&id);
+        if self.sick.remove(&id).is_some() {
+            partitions.release(id, Activity::Sickness);
+        }
         self.recovered.remove(&id);
         partitions.env_mut().aside.remove(&id);
     }
@@ -161,6 +160,7 @@ impl Health {
     ) {
         let (id, now_us) = (partitions.slot(slot).id, now.monotonic_us);
         let sickness = self.sick.entry(id).or_insert_with(|| {
+            partitions.claim(id, Activity::Sickness);
             let pause_us = match self.recovered.remove(&id) {
                 Some((pause_us, ended_us)) if now_us < ended_us + RELAPSE_US => {
                     (2 * pause_us).min(PAUSE_US.1)
@@ -196,6 +196,7 @@ impl Health {
                 return true;
             }
             self.recovered.insert(*id, (sickness.pause_us, now_us));
+            partitions.release(*id, Activity::Sickness);
             step_back_in(partitions, *id);
             false
         });

@@ -94,7 +94,9 @@ impl Shard {
             partition.leadership = Leadership::Following {
                 high_watermark: Offset(0),
             };
-            partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
+            partition
+                .state
+                .set_pending_role(Turn::Lead(Box::new(assigned.clone())));
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
 use crate::shard::Shard;
-use crate::shard::data::{Leadership, Life, Turn};
+use crate::shard::data::{Activity, Leadership, Turn};
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
 
@@ -38,8 +38,9 @@ impl Shard {
         if assigned.leader_epoch < partition.epoch {
             return;
         }
-        partition.is_passed_over =
-            assigned.is_uncompared(me) || partition.is_passed_over && !assigned.isr.contains(&me);
+        partition
+            .state
+            .update_passed_over(assigned.is_uncompared(me), assigned.isr.contains(&me));
         if assigned.leader != NO_LEADER {
             self.replication.salvages.interrupt(id);
         }
@@ -48,15 +49,18 @@ impl Shard {
                 assigned.replicas.len() > 1 && matches!(partition.leadership, Leadership::Alone);
             // While its log was offline, the image showed this epoch without a leader.
             let is_back_online = assigned.leader == me && !partition.leadership.leads();
-            if gets_followers || is_back_online || matches!(partition.turn, Some(Turn::Lead(_))) {
-                partition.turn = Some(Turn::Lead(Box::new(assigned.clone())));
+            let is_to_lead = matches!(partition.state.pending_role(), Some(Turn::Lead(_)));
+            if gets_followers || is_back_online || is_to_lead {
+                partition
+                    .state
+                    .set_pending_role(Turn::Lead(Box::new(assigned.clone())));
                 self.take_turn(now, slot, image, out);
             } else if assigned.leader == NO_LEADER
                 && assigned.replicas.len() > 1
                 && partition.reported_in != partition.epoch
             {
                 // A sole replica has gained others, which does not begin a new epoch.
-                partition.turn = Some(Turn::Report);
+                partition.state.set_pending_role(Turn::Report);
                 self.take_turn(now, slot, image, out);
             } else {
                 take_followers(&mut self.partitions, now, slot, assigned, image, out);
@@ -77,7 +81,7 @@ impl Shard {
         };
         let partition = self.partitions.slot(slot);
         partition.epoch = assigned.leader_epoch;
-        partition.turn = turn;
+        partition.state.set_pending_role(turn);
         let id = partition.id;
         self.partitions
             .env_mut()
@@ -126,7 +130,7 @@ impl Shard {
     /// that may be taken up.
     pub(crate) fn take_turn_if_due(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         let partition = self.partitions.get(slot);
-        if partition.is_some_and(|it| it.turn.is_some()) {
+        if partition.is_some_and(|it| it.state.has_pending_role()) {
             let image = self.partitions.env().newest_image.clone();
             self.take_turn(now, slot, &image, out);
         }
@@ -138,19 +142,22 @@ impl Shard {
         let me = self.partitions.env().config.node_id;
         let partition = self.partitions.slot(slot);
 
-        if partition.turn.is_none() || !partition.is_at_rest() || partition.life != Life::Serving {
+        if !partition.state.has_pending_role()
+            || !partition.is_at_rest()
+            || !partition.may_begin(Activity::RoleChange)
+        {
             return;
         }
         // A fetch confirms the whole log, so it waits for the sync that `flush.messages` demands.
         let log = partition.store.log();
-        if matches!(partition.turn, Some(Turn::Follow(..)))
+        if matches!(partition.state.pending_role(), Some(Turn::Follow(..)))
             && log.replica_end() < log.log_end()
             && !partition.store.is_offline()
         {
             return;
         }
         // No leader accepts a fetch behind a batch of an epoch that has not begun.
-        if matches!(partition.turn, Some(Turn::Follow(..)))
+        if matches!(partition.state.pending_role(), Some(Turn::Follow(..)))
             && log.last_fetched_epoch() > partition.epoch
             && let Some(base) = log.doubted_batch()
         {
@@ -159,9 +166,7 @@ impl Shard {
             let _ = self.truncate_log(id, Cut::From(base), out);
             return;
         }
-        if let Some((_, offset)) = partition
-            .abandoned
-            .take_if(|(epoch, _)| *epoch < partition.epoch)
+        if let Some(offset) = partition.state.take_abandoned_tail(partition.epoch)
             && partition.store.is_uncommitted_and_corrupt_at(offset)
         {
             let (id, topic) = (partition.id, &partition.topic);
@@ -172,14 +177,13 @@ impl Shard {
             let _ = self.truncate_log(id, Cut::From(offset), out);
             return;
         }
-        let is_unclean =
-            matches!(&partition.turn, Some(Turn::Lead(assigned)) if assigned.recovering);
+        let is_unclean = matches!(partition.state.pending_role(), Some(Turn::Lead(assigned)) if assigned.recovering);
         if is_unclean && self.restore_outdated_log(slot, out) {
             return;
         }
         let partition = self.partitions.slot(slot);
         let (id, epoch) = (partition.id, partition.epoch);
-        match partition.turn.take().expect("just seen") {
+        match partition.state.take_pending_role() {
             // Nothing can be appended until the next start.
             Turn::Follow(..) | Turn::Report if partition.store.is_offline() => {}
             Turn::Report => {

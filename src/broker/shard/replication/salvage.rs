@@ -14,13 +14,13 @@ use crate::log::Continuation;
 use crate::mail::{Outbox, ReplicaNews};
 use crate::mutation::bug::Bug;
 use crate::shard::Shard;
-use crate::shard::data::{Life, Partition, Turn};
+use crate::shard::data::{Activity, Partition, Partitions, Turn};
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{QuarantinedTail, ReadTails};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use std::path::PathBuf;
 
-/// The partitions that have `damaged` entries in quarantine.
+/// The partitions that have `damaged` entries in quarantine. Each has a claim of [`Activity::Salvage`].
 #[derive(Clone, Default)]
 pub(crate) struct Salvages {
     partitions: SortedMap<PartitionId, Salvage>,
@@ -50,12 +50,24 @@ enum Phase {
 }
 
 impl Salvages {
-    pub(crate) fn forget(&mut self, id: PartitionId) {
-        self.partitions.remove(&id);
+    /// Takes over what the start has told another shard.
+    pub(crate) fn inherit(&mut self, partitions: &mut Partitions, found: Salvages) {
+        for (id, salvage) in found.partitions {
+            *self.get_or_begin(partitions, id) = salvage;
+        }
     }
 
-    pub(crate) fn contains(&self, id: PartitionId) -> bool {
-        self.partitions.contains_key(&id)
+    fn get_or_begin(&mut self, partitions: &mut Partitions, id: PartitionId) -> &mut Salvage {
+        self.partitions.entry(id).or_insert_with(|| {
+            partitions.claim(id, Activity::Salvage);
+            Salvage::default()
+        })
+    }
+
+    pub(crate) fn forget(&mut self, partitions: &mut Partitions, id: PartitionId) {
+        if self.partitions.remove(&id).is_some() {
+            partitions.release(id, Activity::Salvage);
+        }
     }
 
     /// The partition has a leader.
@@ -101,7 +113,10 @@ impl Salvages {
 impl Shard {
     pub(crate) fn note_damaged_entry(&mut self, id: PartitionId, entry: PathBuf) {
         if !Bug::TailNotSalvaged.is_planted() {
-            let salvage = self.replication.salvages.partitions.entry(id).or_default();
+            let salvage = self
+                .replication
+                .salvages
+                .get_or_begin(&mut self.partitions, id);
             salvage.tails.push(QuarantinedTail::new(entry));
             salvage.epoch = None;
         }
@@ -181,7 +196,7 @@ impl Shard {
             }
             Continuation::None => {
                 salvages.enter(partition, Phase::Done);
-                salvages.forget(id);
+                salvages.forget(&mut self.partitions, id);
             }
         }
         self.report_log(slot, epoch, None, out);
@@ -190,9 +205,9 @@ impl Shard {
     fn append_salvaged(&mut self, now: Now, slot: u32, batches: Pieces, out: &mut Outbox) {
         let is_stopping = self.partitions.env().is_stopping();
         let partition = self.partitions.slot(slot);
-        partition.turn = Some(Turn::Report);
+        partition.state.set_pending_role(Turn::Report);
         // A log that is being opened again takes its turn afterwards.
-        if partition.life == Life::Serving && !is_stopping {
+        if partition.state.is_serving() && !is_stopping {
             let (id, end) = (partition.id, partition.store.log().log_end());
             self.replication
                 .salvages
@@ -232,13 +247,13 @@ impl Shard {
             if let Continuation::Batches(batches) = continuation
                 && let Some((slot, partition)) = shard.partitions.find(id)
                 && (partition.epoch, partition.store.log().next_offset()) == place
-                && partition.life == Life::Serving
-                && partition.turn.is_none()
+                && partition.state.is_serving()
+                && !partition.state.has_pending_role()
                 && !partition.leadership.leads()
             {
                 tracing::warn!("restoring {}-{} from offset {} out of the quarantine: the leader's copy is corrupt", partition.topic, id.index, log.end);
                 // The next fetch compares the logs again, and truncates what the leader does not have.
-                partition.turn = Some(Turn::Follow(leader, Some(address)));
+                partition.state.set_pending_role(Turn::Follow(leader, Some(address)));
                 shard.partitions.env_mut().replica_news.push(ReplicaNews::Unfollow(id));
                 shard.append_fetched(now, id, Pieces::from(&batches[..]));
                 shard.take_turn_if_due(now, slot, out);

@@ -179,7 +179,9 @@ impl Shard {
     pub(crate) fn pop_seed(&mut self) -> Option<(TierTicket, Option<LogSeed>)> {
         let (ticket, seed) = self.replication.seeds.pop()?;
         let follows = self.partitions.by_id(ticket.id).is_some_and(|it| {
-            it.epoch == ticket.leader_epoch && it.turn.is_none() && !it.leadership.leads()
+            it.epoch == ticket.leader_epoch
+                && !it.state.has_pending_role()
+                && !it.leadership.leads()
         });
         Some((ticket, seed.filter(|_| follows)))
     }

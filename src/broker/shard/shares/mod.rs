@@ -24,7 +24,7 @@ use crate::mail::{
 };
 use crate::metadata::Refusal;
 use crate::metrics::{ShareCounters, ShareReport};
-use crate::shard::data::{Partitions, Readers};
+use crate::shard::data::{Activity, Partitions, Readers};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};
 use crate::share_state::ShareKey;
@@ -99,11 +99,6 @@ impl Shares {
         } else {
             self.due_us
         }
-    }
-
-    /// Whether a group has that partition loaded.
-    pub(crate) fn has(&self, id: PartitionId) -> bool {
-        self.numbers.contains_key(&id)
     }
 
     #[inline(never)]
@@ -400,10 +395,13 @@ impl Shares {
 
     fn insert(
         &mut self,
-        context: &ShareContext<'_>,
+        context: &mut ShareContext<'_>,
         key: ShareKey,
         leader_epoch: LeaderEpoch,
     ) -> u64 {
+        context
+            .partitions
+            .claim(key.partition, Activity::ShareDelivery);
         let (number, env) = (self.entries.open(), context.partitions.env());
         self.numbers
             .entry(key.partition)
@@ -441,6 +439,9 @@ impl Shares {
         if groups.is_empty() {
             self.numbers.remove(&entry.key.partition);
         }
+        context
+            .partitions
+            .release(entry.key.partition, Activity::ShareDelivery);
         if let Some(timer_us) = entry.timer_us {
             self.timers.remove(&(timer_us, number));
         }

@@ -13,7 +13,7 @@ pub(crate) fn durable(
     out: &mut Outbox,
 ) {
     let partition = partitions.slot(slot);
-    if partition.has_lowered_checkpoints() {
+    if partition.state.has_lowered_checkpoints() {
         return;
     }
     let mail = ControlMessage::Durable {
@@ -78,7 +78,8 @@ pub(crate) fn tell_high_watermarks(partitions: &mut Partitions, out: &mut Outbox
         .take_uncheckpointed()
         .into_iter();
     let changed = slots.filter_map(|slot| partitions.get(slot));
-    let changed = changed.filter(|it| it.leadership.is_shared() && !it.has_lowered_checkpoints());
+    let changed =
+        changed.filter(|it| it.leadership.is_shared() && !it.state.has_lowered_checkpoints());
     let marks = changed.map(|partition| HighWatermark {
         log_dir: partition.log_dir,
         topic: partition.topic.clone(),

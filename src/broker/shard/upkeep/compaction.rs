@@ -18,7 +18,7 @@ use crate::limits::{
 use crate::log::CompactionRules;
 use crate::mail::{ControlMessage, Outbox, data_shards};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::{Leadership, Life, Partition, Partitions};
+use crate::shard::data::{Activity, Leadership, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
 use crate::types::{Now, Offset, PartitionId};
@@ -28,7 +28,8 @@ pub(crate) struct Cleaner {
     resources: Semaphore,
     /// This shard's part of them, or its place in the queue.
     loan: Option<Loan>,
-    of: Option<PartitionId>,
+    /// The partition of the pass, and its slot.
+    of: Option<(PartitionId, u32)>,
     due_us: u64,
     /// When its last step began.
     begun_us: u64,
@@ -60,12 +61,12 @@ impl Cleaner {
         }
     }
 
-    fn end_pass(&mut self, next_us: u64) {
-        (self.of, self.loan, self.due_us) = (None, None, next_us);
-    }
-
-    pub(crate) fn is_compacting(&self, id: PartitionId) -> bool {
-        self.of == Some(id)
+    /// Ends the pass if it is on this partition.
+    fn end_pass(&mut self, partitions: &mut Partitions, id: PartitionId, next_us: u64) {
+        if let Some((_, slot)) = self.of.take_if(|(of, _)| *of == id) {
+            partitions.end(slot, Activity::Compaction);
+            (self.loan, self.due_us) = (None, next_us);
+        }
     }
 
     /// When compaction wants to hear that time has passed.
@@ -75,17 +76,11 @@ impl Cleaner {
     }
 
     /// Does what is due of compaction.
-    pub(crate) fn compact(
-        &mut self,
-        partitions: &mut Partitions,
-        is_to_move: impl Fn(PartitionId) -> bool,
-        now: Now,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn compact(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
         let now = partitions.env_mut().expiry_time(now);
         match self.of {
-            Some(id) => self.go_on_compacting(partitions, now, id, out),
-            None => self.begin_compaction(partitions, is_to_move, now, out),
+            Some((id, _)) => self.go_on_compacting(partitions, now, id, out),
+            None => self.begin_compaction(partitions, now, out),
         }
     }
 
@@ -96,13 +91,7 @@ impl Cleaner {
         }
     }
 
-    fn begin_compaction(
-        &mut self,
-        partitions: &mut Partitions,
-        is_to_move: impl Fn(PartitionId) -> bool,
-        now: Now,
-        out: &mut Outbox,
-    ) {
+    fn begin_compaction(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
         let retry_us = now.monotonic_us + COMPACTION_RETRY_US;
         if self.loan.as_ref().is_some_and(|loan| !loan.is_granted()) {
             self.due_us = retry_us;
@@ -112,7 +101,7 @@ impl Cleaner {
             .monotonic_us
             .saturating_add(cleaner_backoff_us(partitions.env()));
         let dirty = partitions.listed().filter_map(|(slot, partition)| {
-            if !may_be_compacted(partition) || is_loading(partition) || is_to_move(partition.id) {
+            if !partition.may_begin(Activity::Compaction) {
                 return None;
             }
             let rules = rules(&partition.config);
@@ -147,12 +136,13 @@ impl Cleaner {
                 .clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX),
             seed: partitions.env_mut().random.draw(),
         };
-        (self.of, self.due_us, self.begun_us) = (Some(id), AWAITED_US, now.monotonic_us);
+        (self.of, self.due_us, self.begun_us) = (Some((id, slot)), AWAITED_US, now.monotonic_us);
         let assigned = partitions.env().newest_image.partition(id.topic, id.index);
         let is_isr_complete =
             assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
         let time = (now, partitions.env().clock.stamps_ahead_ms());
         let partition = partitions.slot(slot);
+        partition.state.begin(Activity::Compaction);
         // A leader learns of a smaller ISR before the image has it.
         let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());
         let is_replica_missing = !is_isr_complete || has_shrunk;
@@ -171,10 +161,10 @@ impl Cleaner {
     ) {
         let Some((slot, partition)) = partitions.find(id) else {
             // The topic is gone, and its files with it.
-            return self.end_pass(0);
+            return self.end_pass(partitions, id, 0);
         };
-        let may_swap = !is_loading(partition);
-        if !may_be_compacted(partition) {
+        let may_swap = !partition.is_loading();
+        if !partition.may_begin(Activity::CompactionStep) {
             return self.give_compaction_up(partitions, slot, out);
         }
         let goes_on = partition
@@ -199,7 +189,9 @@ impl Cleaner {
         bytes: u64,
         out: &mut Outbox,
     ) {
-        if !may_be_compacted(partitions.slot(slot)) || partitions.env().is_stopping() {
+        if !partitions.slot(slot).may_begin(Activity::CompactionStep)
+            || partitions.env().is_stopping()
+        {
             return self.give_compaction_up(partitions, slot, out);
         }
         let seconds = bytes as f64 / cleaner_bytes_per_second(partitions.env()).max(1.0);
@@ -232,9 +224,7 @@ impl Cleaner {
             };
             out.send_control(mail);
         }
-        if self.of == Some(id) {
-            self.end_pass(now.monotonic_us.saturating_add(pause_us));
-        }
+        self.end_pass(partitions, id, now.monotonic_us.saturating_add(pause_us));
     }
 
     /// Whatever is under way on this partition comes to nothing.
@@ -246,27 +236,14 @@ impl Cleaner {
     ) {
         let partition = partitions.slot(slot);
         partition.store.abort_compaction(&mut out.operations);
-        self.forget_store(partition.id);
+        self.forget_store(partitions, slot);
     }
 
     /// Ends the pass if it is on this partition, whose store takes no further part in it.
-    pub(crate) fn forget_store(&mut self, id: PartitionId) {
-        if self.of == Some(id) {
-            self.end_pass(0);
-        }
+    pub(crate) fn forget_store(&mut self, partitions: &mut Partitions, slot: u32) {
+        let id = partitions.slot(slot).id;
+        self.end_pass(partitions, id, 0);
     }
-}
-
-fn may_be_compacted(partition: &Partition) -> bool {
-    partition.life == Life::Serving
-        && partition.config.cleanup_policy.compact
-        && !partition.store.is_offline()
-        && !partition.is_being_repaired
-}
-
-fn is_loading(partition: &Partition) -> bool {
-    let groups = partition.groups.as_ref();
-    groups.is_some_and(|groups| groups.is_loading())
 }
 
 fn rules(config: &TopicConfig) -> CompactionRules {

@@ -6,7 +6,7 @@
 
 use super::checkpoints::checkpoint_log_start;
 use crate::mail::{Answer, DeletePart, Outbox};
-use crate::shard::data::{Leadership, Partitions};
+use crate::shard::data::{Activity, Leadership, Partitions};
 use crate::types::{Now, Offset, PartitionId, ReturnTo};
 use crate::wire::ErrorCode;
 
@@ -41,11 +41,6 @@ impl Deletions {
         self.due_us
     }
 
-    pub(crate) fn waits_for(&self, id: PartitionId) -> bool {
-        let mut open = self.waiting.iter().flat_map(|deletion| &deletion.open);
-        open.any(|(part, _)| part.partition == id)
-    }
-
     pub(crate) fn delete_records(
         &mut self,
         partitions: &mut Partitions,
@@ -64,7 +59,10 @@ impl Deletions {
         };
         for part in parts {
             match delete_before(partitions, &part, out) {
-                Ok(offset) => deletion.open.push((part, offset)),
+                Ok(offset) => {
+                    partitions.claim(part.partition, Activity::DeleteRecords);
+                    deletion.open.push((part, offset));
+                }
                 Err(error) => deletion.results.push((part.index, Err(error))),
             }
         }
@@ -106,6 +104,7 @@ impl Deletions {
                 Ok(_) => Err(ErrorCode::REQUEST_TIMED_OUT),
                 Err(error) => Err(error),
             };
+            partitions.release(part.partition, Activity::DeleteRecords);
             deletion.results.push((part.index, result));
             false
         });

@@ -12,7 +12,7 @@
 use super::compaction::Cleaner;
 use crate::mail::{Answer, ClosedLog, ControlMessage, LogSize, MovePart, Outbox};
 use crate::metadata::Partition as Assigned;
-use crate::shard::data::{Life, MoveStep, Partitions};
+use crate::shard::data::{Activity, Life, MoveStep, Partitions};
 use crate::shard_env::deleted_name;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::SetAside;
@@ -69,6 +69,7 @@ struct DiscardedCopy {
 /// The replicas of a shard that move.
 #[derive(Default)]
 pub(crate) struct Moves {
+    /// Each has a claim of [`Activity::DirectoryMove`].
     all: SortedMap<PartitionId, Move>,
     /// When to go on, if there is something to do.
     due_us: Option<u64>,
@@ -76,7 +77,8 @@ pub(crate) struct Moves {
     throttle: Throttle,
     /// Requested moves that have no directory yet.
     unrecorded: SortedSet<PartitionId>,
-    /// Cancelled or failed moves that still have a `-future` directory, or a copy step that may create one.
+    /// Cancelled or failed moves that still have a `-future` directory, or a copy step that may create one. Each of
+    /// these and of the leftovers has a claim of [`Activity::FutureLogRemoval`].
     discarding: SortedSet<PartitionId>,
     /// Future logs that could not be removed. The partition's next request tries again, unless their disk is offline.
     leftovers: SortedMap<PartitionId, PathBuf>,
@@ -121,7 +123,13 @@ impl Moves {
     }
 
     /// A replica is to lie in that log directory. The start may have `found` an older copy of it.
-    pub(crate) fn resume_move(&mut self, id: PartitionId, to: usize, found: Option<PathBuf>) {
+    pub(crate) fn resume_move(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        to: usize,
+        found: Option<PathBuf>,
+    ) {
         let moving = Move {
             to,
             found,
@@ -130,7 +138,9 @@ impl Moves {
             bytes: 0,
             checkpoints: Checkpointed::Nothing,
         };
-        self.all.insert(id, moving);
+        if self.all.insert(id, moving).is_none() {
+            partitions.claim(id, Activity::DirectoryMove);
+        }
         self.due_us = self.due_us.or(Some(0));
     }
 
@@ -138,11 +148,12 @@ impl Moves {
     fn cancel_move(&mut self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
         if self.copying == Copying::Of(id) {
             self.copying = Copying::InVain(id);
-            self.discarding.insert(id);
+            self.begin_discarding(partitions, id);
         }
         let Some(cancelled) = self.all.remove(&id) else {
             return;
         };
+        partitions.release(id, Activity::DirectoryMove);
         self.unrecorded.remove(&id);
         if let Some(copy) = cancelled.found {
             self.discard_copy(partitions, id, copy, out);
@@ -190,13 +201,19 @@ impl Moves {
             directory: copy.clone(),
             renamed: renamed.clone(),
         };
-        self.discarding.insert(id);
+        self.begin_discarding(partitions, id);
         let discarded = DiscardedCopy { id, copy, renamed };
         partitions
             .env_mut()
             .submit(job, out, |moves: &mut Moves, partitions, _, result, out| {
                 moves.handle_discarded(partitions, discarded, result, out)
             });
+    }
+
+    fn begin_discarding(&mut self, partitions: &mut Partitions, id: PartitionId) {
+        if self.discarding.insert(id) {
+            partitions.claim(id, Activity::FutureLogRemoval);
+        }
     }
 
     /// A leftover future log would resume its move at the next start, so the partition's pending requests fail.
@@ -212,17 +229,21 @@ impl Moves {
                 "failed to remove the future log {}: {error}",
                 copy.display()
             );
-            self.leftovers.insert(id, copy);
+            if self.leftovers.insert(id, copy).is_none() {
+                partitions.claim(id, Activity::FutureLogRemoval);
+            }
             self.fail_requests(|part| part.partition == id, ErrorCode::KAFKA_STORAGE_ERROR);
             self.cancel_move(partitions, id, out);
         } else {
             partitions.env_mut().remove_directory(renamed, out);
         }
-        self.copy_discarded(id, out);
+        self.copy_discarded(partitions, id, out);
     }
 
-    fn copy_discarded(&mut self, id: PartitionId, out: &mut Outbox) {
-        self.discarding.remove(&id);
+    fn copy_discarded(&mut self, partitions: &mut Partitions, id: PartitionId, out: &mut Outbox) {
+        if self.discarding.remove(&id) {
+            partitions.release(id, Activity::FutureLogRemoval);
+        }
         if self.unrecorded.contains(&id) {
             self.due_us = Some(0);
         }
@@ -250,19 +271,6 @@ impl Moves {
         if let Some(moving) = self.all.get_mut(&id) {
             moving.generation = None;
         }
-    }
-
-    /// Whether it is to move, or a copy of it is left from a move.
-    pub(crate) fn concerns(&self, id: PartitionId) -> bool {
-        self.is_to_move(id)
-            || self.unrecorded.contains(&id)
-            || self.discarding.contains(&id)
-            || self.leftovers.contains_key(&id)
-    }
-
-    /// Whether it is to lie elsewhere: its segments stay as they are meanwhile.
-    pub(crate) fn is_to_move(&self, id: PartitionId) -> bool {
-        !self.all.is_empty() && self.all.contains_key(&id)
     }
 
     /// The copies that are made, each with about as many offsets to go as its share of bytes.
@@ -312,13 +320,12 @@ impl Moves {
                 continue;
             };
             let partition = partitions.slot(slot);
-            if matches!(partition.life, Life::Moving(_)) {
+            if partition.state.is_running(Activity::DirectorySwitch) {
                 // Its log is closed, and only the last step opens it again.
                 continue;
             }
             let (is_there, is_offline) = (partition.log_dir, partition.store.is_offline());
-            // While the cleaner swaps segments, their files are not yet what the log says.
-            let may_copy = partition.life == Life::Serving && !partition.store.is_compacting();
+            let may_copy = partition.may_begin(Activity::DirectoryCopy);
             let to = self.all[&id].to;
             if is_there == to {
                 self.cancel_move(partitions, id, out);
@@ -456,7 +463,7 @@ impl Moves {
                 // A truncation does not wait for a step, whose source may thus have shrunk or gone.
                 let is_outdated = relocation.is_made()
                     && partitions.find(id).is_none_or(|(_, partition)| {
-                        partition.life != Life::Serving
+                        !partition.state.is_serving()
                             || moving.generation != Some(partition.store.generation())
                     });
                 moving.bytes = relocation.bytes();
@@ -473,7 +480,7 @@ impl Moves {
             Copying::InVain(id) if relocation.is_made() => {
                 self.discard_copy(partitions, id, relocation.directory().to_owned(), out);
             }
-            Copying::InVain(id) => self.copy_discarded(id, out),
+            Copying::InVain(id) => self.copy_discarded(partitions, id, out),
             Copying::Nothing => unreachable!("a copy step was in flight"),
         }
         self.due_us = Some(self.throttle.settled_us + pause_us);
@@ -524,7 +531,7 @@ impl Moves {
     ) -> Option<(TakePlace, usize)> {
         let partition = partitions.slot(slot);
         if partition.store.is_offline() {
-            partition.life = Life::Serving;
+            partition.state.enter(Life::Serving);
             return None;
         }
         let (MoveStep::Emptying(now) | MoveStep::Closing(now)) = step;
@@ -532,14 +539,14 @@ impl Moves {
             // What is in the log is acknowledged when it lies in its new place.
             partitions.send_unwritten_away(slot, out);
             let partition = partitions.slot(slot);
-            partition.life = Life::Moving(MoveStep::Closing(now));
+            partition.state.enter(Life::Moving(MoveStep::Closing(now)));
             if partition.store.begin_close(&mut out.operations) {
                 return None;
             }
         }
         let partition = partitions.slot(slot);
         let (id, topic) = (partition.id, partition.topic.clone());
-        partition.is_being_opened = true;
+        partition.state.begin(Activity::Reopen);
         let from = partition.store.directory().to_owned();
         let load = LogToLoad {
             directory: from.clone(),
@@ -554,6 +561,7 @@ impl Moves {
         let mut moving = self.all.remove(&id).expect("it moves");
         let mut relocation = moving.relocation.take().expect("no step is under way");
         relocation.is_tiered = partition.store.log().is_tiered();
+        partitions.release(id, Activity::DirectoryMove);
         let log_dir = moving.to;
         let directory = partitions
             .env()
@@ -610,14 +618,15 @@ impl Moves {
         if has_failed || partition.store.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if matches!(partition.life, Life::Moving(_)) {
+        if !partition.may_begin(Activity::DirectoryMove) {
             // It is about to lie elsewhere, from where it can be moved.
             return Err(ErrorCode::REPLICA_NOT_AVAILABLE);
         }
-        if let Some(copy) = self.leftovers.remove(&id)
-            && !is_in_offline_dir(partitions, &copy)
-        {
-            self.discard_copy(partitions, id, copy, out);
+        if let Some(copy) = self.leftovers.remove(&id) {
+            partitions.release(id, Activity::FutureLogRemoval);
+            if !is_in_offline_dir(partitions, &copy) {
+                self.discard_copy(partitions, id, copy, out);
+            }
         }
         if known == Some(to) || is_there && known.is_none() {
             return Ok(());
@@ -632,7 +641,7 @@ impl Moves {
         self.cancel_move(partitions, id, out);
         if !is_there {
             cleaner.give_compaction_up(partitions, slot, out);
-            self.resume_move(id, to, None);
+            self.resume_move(partitions, id, to, None);
             self.unrecorded.insert(id);
             self.due_us = Some(now.monotonic_us);
         }

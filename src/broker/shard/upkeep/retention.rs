@@ -18,7 +18,7 @@ use crate::limits::{
 };
 use crate::log::{AgeClock, RetentionRules};
 use crate::mail::Outbox;
-use crate::shard::data::{Partition, Partitions};
+use crate::shard::data::{Activity, Partition, Partitions};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::UnlinkDeleted;
 use crate::tiers::{History, copy, expiry};
@@ -156,7 +156,7 @@ impl Retention {
         let is_begun = self.is_begun;
         if !partitions
             .get(slot)
-            .is_some_and(Partition::allows_retention)
+            .is_some_and(|partition| partition.may_begin(Activity::Retention))
         {
             return;
         }

@@ -6,11 +6,11 @@
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::{Outbox, data_shards};
-use crate::shard::data::{Partitions, Readers};
+use crate::shard::data::{Activity, Partitions, Readers};
 use crate::sorted::SortedMap;
 use crate::store::files;
 use crate::store::integrity::{RewriteIndexes, Verification, Verified, VerifyStep};
-use crate::types::{Few, Now, Offset, PartitionId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, Timestamp};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -129,11 +129,10 @@ impl Scrubber {
             && let Some(suspect) = readers.pop_suspect()
         {
             self.has_checked_suspect = true;
-            let store = partitions
-                .by_id(suspect.id)
-                .map(|partition| &partition.store);
-            if let Some(store) = store.filter(|store| store.is_verifiable()) {
-                let verification = store.verify_from(suspect.offset);
+            if let Some(partition) = partitions.by_id(suspect.id)
+                && partition.may_begin(Activity::Scrub)
+            {
+                let verification = partition.store.verify_from(suspect.offset);
                 self.step(partitions, suspect.id, verification, false, out);
             }
         } else if let Some((id, verification)) = self.current.take() {
@@ -176,7 +175,7 @@ impl Scrubber {
     ) -> bool {
         let Some(partition) = partitions
             .get(self.slot)
-            .filter(|partition| partition.store.is_verifiable())
+            .filter(|partition| partition.may_begin(Activity::Scrub))
         else {
             return false;
         };
@@ -369,10 +368,9 @@ pub(crate) fn rewrite_indexes(
     out: &mut Outbox,
 ) {
     let (partition, env) = partitions.slot_with_env(slot);
-    if !partition.may_be_repaired() {
+    if !partition.try_begin(Activity::Repair) {
         return;
     }
-    partition.is_being_repaired = true;
     for (kind, index) in &indexes {
         partition.store.correct_by_index(segment, *kind, index);
     }
@@ -389,10 +387,9 @@ pub(crate) fn rewrite_indexes(
     env.submit(
         job,
         out,
-        move |partitions: &mut Partitions, settled: &mut Few<u32>, _, result, _| {
-            settled.push(slot);
+        move |partitions: &mut Partitions, _, _, result, _| {
+            partitions.end(slot, Activity::Repair);
             let partition = partitions.slot(slot);
-            partition.is_being_repaired = false;
             partition.store.index_repaired(segment);
             let directory = partition.store.directory().display();
             match result {

@@ -541,7 +541,7 @@ pub(super) fn active_coordinator<M: StateMachine>(
         .map_err(|_| ErrorCode::NOT_COORDINATOR)?;
     let runtime = partition.runtime().ok_or(ErrorCode::NOT_COORDINATOR)?;
     // The next leader epoch begins once no append is in flight.
-    if partition.turn.is_some() {
+    if partition.state.has_pending_role() {
         return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     }
     // The write could not be committed, and would hold up all later replies.

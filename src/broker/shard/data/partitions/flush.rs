@@ -9,6 +9,7 @@
 
 use super::Partitions;
 use crate::mail::Outbox;
+use crate::shard::data::Activity;
 use crate::types::Now;
 
 /// After so long a sync that found no room is tried again, milliseconds.
@@ -48,7 +49,7 @@ impl Partitions {
                 && partition.flush_due_us == Some(due_us)
             {
                 partition.flush_due_us = None;
-                if !partition.is_being_opened {
+                if !partition.state.is_running(Activity::Reopen) {
                     partition.store.begin_flush(&mut out.operations);
                 }
             }

@@ -9,6 +9,7 @@ use crate::job::JobOutput;
 use crate::mail::Outbox;
 use crate::metrics::JournalCounters;
 use crate::mutation::bug::Bug;
+use crate::shard::data::Activity;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::slot_set::SlotSet;
 use crate::shard_env::ShardEnv;
@@ -307,7 +308,8 @@ impl Journal {
 
 fn store_in(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {
     let partition = slots.get_mut(slot as usize)?.as_mut()?;
-    (partition.log_dir == log_dir && !partition.is_being_opened).then_some(&mut partition.store)
+    (partition.log_dir == log_dir && !partition.state.is_running(Activity::Reopen))
+        .then_some(&mut partition.store)
 }
 
 fn queued_store(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {

@@ -61,7 +61,7 @@ impl Partitions {
         let (slot, partition) = self.leading(part.partition)?;
         partition.leadership.accepts(acks)?;
         // No connection keeps the logs open for the markers of a local coordinator.
-        if partition.turn.is_some()
+        if partition.state.has_pending_role()
             || partition
                 .groups
                 .as_ref()

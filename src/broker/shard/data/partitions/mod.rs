@@ -1,5 +1,6 @@
 //! A shard's partitions by slot, and the path of a batch from its request to its acknowledgement.
 
+mod activities;
 mod commit;
 mod flush;
 mod group_commit;
@@ -30,6 +31,7 @@ use crate::sorted::SortedSet;
 use crate::store::{Event, is_of_the_disk};
 use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, TopicId};
 use crate::wire::ErrorCode;
+use activities::Claims;
 use roster::Roster;
 use std::io;
 use verification::Verifications;
@@ -42,6 +44,9 @@ pub(crate) struct Partitions {
     roster: Roster,
     slots: Vec<Option<Partition>>,
     free_slots: Vec<u32>,
+    claims: Claims,
+    /// Partitions for which a job has ended in the running continuation.
+    woken: Vec<u32>,
     /// Partitions whose store has something to begin at the end of the round.
     to_drive: Vec<u32>,
     /// Partitions that have written since the last check of pending writes, and when the next one is due.
@@ -77,6 +82,8 @@ impl Partitions {
             env,
             slots: Vec::new(),
             free_slots: Vec::new(),
+            claims: Claims::default(),
+            woken: Vec::new(),
             to_drive: Vec::new(),
             writers: SlotSet::default(),
             write_check_us: None,
@@ -143,7 +150,8 @@ impl Partitions {
             self.slots.push(None);
             self.slots.len() as u32 - 1
         });
-        let partition = build(slot);
+        let mut partition = build(slot);
+        self.claims.apply(partition.id, &mut partition.state);
         self.roster.insert(partition.id, slot);
         self.slots[slot as usize] = Some(partition);
         slot

@@ -109,7 +109,7 @@ impl Partitions {
         let behind_ms = self.env.clock.behind_ms(now);
         let timing = self.metrics.check_begins();
         let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
-        if partition.turn.is_some() {
+        if partition.state.has_pending_role() {
             // Its next epoch begins when the log is at rest. Under steady load it never would be.
             return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
@@ -193,9 +193,9 @@ impl Partitions {
         self.env.submit(
             conversion,
             out,
-            move |partitions: &mut Partitions, settled, now, result, out| {
+            move |partitions: &mut Partitions, _, now, result, out| {
                 partitions.converted(now, slot, number, result, out);
-                settled.push(slot);
+                partitions.wake(slot);
             },
         );
     }

@@ -4,10 +4,10 @@ use super::Partitions;
 use crate::batch::Header;
 use crate::log::{Corruption, Flaw};
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent, ReplicaNews};
-use crate::shard::data::REMOTE_TIER;
+use crate::shard::data::{Activity, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap, GapVerdict};
 use crate::store::integrity::Overwrite;
-use crate::types::{Few, NodeId, Now, Offset, PartitionId};
+use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
 use std::collections::VecDeque;
@@ -90,7 +90,9 @@ impl Partitions {
         out: &mut Outbox,
     ) -> Option<Offset> {
         let timeout_ms = self.env.config.unclean_recovery_timeout_ms();
-        let (slot, partition) = self.find(id).filter(|(_, it)| it.may_be_repaired())?;
+        let (slot, partition) = self
+            .find(id)
+            .filter(|(_, it)| it.may_begin(Activity::Repair))?;
         loop {
             match partition.store.review_gaps(now, sources, timeout_ms)? {
                 GapVerdict::Answered(gap) => {
@@ -113,16 +115,15 @@ impl Partitions {
 
     fn forget_gap(&mut self, slot: u32, gap: Corruption, out: &mut Outbox) {
         let (partition, env) = self.slot_with_env(slot);
-        partition.is_being_repaired = true;
+        partition.state.begin(Activity::Repair);
         let (id, directory) = (partition.id, partition.store.directory().to_owned());
         // After a failure the next start only asks again.
         env.submit_in(
             partition.log_dir,
             ForgetGap { directory, gap },
             out,
-            move |partitions: &mut Partitions, settled: &mut Few<u32>, _, _, _| {
-                settled.push(slot);
-                partitions.slot(slot).is_being_repaired = false;
+            move |partitions: &mut Partitions, _, _, _, _| {
+                partitions.end(slot, Activity::Repair);
                 partitions.want_repair(id);
             },
         );
@@ -141,7 +142,7 @@ impl Partitions {
             return;
         };
         let (partition, env) = self.slot_with_env(slot);
-        if !partition.may_be_repaired()
+        if !partition.may_begin(Activity::Repair)
             || partition
                 .store
                 .corruptions()
@@ -177,7 +178,7 @@ impl Partitions {
             }
             return;
         };
-        partition.is_being_repaired = true;
+        partition.state.begin(Activity::Repair);
         // The source may still have values that later records here have replaced or deleted.
         if is_gap && partition.store.mark_dirty_from(corruption.offsets.start) {
             out.send_control(ControlMessage::Cleaned {
@@ -194,13 +195,12 @@ impl Partitions {
             corruption.clone(),
         );
         let then = move |partitions: &mut Partitions,
-                         settled: &mut Few<u32>,
+                         _: &mut (),
                          now: Now,
                          result: io::Result<()>,
                          out: &mut Outbox| {
-            settled.push(slot);
+            partitions.end(slot, Activity::Repair);
             let partition = partitions.slot(slot);
-            partition.is_being_repaired = false;
             // A replay would bring the old bytes back.
             partition
                 .store

@@ -148,7 +148,7 @@ impl Partitions {
         };
         let (log, epoch) = (partition.store.log(), batch.header.producer_epoch);
         let (known_epoch, leader_epoch) = (log.producer_epoch(producer_id), partition.epoch);
-        let is_changing_role = partition.turn.is_some();
+        let is_changing_role = partition.state.has_pending_role();
         if log.has_open_transaction(producer_id, epoch)
             || !batch.adds_partition() && !self.env.config.verifies_transactions()
         {

@@ -67,7 +67,7 @@ fn hear_follower(
         .check_leader(part.partition, part.epoch)
         .map_err(refused)?;
     let partition = partitions.slot(slot);
-    if partition.turn.is_some() {
+    if partition.state.has_pending_role() {
         // It does not lead in its epoch yet.
         return Err(refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
     }
@@ -144,7 +144,7 @@ fn resign_if_unreplicable(partitions: &mut Partitions, now: Now, slot: u32, offs
         .chain(&assigned.elr)
         .filter(|node| **node != env.config.node_id);
     if stuck + 1 == assigned.replicas.len() {
-        partition.abandoned = Some((partition.epoch, offset));
+        partition.state.abandon_tail(partition.epoch, offset);
     } else if !candidates.any(|node| image.broker(*node).is_some_and(|broker| broker.is_active())) {
         return;
     }

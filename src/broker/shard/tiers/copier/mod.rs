@@ -14,7 +14,7 @@ use crate::config::{TieringSettings, TopicConfig, TopicTiering};
 use crate::mail::Outbox;
 use crate::metadata::Image;
 use crate::metrics::RemoteWriteCounters;
-use crate::shard::data::{Partition, Partitions};
+use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tiers::pacing::{Backoff, TransferPacer};
@@ -290,7 +290,7 @@ impl Copier {
         if partition.store.is_offline() || env.is_stopping() {
             return;
         }
-        if partition.store.is_shut() || partition.turn.is_some() {
+        if !partition.may_begin(Activity::Tiering) {
             return self.schedule(id, now.monotonic_us + RETRY_US);
         }
         let remote = env
