@@ -670,6 +670,38 @@ fn a_move_copies_the_indexes_of_a_flushed_segment_only_after_its_seal() {
 }
 
 #[test]
+fn a_move_keeps_the_repair_of_a_segment_that_it_had_already_copied() {
+    let (disk, mut alone) = two_directories();
+    let seal = roll_without_seal(&mut alone);
+    alone.out.operations.push(seal);
+    alone.settle();
+    let index = Path::new("/data/t-0/00000000000000000000.index");
+    let intact = disk.content(index).unwrap();
+    let mut corrupt = intact.clone();
+    *corrupt.last_mut().unwrap() ^= 1;
+    files::write_whole(&*disk, index, &corrupt).unwrap();
+
+    copy_large_log(&mut alone, 1);
+    let position = await_task(&mut alone, |task| matches!(task, Task::CopyLog(_)));
+    let (token, step) = alone.out.operations.remove(position);
+    let outcome = disk.perform(step);
+    let future_log = Path::new("/second").join(&future_logs(&disk, "/second")[0]);
+    let copy = future_log.join(index.file_name().unwrap());
+    assert_eq!(disk.content(&copy).unwrap(), corrupt);
+
+    // The scrubber rebuilds the index before the shard learns that the step has ended.
+    alone.now.monotonic_us += 600_000_000;
+    run_until(&mut alone, |_| disk.content(index).unwrap() == intact);
+    let completion = Completion { token, outcome };
+    alone
+        .shard
+        .handle_completion(alone.now, completion, &mut alone.out);
+    alone.settle();
+    let moved = disk.content(Path::new("/second/t-0/00000000000000000000.index"));
+    assert_eq!(moved.unwrap(), intact);
+}
+
+#[test]
 fn the_cleaner_waits_for_the_seal_of_a_flushed_segment() {
     let (disk, mut alone) = two_directories();
     let bytes = || disk.content(Path::new(FIRST_SEGMENT)).unwrap().len();

@@ -59,7 +59,7 @@ activities! {
     /// A truncation waits for shard 0 to lower the checkpoints.
     TruncationCheckpoint: Stage, FILE_JOBS.with(&[TruncationCheckpoint, DirectorySwitch, Shutdown, Deletion]);
     /// The log is closed, and its future log takes its place.
-    DirectorySwitch: Stage, CLOSED.with(&[Compaction]);
+    DirectorySwitch: Stage, CLOSED.union(FILE_JOBS).with(&[Compaction]);
     /// The log is closed for a clean stop, which abandons a truncation or a directory switch.
     Shutdown: Stage, FILE_JOBS.with(&[Shutdown, Deletion]);
     /// The replica is deleted as soon as it is quiet.
@@ -101,7 +101,7 @@ activities! {
     /// The cleaner continues its pass.
     CompactionStep: Step, CLOSED.union(FILE_JOBS);
     /// Segments are copied to the future log.
-    DirectoryCopy: Step, CLOSED.with(&[Compaction]);
+    DirectoryCopy: Step, CLOSED.union(FILE_JOBS).with(&[Compaction]);
     /// A segment is read and verified.
     Scrub: Step, NONE.with(&[Truncation, TruncationCheckpoint, DirectorySwitch, Shutdown, Reopen]);
     /// Uploads to the remote tier and deletions from it are planned.

@@ -52,6 +52,8 @@ pub(crate) struct Partition {
     pub(crate) work: Work,
     /// While this broker leads a partition of `__consumer_offsets` or `__transaction_state`.
     pub(crate) groups: Option<Box<dyn AttachedCoordinator>>,
+    /// How many repairs have changed its files.
+    pub(crate) repairs: u64,
     /// The leader epoch in which the log was last reported to the controller.
     pub(crate) reported_in: LeaderEpoch,
     /// The offset that consumers have last read in the active segment, and how many times in a row.
@@ -139,6 +141,7 @@ impl Partition {
             traffic: Traffic::default(),
             work: Work::default(),
             groups: None,
+            repairs: 0,
             reported_in: LeaderEpoch::UNKNOWN,
             last_read: (Offset::UNKNOWN, 0),
         }

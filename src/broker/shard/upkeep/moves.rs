@@ -12,7 +12,7 @@
 use super::compaction::Cleaner;
 use crate::mail::{Answer, ClosedLog, ControlMessage, LogSize, MovePart, Outbox};
 use crate::metadata::Partition as Assigned;
-use crate::shard::data::{Activity, Life, MoveStep, Partitions};
+use crate::shard::data::{Activity, Life, MoveStep, Partition, Partitions};
 use crate::shard_env::deleted_name;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::SetAside;
@@ -38,8 +38,8 @@ struct Move {
     found: Option<PathBuf>,
     /// Nothing while a step is under way.
     relocation: Option<Relocation>,
-    /// Of the store whose files are copied; none if that store is gone.
-    generation: Option<u32>,
+    /// The [`files_generation`] that is copied; none if its store is gone.
+    generation: Option<(u32, u64)>,
     /// Bytes that are copied.
     bytes: u64,
     checkpoints: Checkpointed,
@@ -375,13 +375,13 @@ impl Moves {
         out: &mut Outbox,
     ) -> bool {
         let partition = partitions.slot(slot);
-        let (parts, generation) = (partition.store.live_parts(), partition.store.generation());
+        let (parts, generation) = (partition.store.live_parts(), files_generation(partition));
         let log_start = partition.store.log().log_start();
         let moving = self.all.get_mut(&id).expect("it moves");
         let before = moving.relocation.take();
         let relocation = match before {
             Some(relocation) if moving.generation == Some(generation) => relocation,
-            // Of a log that was cut since, or compacted, nothing is certain.
+            // The log was truncated, compacted or repaired since, so the copy starts over.
             before => {
                 (moving.generation, moving.checkpoints) = (Some(generation), Checkpointed::Nothing);
                 let known = before.map(|it| it.directory().to_owned());
@@ -464,7 +464,7 @@ impl Moves {
                 let is_outdated = relocation.is_made()
                     && partitions.find(id).is_none_or(|(_, partition)| {
                         !partition.state.is_serving()
-                            || moving.generation != Some(partition.store.generation())
+                            || moving.generation != Some(files_generation(partition))
                     });
                 moving.bytes = relocation.bytes();
                 moving.relocation = Some(relocation);
@@ -652,6 +652,11 @@ impl Moves {
     pub(crate) fn on_placed(&mut self) {
         self.due_us = Some(0);
     }
+}
+
+/// Changes whenever bytes that may have been copied already are replaced.
+fn files_generation(partition: &Partition) -> (u32, u64) {
+    (partition.store.generation(), partition.repairs)
 }
 
 fn is_in_offline_dir(partitions: &Partitions, copy: &Path) -> bool {

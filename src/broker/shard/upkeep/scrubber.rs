@@ -391,6 +391,7 @@ pub(crate) fn rewrite_indexes(
             partitions.end(slot, Activity::Repair);
             let partition = partitions.slot(slot);
             partition.store.index_repaired(segment);
+            partition.repairs += u64::from(result.is_ok());
             let directory = partition.store.directory().display();
             match result {
                 Ok(()) => tracing::warn!(%directory, "rebuilt the corrupt {names}"),

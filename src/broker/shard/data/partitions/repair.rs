@@ -217,6 +217,7 @@ impl Partitions {
                 tracing::error!("failed to repair {range}: {error}");
                 return;
             }
+            partition.repairs += 1;
             match is_gap {
                 true => partition
                     .store

@@ -26,7 +26,7 @@ const PAIRS: &[(Activity, &str)] = &[
     //                      Tr TC DS Sh De   Ro Re   Co   DM FL DR Sa Si SD   PR PO AT
     (Truncation,           "-  -  -  -  -    -  +    +    +  +  +  +  +  +    +  +  +"),
     (TruncationCheckpoint, "+  -  -  -  -    -  -    +    +  +  +  +  +  +    +  +  +"),
-    (DirectorySwitch,      "-  -  -  -  -    -  +    -    +  +  +  +  +  +    +  +  +"),
+    (DirectorySwitch,      "-  -  -  -  -    -  -    -    +  +  +  +  +  +    +  +  +"),
     (Shutdown,             "+  +  +  -  -    -  -    +    +  +  +  +  +  +    +  +  +"),
     (Deletion,             "+  +  +  +  -    +  +    +    +  +  +  +  +  +    +  +  +"),
     (Reopen,               "+  +  +  -  -    -  -    -    +  +  +  +  +  +    +  +  +"),
@@ -44,7 +44,7 @@ const PAIRS: &[(Activity, &str)] = &[
     (RoleChange,           "-  -  -  -  -    -  +    +    +  +  +  +  +  +    +  +  +"),
     (Retention,            "-  +  -  -  -    -  +    +    +  +  +  +  +  +    +  +  +"),
     (CompactionStep,       "-  -  -  -  -    -  -    +    +  +  +  +  +  +    +  +  +"),
-    (DirectoryCopy,        "-  -  -  -  -    -  +    -    +  +  +  +  +  +    +  +  +"),
+    (DirectoryCopy,        "-  -  -  -  -    -  -    -    +  +  +  +  +  +    +  +  +"),
     (Scrub,                "-  -  -  -  +    -  +    +    +  +  +  +  +  +    +  +  +"),
     (Tiering,              "-  -  -  -  -    -  +    +    +  +  +  +  +  +    -  +  +"),
     (ShardMove,            "-  -  -  -  -    -  -    -    -  -  -  -  -  -    -  -  -"),
