@@ -1,6 +1,7 @@
 //! A leader's appends: a batch gets its offsets and joins the write queue.
 
-use super::{Admitted, Lane, Queued, Rejected, Store};
+use super::durability::Step;
+use super::{Admitted, Background, Lane, Queued, Rejected, Store};
 use crate::batch::{Checked, TimestampType};
 use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
@@ -33,14 +34,17 @@ impl Store {
     /// The number of the operation in flight that producers or the leader wait for.
     pub(crate) fn awaited_write(&self) -> Option<u32> {
         if !matches!(self.lane, Lane::Idle | Lane::Suspended) {
-            return Some(self.lane_operation);
+            return Some(self.in_flight.lane_number());
         }
-        self.awaited_flush()
-    }
-
-    /// Whether the last append has failed.
-    pub(crate) fn is_failing(&self) -> bool {
-        self.is_failing
+        self.log.wants_flush()?;
+        let is_flush = |it: &Background| {
+            matches!(
+                it,
+                Background::Syncing(Step::Flush | Step::Marker | Step::Commit)
+            )
+        };
+        let in_flight = self.in_flight.find(is_flush);
+        in_flight.or_else(|| self.durability.queued_operation())
     }
 
     /// A copy of the append in flight, if the write of `written` bytes of `pieces` has completed it.
@@ -49,7 +53,7 @@ impl Store {
             Lane::Appending { position, rest, .. }
                 if written == pieces.len() && rest.is_empty() =>
             {
-                Some(AppendedBytes::new(&self.active, *position, pieces))
+                Some(AppendedBytes::new(self.active.file(), *position, pieces))
             }
             _ => None,
         }
@@ -65,8 +69,8 @@ impl Store {
         epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Admitted, Rejected> {
-        if self.is_shut {
-            return Err(match self.offline {
+        if self.is_shut() {
+            return Err(match self.is_offline() {
                 true => Rejected::Offline,
                 false => Rejected::Closing,
             });

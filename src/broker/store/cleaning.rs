@@ -13,10 +13,22 @@ use crate::log::{CompactionRules, Replacement, TimeLookup};
 use crate::types::{Now, Offset};
 use bytes::Bytes;
 use std::io;
+use std::path::Path;
 
-/// Where compaction stands.
-pub(super) enum Cleaning {
+/// Where compaction stands. It returns its next job as data.
+#[derive(Default)]
+pub(crate) struct Cleaning {
+    state: State,
+    has_unreadable_batch: bool,
+    /// The segment whose repair lets compaction go on.
+    uncleanable_segment: Option<Offset>,
+    transit: Option<Transit>,
+}
+
+#[derive(Default)]
+enum State {
     /// Nothing is under way.
+    #[default]
     Idle,
     /// A pass waits for its next step.
     Waiting(Box<Compaction>),
@@ -33,8 +45,23 @@ pub(super) enum Cleaning {
     Barred,
 }
 
+enum CleaningJob {
+    Step(Box<Compaction>),
+    Swap(Box<Replacement>, File),
+    RemoveCleaned { bars: bool },
+}
+
+/// What follows a step of a pass.
+enum AfterStep {
+    Pause,
+    /// The log is compacted up to this offset, unless the pass ended early.
+    End(Option<Offset>),
+    Run(CleaningJob),
+    DiskFailed(io::Error),
+}
+
 /// A segment in whose place another is coming.
-pub(super) struct Transit {
+struct Transit {
     base: Offset,
     held: HeldSegment,
 }
@@ -62,17 +89,20 @@ pub struct Compacted {
 }
 
 impl Store {
+    pub(crate) fn cleaning(&self) -> &Cleaning {
+        &self.cleaning
+    }
+
     /// The share of dirty bytes, if a pass is due and none is under way.
     pub fn compaction_due(&self, rules: &CompactionRules, now: Now) -> Option<f64> {
-        match self.cleaning {
-            // It would merge the segments on both sides, and drop tombstones of keys that are about to return.
-            _ if self.known_gaps().next().is_some() => None,
-            // A pass covers what is flushed, and a late seal would overwrite the indexes that it writes.
-            Cleaning::Idle if !self.offline && self.log.flushed() < self.first_unsealed_end() => {
-                self.log.compaction_due(rules, now.wall)
-            }
-            _ => None,
+        // It would merge the segments on both sides, and drop tombstones of keys that are about to return.
+        let has_gap = self.integrity().known_gaps().next().is_some();
+        // A pass covers what is flushed, and a late seal would overwrite the indexes that it writes.
+        let is_sealed = self.log.flushed() < self.durability.first_unsealed_end();
+        if has_gap || !is_sealed || !self.cleaning.is_idle() || self.is_offline() {
+            return None;
         }
+        self.log.compaction_due(rules, now.wall)
     }
 
     /// Begins a pass. Each step ends with [`Event::CompactionStepped`], the pass with
@@ -87,46 +117,29 @@ impl Store {
         let mut plan = self.log.plan_compaction(rules, now.wall);
         plan.clock_ahead_ms = clock_ahead_ms;
         let pass = Compaction::new(self.directory.clone(), plan, means);
-        self.step(Box::new(pass), out);
+        let job = self.cleaning.step(Box::new(pass));
+        self.submit_cleaning(job, out);
     }
 
     /// Goes on with a pass that has stepped. `false` if it does not: there is none, or segments are to be
     /// swapped and `may_swap` does not hold or the log rolls. Until the next file is open, the one that is
     /// still held is known by the segment before: that one must not become another.
     pub(crate) fn resume_compaction(&mut self, may_swap: bool, out: &mut Operations) -> bool {
-        if self.offline {
+        if self.is_offline() {
             return false;
         }
-        match std::mem::replace(&mut self.cleaning, Cleaning::Idle) {
-            Cleaning::Waiting(pass) => self.step(pass, out),
-            Cleaning::Ready(pass, replacement, file) if may_swap && !self.is_rolling() => {
-                self.swap(pass, &replacement, file, out);
-            }
-            other => {
-                self.cleaning = other;
-                return false;
-            }
-        }
+        let Some(job) = self.cleaning.resume(may_swap && !self.active.is_rolling()) else {
+            return false;
+        };
+        self.submit_cleaning(job, out);
         true
     }
 
     /// Ends a pass, if one is under way, as soon as may be.
     pub(crate) fn abort_compaction(&mut self, out: &mut Operations) {
-        match std::mem::replace(&mut self.cleaning, Cleaning::Idle) {
-            // Nothing more is done to its files.
-            Cleaning::Waiting(_) | Cleaning::Ready(..) if self.offline => {}
-            Cleaning::Waiting(_) | Cleaning::Ready(..) => self.remove_cleaned(false, out),
-            Cleaning::Busy { pass, .. } => {
-                let given_up = true;
-                self.cleaning = Cleaning::Busy { pass, given_up };
-            }
-            other @ (Cleaning::Idle | Cleaning::Barred) => self.cleaning = other,
+        if let Some(job) = self.cleaning.abort(self.is_offline()) {
+            self.submit_cleaning(job, out);
         }
-    }
-
-    /// Whether compaction has stopped until the next start, or its last pass had to skip a batch.
-    pub(crate) fn is_uncleanable(&self) -> bool {
-        matches!(self.cleaning, Cleaning::Barred) || self.has_unreadable_batch
     }
 
     /// How many times segments have taken the place of others.
@@ -136,35 +149,38 @@ impl Store {
 
     /// A look-up by time, to be run off the shard.
     pub(crate) fn time_lookup(&self, lookup: TimeLookup) -> jobs::LookUpTime {
-        let transit = self.transit.as_ref();
-        let held = transit.filter(|transit| transit.base == lookup.segment);
+        let held = self.cleaning.in_transit(lookup.segment);
         jobs::LookUpTime {
             lookup: Box::new(lookup),
             directory: self.directory.clone(),
-            held: held.map(|transit| Box::new(transit.held.clone())),
+            held: held.cloned().map(Box::new),
         }
     }
 
-    /// A segment whose files have not taken their names yet.
-    pub(super) fn in_transit(&self, base: Offset) -> Option<&HeldSegment> {
-        let transit = self.transit.as_ref();
-        transit
-            .filter(|transit| transit.base == base)
-            .map(|transit| &transit.held)
-    }
-
-    /// Whether a pass is under way: its segments stay where they are.
-    pub(crate) fn is_compacting(&self) -> bool {
-        !matches!(self.cleaning, Cleaning::Idle | Cleaning::Barred)
-    }
-
-    fn step(&mut self, pass: Box<Compaction>, out: &mut Operations) {
-        self.cleaning = Cleaning::Busy {
-            pass: None,
-            given_up: false,
-        };
-
-        self.submit_background(Background::Compacting, pass, out);
+    fn submit_cleaning(&mut self, job: CleaningJob, out: &mut Operations) {
+        match job {
+            CleaningJob::Step(pass) => self.in_flight.submit(Background::Compacting, pass, out),
+            CleaningJob::Swap(replacement, file) => {
+                self.log.replace(&replacement);
+                self.corruptions.forget_segments(&replacement.replaced);
+                self.generation = self.generation.wrapping_add(1);
+                for base in &replacement.replaced {
+                    self.closed.remove(*base);
+                }
+                self.closed.insert(replacement.segment.base, file);
+                let job = jobs::SwapSegments {
+                    directory: self.directory.clone(),
+                    swap: Box::new(SegmentSwap::of(&replacement)),
+                };
+                self.in_flight.submit(Background::Swapping, job, out);
+            }
+            CleaningJob::RemoveCleaned { bars } => {
+                let directory = self.directory.clone();
+                let job = jobs::RemoveCleaned { directory };
+                self.in_flight
+                    .submit(Background::RemovingCleaned { bars }, job, out);
+            }
+        }
     }
 
     pub(super) fn compacted(
@@ -172,20 +188,137 @@ impl Store {
         compacted: Compacted,
         out: &mut Operations,
     ) -> Option<Event> {
-        let Compacted {
-            pass,
-            bytes,
-            result,
-        } = compacted;
-        let given_up = matches!(self.cleaning, Cleaning::Busy { given_up: true, .. });
-        self.cleaning = Cleaning::Idle;
-        if self.offline {
-            return Some(Event::CompactionEnded { cleaned: None });
+        let (bytes, is_offline) = (compacted.bytes, self.is_offline());
+        match self
+            .cleaning
+            .stepped(compacted, is_offline, &self.directory)
+        {
+            AfterStep::Pause => Some(Event::CompactionStepped { bytes }),
+            AfterStep::End(cleaned) => {
+                if let Some(cleaned) = cleaned {
+                    self.log.set_cleaned(cleaned);
+                }
+                Some(Event::CompactionEnded { cleaned })
+            }
+            AfterStep::Run(job) => {
+                self.submit_cleaning(job, out);
+                None
+            }
+            AfterStep::DiskFailed(error) => Some(self.fail_for_good("compaction", &error, true)),
+        }
+    }
+
+    /// The files have taken their names, or not: then what lies there is for the next start to sort out.
+    pub(super) fn swapped(&mut self, result: io::Result<()>) -> Option<Event> {
+        let continues = self.cleaning.swapped(result.is_ok() && !self.is_offline());
+        Some(match result {
+            Err(error) if !self.is_offline() => {
+                self.fail_for_good("swapping segments", &error, is_of_the_disk(&error))
+            }
+            _ if continues => Event::CompactionStepped { bytes: 0 },
+            _ => Event::CompactionEnded { cleaned: None },
+        })
+    }
+}
+
+impl Cleaning {
+    fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    /// Whether a pass is under way: its segments stay where they are.
+    pub(crate) fn is_compacting(&self) -> bool {
+        !matches!(self.state, State::Idle | State::Barred)
+    }
+
+    /// Whether compaction has stopped until the next start, or its last pass had to skip a batch.
+    pub(crate) fn is_uncleanable(&self) -> bool {
+        matches!(self.state, State::Barred) || self.has_unreadable_batch
+    }
+
+    /// The segment at which compaction has stopped, because it could not make sense of it.
+    pub(crate) fn uncleanable_segment(&self) -> Option<Offset> {
+        self.uncleanable_segment
+    }
+
+    /// Whether the files of a new segment have yet to take their names.
+    #[inline]
+    pub(super) fn has_transit(&self) -> bool {
+        self.transit.is_some()
+    }
+
+    /// That segment, if it has this base.
+    #[inline]
+    pub(super) fn in_transit(&self, base: Offset) -> Option<&HeldSegment> {
+        let transit = self.transit.as_ref();
+        transit
+            .filter(|transit| transit.base == base)
+            .map(|transit| &transit.held)
+    }
+
+    /// Lifts the bar, if this segment was its cause.
+    pub(super) fn segment_repaired(&mut self, segment: Offset) {
+        if matches!(self.state, State::Barred) && self.uncleanable_segment == Some(segment) {
+            self.uncleanable_segment = None;
+            self.state = State::Idle;
+        }
+    }
+
+    fn step(&mut self, pass: Box<Compaction>) -> CleaningJob {
+        self.state = State::Busy {
+            pass: None,
+            given_up: false,
+        };
+        CleaningJob::Step(pass)
+    }
+
+    fn resume(&mut self, may_swap: bool) -> Option<CleaningJob> {
+        match std::mem::take(&mut self.state) {
+            State::Waiting(pass) => Some(self.step(pass)),
+            State::Ready(pass, replacement, file) if may_swap => {
+                self.transit = Some(Transit {
+                    base: replacement.segment.base,
+                    held: HeldSegment {
+                        log: file.clone(),
+                        index: replacement.index.clone(),
+                        timeindex: replacement.timeindex.clone(),
+                    },
+                });
+                self.state = State::Busy {
+                    pass: Some(pass),
+                    given_up: false,
+                };
+                Some(CleaningJob::Swap(replacement, file))
+            }
+            other => {
+                self.state = other;
+                None
+            }
+        }
+    }
+
+    fn abort(&mut self, is_offline: bool) -> Option<CleaningJob> {
+        match &mut self.state {
+            // Nothing more is done to its files.
+            State::Waiting(_) | State::Ready(..) if is_offline => self.state = State::Idle,
+            State::Waiting(_) | State::Ready(..) => return Some(self.remove_cleaned(false)),
+            State::Busy { given_up, .. } => *given_up = true,
+            State::Idle | State::Barred => {}
+        }
+        None
+    }
+
+    fn stepped(&mut self, compacted: Compacted, is_offline: bool, directory: &Path) -> AfterStep {
+        let Compacted { pass, result, .. } = compacted;
+        let given_up = matches!(self.state, State::Busy { given_up: true, .. });
+        self.state = State::Idle;
+        if is_offline {
+            return AfterStep::End(None);
         }
         match result {
-            Err(fault) => return self.compaction_failed(fault, out),
+            Err(fault) => self.failed(fault, directory),
             Ok(Stepped::Done(cleaned)) => {
-                let directory = self.directory.display();
+                let directory = directory.display();
                 let (from, to) = pass.bytes();
                 tracing::debug!(%directory, %cleaned, "compacted {from} bytes to {to}");
                 if let Some((offset, fault)) = pass.unreadable()
@@ -197,29 +330,29 @@ impl Store {
                     );
                 }
                 self.has_unreadable_batch = pass.unreadable().is_some();
-                self.log.set_cleaned(cleaned);
-                let cleaned = Some(cleaned);
-                return Some(Event::CompactionEnded { cleaned });
+                AfterStep::End(Some(cleaned))
             }
             Ok(Stepped::More | Stepped::Swap(..)) if given_up => {
-                self.remove_cleaned(false, out);
-                return None;
+                AfterStep::Run(self.remove_cleaned(false))
             }
-            Ok(Stepped::More) => self.cleaning = Cleaning::Waiting(pass),
+            Ok(Stepped::More) => {
+                self.state = State::Waiting(pass);
+                AfterStep::Pause
+            }
             Ok(Stepped::Swap(replacement, file)) => {
-                self.cleaning = Cleaning::Ready(pass, replacement, file);
+                self.state = State::Ready(pass, replacement, file);
+                AfterStep::Pause
             }
         }
-        Some(Event::CompactionStepped { bytes })
     }
 
     /// Nothing of the log has changed. A disk that has failed takes the partition with it; one that is
     /// full is tried again; what is damaged is left alone.
-    fn compaction_failed(&mut self, fault: CompactionFault, out: &mut Operations) -> Option<Event> {
-        let directory = self.directory.display();
+    fn failed(&mut self, fault: CompactionFault, directory: &Path) -> AfterStep {
+        let directory = directory.display();
         let bars = match fault {
             CompactionFault::Io(error) if is_of_the_disk(&error) => {
-                return Some(self.fail_for_good("compaction", &error, true));
+                return AfterStep::DiskFailed(error);
             }
             CompactionFault::Io(error) => {
                 tracing::warn!(%directory, "compaction is put off: {error}");
@@ -233,93 +366,45 @@ impl Store {
                 true
             }
         };
-        self.remove_cleaned(bars, out);
-        None
+        AfterStep::Run(self.remove_cleaned(bars))
     }
 
-    fn remove_cleaned(&mut self, bars: bool, out: &mut Operations) {
-        self.cleaning = Cleaning::Busy {
+    fn remove_cleaned(&mut self, bars: bool) -> CleaningJob {
+        self.state = State::Busy {
             pass: None,
             given_up: true,
         };
-        let task = jobs::RemoveCleaned {
-            directory: self.directory.clone(),
-        };
-        let removing = Background::RemovingCleaned { bars };
-        self.submit_background(removing, task, out);
+        CleaningJob::RemoveCleaned { bars }
     }
 
     /// What a pass had written is gone. Where it is not, the next one must not come: beside it, a start
     /// would take that one's segments for unfinished, too.
-    pub(super) fn cleaned_removed(&mut self, bars: bool, result: io::Result<()>) -> Option<Event> {
+    pub(super) fn removed(&mut self, bars: bool, result: io::Result<()>, directory: &Path) {
         if let Err(error) = &result {
-            let directory = self.directory.display();
+            let directory = directory.display();
             tracing::error!(%directory, "it is not compacted until the next start: {error}");
             self.uncleanable_segment = None;
         }
-        self.cleaning = match bars || result.is_err() {
-            true => Cleaning::Barred,
-            false => Cleaning::Idle,
+        self.state = match bars || result.is_err() {
+            true => State::Barred,
+            false => State::Idle,
         };
-        Some(Event::CompactionEnded { cleaned: None })
     }
 
-    fn swap(
-        &mut self,
-        pass: Box<Compaction>,
-        replacement: &Replacement,
-        file: File,
-        out: &mut Operations,
-    ) {
-        let base = replacement.segment.base;
-        self.log.replace(replacement);
-        self.forget_corruptions(&replacement.replaced);
-        self.generation = self.generation.wrapping_add(1);
-        for base in &replacement.replaced {
-            self.sealed.remove(base);
-        }
-        self.keep_open(base, file.clone());
-        self.transit = Some(Transit {
-            base,
-            held: HeldSegment {
-                log: file,
-                index: replacement.index.clone(),
-                timeindex: replacement.timeindex.clone(),
-            },
-        });
-        self.cleaning = Cleaning::Busy {
-            pass: Some(pass),
-            given_up: false,
-        };
-        let task = jobs::SwapSegments {
-            directory: self.directory.clone(),
-            swap: Box::new(SegmentSwap::of(replacement)),
-        };
-        self.submit_background(Background::Swapping, task, out);
-    }
-
-    /// The files have taken their names, or not: then what lies there is for the next start to sort out.
-    pub(super) fn swapped(&mut self, result: io::Result<()>) -> Option<Event> {
-        let before = std::mem::replace(&mut self.cleaning, Cleaning::Idle);
-        if self.offline {
-            return Some(Event::CompactionEnded { cleaned: None });
-        }
-        if let Err(error) = result {
-            let disk = is_of_the_disk(&error);
-            return Some(self.fail_for_good("swapping segments", &error, disk));
-        }
-        self.transit = None;
-        match before {
-            Cleaning::Busy {
+    /// Returns whether the pass continues. Between two swaps it has no files to remove.
+    fn swapped(&mut self, has_succeeded: bool) -> bool {
+        let before = std::mem::take(&mut self.state);
+        if has_succeeded {
+            self.transit = None;
+            if let State::Busy {
                 pass: Some(pass),
                 given_up: false,
-            } => {
-                self.cleaning = Cleaning::Waiting(pass);
-                Some(Event::CompactionStepped { bytes: 0 })
+            } = before
+            {
+                self.state = State::Waiting(pass);
             }
-            // Between two swaps nothing of it lies about.
-            _ => Some(Event::CompactionEnded { cleaned: None }),
         }
+        !self.is_idle()
     }
 }
 

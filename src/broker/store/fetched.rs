@@ -65,7 +65,7 @@ impl Store {
         leader: LeaderEpoch,
         now: Now,
     ) -> Result<Fetched, FetchFault> {
-        if self.is_shut {
+        if self.is_shut() {
             return Err(FetchFault::Unavailable);
         }
         // An emptied log names an epoch that no batch has.

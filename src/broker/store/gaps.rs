@@ -5,6 +5,7 @@
 //! wait at such a gap until those have been asked. What one of them has of it becomes new segments, which the log takes in
 //! when it is opened again.
 
+use super::integrity::{Integrity, Repairs};
 use super::{Store, files};
 use crate::io::OpenMode;
 use crate::job::jobs;
@@ -51,34 +52,6 @@ pub(crate) enum GapVerdict {
 }
 
 impl Store {
-    /// Whether readers must not pass a gap behind that segment.
-    pub(crate) fn suspects_gap_behind(&self, segment: Offset) -> bool {
-        !self.log.config().compact
-            && self.log.cleaned() <= segment
-            && self
-                .gaps
-                .as_ref()
-                .is_none_or(|gaps| !gaps.accepted.contains(&segment))
-            || self.is_gap_known(segment)
-    }
-
-    /// The gaps that the other replicas are being asked about.
-    pub(super) fn known_gaps(&self) -> impl Iterator<Item = &Corruption> {
-        self.corruptions().filter(|it| it.flaw == Flaw::Missing)
-    }
-
-    /// Whether a gap that is still to be filled may have the marker of a transaction at or after that offset.
-    pub(crate) fn may_lack_markers_after(&self, offset: Offset) -> bool {
-        self.known_gaps()
-            .any(|gap| gap.offsets.end > offset && !self.is_gap_overdue(gap.segment))
-    }
-
-    /// Whether a read of that offset has passed a known gap to get to that segment.
-    pub(crate) fn has_passed_gap(&self, offset: Offset, segment: Offset) -> bool {
-        self.known_gaps()
-            .any(|gap| offset < gap.offsets.end && gap.offsets.end <= segment)
-    }
-
     pub(crate) fn take_damage(&mut self) -> Option<Box<log::Damage>> {
         self.log.damage.take()
     }
@@ -89,20 +62,49 @@ impl Store {
         self.log.set_cleaned(cleaned.min(offset));
         offset < cleaned
     }
+}
+
+impl<'a> Integrity<'a> {
+    /// Whether readers must not pass a gap behind that segment.
+    pub(crate) fn suspects_gap_behind(self, segment: Offset) -> bool {
+        !self.log.config().compact
+            && self.log.cleaned() <= segment
+            && self
+                .gaps
+                .is_none_or(|gaps| !gaps.accepted.contains(&segment))
+            || self.is_gap_known(segment)
+    }
+
+    /// The gaps that the other replicas are being asked about.
+    pub(super) fn known_gaps(self) -> impl Iterator<Item = &'a Corruption> {
+        self.corruptions().filter(|it| it.flaw == Flaw::Missing)
+    }
+
+    /// Whether a gap that is still to be filled may have the marker of a transaction at or after that offset.
+    pub(crate) fn may_lack_markers_after(self, offset: Offset) -> bool {
+        self.known_gaps()
+            .any(|gap| gap.offsets.end > offset && !self.is_gap_overdue(gap.segment))
+    }
+
+    /// Whether a read of that offset has passed a known gap to get to that segment.
+    pub(crate) fn has_passed_gap(self, offset: Offset, segment: Offset) -> bool {
+        self.known_gaps()
+            .any(|gap| offset < gap.offsets.end && gap.offsets.end <= segment)
+    }
 
     /// Whether the other replicas are being asked about the gap behind that segment.
-    pub(crate) fn is_gap_known(&self, segment: Offset) -> bool {
+    pub(crate) fn is_gap_known(self, segment: Offset) -> bool {
         self.known_gaps().any(|it| it.segment == segment)
     }
 
     /// Whether consumers have waited long enough at the gap behind that segment.
-    pub(crate) fn is_gap_overdue(&self, segment: Offset) -> bool {
-        let inquiry = self.gaps.as_ref().and_then(|gaps| gaps.open.get(&segment));
+    pub(crate) fn is_gap_overdue(self, segment: Offset) -> bool {
+        let inquiry = self.gaps.and_then(|gaps| gaps.open.get(&segment));
         inquiry.is_some_and(|inquiry| inquiry.is_overdue)
     }
 
     /// Whether a corrupt range may be what is left of a closed segment that was cut in the middle of a batch.
-    pub(crate) fn may_be_torn(&self, corruption: &Corruption) -> bool {
+    pub(crate) fn may_be_torn(self, corruption: &Corruption) -> bool {
         let mut closed = self
             .log
             .segments()
@@ -111,12 +113,14 @@ impl Store {
             && self.suspects_gap_behind(corruption.segment)
             && closed.any(|it| (it.base, it.size) == (corruption.segment, corruption.bytes.end))
     }
+}
 
+impl Repairs<'_> {
     pub(crate) fn accept_gap(&mut self, segment: Offset) {
         let gaps = self.gaps.get_or_insert_default();
         gaps.open.remove(&segment);
         gaps.accepted.insert(segment);
-        self.forget_missing(segment);
+        self.corruptions.forget_missing(segment);
     }
 
     fn inquiry(&mut self, now: Now, segment: Offset) -> &mut Inquiry {
@@ -182,7 +186,7 @@ impl Store {
         if self.gaps.as_ref().is_some_and(|gaps| gaps.is_to_reopen) {
             return Some(GapVerdict::Filled);
         }
-        for gap in self.known_gaps().cloned().collect::<Vec<_>>() {
+        for gap in self.integrity().known_gaps().cloned().collect::<Vec<_>>() {
             let inquiry = self.inquiry(now, gap.segment);
             let is_answered =
                 inquiry.is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));

@@ -6,11 +6,14 @@
 use super::bad_sectors::PastBadSectors;
 use super::cleaning::Cleaning;
 use super::files::FileSource;
+use super::gaps::Gaps;
 use super::{Found, Scan, Slice, Store, Want, files, quarantine};
 use crate::batch::Header;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
-use crate::log::{self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Source, Verifier};
+use crate::log::{
+    self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Log, Source, Verifier,
+};
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -22,10 +25,24 @@ const CORRUPTIONS_MAX: usize = 256;
 /// Bytes of one step of a verification.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// What is known of a log's integrity.
+/// The corrupt ranges of a log, in the order in which they were found. Some may precede its start.
 #[derive(Default)]
-pub(super) struct Integrity {
-    corruptions: Vec<Corruption>,
+pub(super) struct Corruptions(Vec<Corruption>);
+
+/// Answers which parts of a log are known to be corrupt or missing.
+#[derive(Clone, Copy)]
+pub(crate) struct Integrity<'a> {
+    pub(super) log: &'a Log,
+    corruptions: &'a Corruptions,
+    pub(super) gaps: Option<&'a Gaps>,
+}
+
+/// Records damage and its repair.
+pub(crate) struct Repairs<'a> {
+    pub(super) log: &'a mut Log,
+    pub(super) corruptions: &'a mut Corruptions,
+    pub(super) gaps: &'a mut Option<Box<Gaps>>,
+    cleaning: &'a mut Cleaning,
 }
 
 /// A verifier between two of its steps.
@@ -49,84 +66,22 @@ pub(crate) struct Verified {
 }
 
 impl Store {
-    /// In the order in which they were found.
-    pub(crate) fn corruptions(&self) -> impl Iterator<Item = &Corruption> {
-        let all = self.integrity.iter().flat_map(|it| &it.corruptions);
-        all.filter(|corruption| corruption.offsets.end > self.log.local_log_start())
-    }
-
-    /// Returns whether the range is new.
-    pub(crate) fn add_corruption(&mut self, new: Corruption) -> bool {
-        let mut corruptions: Vec<Corruption> = self.corruptions().cloned().collect();
-        let overlaps = |old: &Corruption| {
-            old.segment == new.segment
-                && (old.bytes == new.bytes
-                    || old.bytes.start < new.bytes.end && new.bytes.start < old.bytes.end)
-        };
-        if corruptions.iter().any(overlaps)
-            || corruptions.len() >= CORRUPTIONS_MAX
-            || new.offsets.end <= self.log.local_log_start()
-        {
-            return false;
-        }
-        // A look-up that has met the range has discarded the segment's index.
-        self.log.forget_positions(new.segment);
-        corruptions.push(new);
-        self.integrity = Some(Box::new(Integrity { corruptions }));
-        true
-    }
-
-    /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
-    pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
-        self.log.forget_positions(repaired.segment);
-        let Some(integrity) = &mut self.integrity else {
-            return;
-        };
-        for corruption in integrity
-            .corruptions
-            .iter_mut()
-            .filter(|it| *it == repaired)
-        {
-            (corruption.bytes.start, corruption.offsets.start) =
-                (corruption.bytes.start + length, next);
-        }
-        integrity
-            .corruptions
-            .retain(|corruption| !corruption.bytes.is_empty() || corruption.flaw == Flaw::Missing);
-        self.integrity
-            .take_if(|integrity| integrity.corruptions.is_empty());
-        if matches!(self.cleaning, Cleaning::Barred)
-            && self
-                .uncleanable_segment
-                .take_if(|base| *base == repaired.segment)
-                .is_some()
-        {
-            self.cleaning = Cleaning::Idle;
+    #[inline]
+    pub(crate) fn integrity(&self) -> Integrity<'_> {
+        Integrity {
+            log: &self.log,
+            corruptions: &self.corruptions,
+            gaps: self.gaps.as_deref(),
         }
     }
 
-    pub(super) fn forget_missing(&mut self, segment: Offset) {
-        if let Some(integrity) = &mut self.integrity {
-            integrity
-                .corruptions
-                .retain(|it| (it.segment, it.flaw) != (segment, Flaw::Missing));
+    pub(crate) fn repairs(&mut self) -> Repairs<'_> {
+        Repairs {
+            log: &mut self.log,
+            corruptions: &mut self.corruptions,
+            gaps: &mut self.gaps,
+            cleaning: &mut self.cleaning,
         }
-        self.integrity
-            .take_if(|integrity| integrity.corruptions.is_empty());
-    }
-
-    /// Compaction has rewritten these segments.
-    pub(super) fn forget_corruptions(&mut self, segments: &[Offset]) {
-        if let Some(integrity) = &mut self.integrity {
-            integrity
-                .corruptions
-                .retain(|corruption| !segments.contains(&corruption.segment));
-        }
-    }
-
-    /// The segment at which compaction has stopped, because it could not make sense of it.
-    pub(crate) fn uncleanable_segment(&self) -> Option<Offset> {
-        self.uncleanable_segment
     }
 
     /// Corrects what the log has taken from a wrong index.
@@ -140,27 +95,6 @@ impl Store {
 
     pub(crate) fn index_repaired(&mut self, segment: Offset) {
         self.log.forget_positions(segment);
-    }
-
-    /// Consumers do not depend on leader epochs, but replicas do.
-    fn obstacles(&self, isolation: Isolation) -> impl Iterator<Item = &Corruption> {
-        self.corruptions()
-            .filter(|it| it.flaw != Flaw::Missing)
-            .filter(move |it| it.flaw != Flaw::Epoch || isolation == Isolation::Replica)
-    }
-
-    /// Whether a read is known to begin in a corrupt range.
-    pub(crate) fn is_corrupt_at(&self, want: &Want) -> bool {
-        self.obstacles(want.isolation)
-            .any(|it| it.offsets.contains(&want.offset))
-    }
-
-    /// Whether followers cannot fetch that offset, and so the high watermark cannot pass it.
-    pub(crate) fn is_uncommitted_and_corrupt_at(&self, offset: Offset) -> bool {
-        offset >= self.log.high_watermark()
-            && self
-                .obstacles(Isolation::Replica)
-                .any(|it| it.offsets.contains(&offset))
     }
 
     /// Whether a slice that a scan has found in `bytes` begins behind the wanted offset, in a log that is not compacted.
@@ -183,9 +117,106 @@ impl Store {
             && !self.log.may_hold_emptied(slice.segment)
     }
 
+    /// Whether the names of its segments stand for the files that the log describes.
+    pub(crate) fn is_verifiable(&self) -> bool {
+        !self.is_shut() && !self.cleaning.has_transit()
+    }
+
+    /// Whether no compaction can replace a segment.
+    pub(crate) fn is_repairable(&self) -> bool {
+        self.is_verifiable() && !self.cleaning.is_compacting()
+    }
+
+    /// Whether a verification still describes this log.
+    pub(crate) fn is_subject_of(&self, verification: &Verification) -> bool {
+        self.is_verifiable()
+            && (verification.generation, &verification.directory)
+                == (self.generation, &self.directory)
+            && verification.verifier.offsets().end > self.log.local_log_start()
+    }
+
+    /// A scrub of the segment that holds the offset, if that is sealed.
+    pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
+        let mut verification = self.verify_from(offset);
+        (verification.from, verification.is_scrub) = (None, true);
+        let end = verification.verifier.offsets().end;
+        let is_sealed =
+            offset < self.log.active_segment().base && end < self.durability.first_unsealed_end();
+        (is_sealed && verification.verifier.offsets().start < self.log.active_segment().base)
+            .then_some(verification)
+    }
+
+    /// A verification of all of that segment.
+    pub(crate) fn verify_segment(&self, segment: Offset) -> Box<Verification> {
+        let mut verification = self.verify_from(segment);
+        verification.from = None;
+        verification
+    }
+
+    /// A verification that begins shortly before the offset.
+    pub(crate) fn verify_from(&self, offset: Offset) -> Box<Verification> {
+        let mut verifier = self.log.verifier(offset);
+        if verifier.offsets().start == self.log.active_segment().base {
+            verifier.index = Some(self.log.active_index());
+        }
+        Box::new(Verification {
+            verifier,
+            directory: self.directory.clone(),
+            generation: self.generation,
+            from: Some(offset),
+            is_scrub: false,
+        })
+    }
+}
+
+impl Corruptions {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn forget_missing(&mut self, segment: Offset) {
+        self.0
+            .retain(|it| (it.segment, it.flaw) != (segment, Flaw::Missing));
+    }
+
+    /// Compaction has rewritten these segments.
+    pub(super) fn forget_segments(&mut self, segments: &[Offset]) {
+        self.0.retain(|it| !segments.contains(&it.segment));
+    }
+}
+
+impl<'a> Integrity<'a> {
+    /// In the order in which they were found.
+    pub(crate) fn corruptions(self) -> impl Iterator<Item = &'a Corruption> {
+        let all = self.corruptions.0.iter();
+        all.filter(move |corruption| corruption.offsets.end > self.log.local_log_start())
+    }
+
+    /// Consumers do not depend on leader epochs, but replicas do.
+    fn obstacles(self, isolation: Isolation) -> impl Iterator<Item = &'a Corruption> {
+        self.corruptions()
+            .filter(|it| it.flaw != Flaw::Missing)
+            .filter(move |it| it.flaw != Flaw::Epoch || isolation == Isolation::Replica)
+    }
+
+    /// Whether a read is known to begin in a corrupt range.
+    pub(crate) fn is_corrupt_at(self, want: &Want) -> bool {
+        self.obstacles(want.isolation)
+            .any(|it| it.offsets.contains(&want.offset))
+    }
+
+    /// Whether followers cannot fetch that offset, and so the high watermark cannot pass it.
+    pub(crate) fn is_uncommitted_and_corrupt_at(self, offset: Offset) -> bool {
+        offset >= self.log.high_watermark()
+            && self
+                .obstacles(Isolation::Replica)
+                .any(|it| it.offsets.contains(&offset))
+    }
+
     /// Ends a slice before the next corrupt range, and begins a scan behind the last.
     #[cold]
-    pub(super) fn avoid_corruption(&self, want: &Want, found: Found) -> Found {
+    pub(super) fn avoid_corruption(self, want: &Want, found: Found) -> Found {
         if self.is_corrupt_at(want) && want.offset >= self.log.local_log_start() {
             return Found::Corrupt;
         }
@@ -223,55 +254,51 @@ impl Store {
             found => found,
         }
     }
+}
 
-    /// Whether the names of its segments stand for the files that the log describes.
-    pub(crate) fn is_verifiable(&self) -> bool {
-        !self.is_shut && self.transit.is_none()
-    }
-
-    /// Whether no compaction can replace a segment.
-    pub(crate) fn is_repairable(&self) -> bool {
-        self.is_verifiable() && matches!(self.cleaning, Cleaning::Idle | Cleaning::Barred)
-    }
-
-    /// Whether a verification still describes this log.
-    pub(crate) fn is_subject_of(&self, verification: &Verification) -> bool {
-        self.is_verifiable()
-            && (verification.generation, &verification.directory)
-                == (self.generation, &self.directory)
-            && verification.verifier.offsets().end > self.log.local_log_start()
-    }
-
-    /// A scrub of the segment that holds the offset, if that is sealed.
-    pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
-        let mut verification = self.verify_from(offset);
-        (verification.from, verification.is_scrub) = (None, true);
-        let end = verification.verifier.offsets().end;
-        let is_sealed = offset < self.log.active_segment().base && end < self.first_unsealed_end();
-        (is_sealed && verification.verifier.offsets().start < self.log.active_segment().base)
-            .then_some(verification)
-    }
-
-    /// A verification of all of that segment.
-    pub(crate) fn verify_segment(&self, segment: Offset) -> Box<Verification> {
-        let mut verification = self.verify_from(segment);
-        verification.from = None;
-        verification
-    }
-
-    /// A verification that begins shortly before the offset.
-    pub(crate) fn verify_from(&self, offset: Offset) -> Box<Verification> {
-        let mut verifier = self.log.verifier(offset);
-        if verifier.offsets().start == self.log.active_segment().base {
-            verifier.index = Some(self.log.active_index());
+impl Repairs<'_> {
+    pub(super) fn integrity(&self) -> Integrity<'_> {
+        Integrity {
+            log: self.log,
+            corruptions: self.corruptions,
+            gaps: self.gaps.as_deref(),
         }
-        Box::new(Verification {
-            verifier,
-            directory: self.directory.clone(),
-            generation: self.generation,
-            from: Some(offset),
-            is_scrub: false,
-        })
+    }
+
+    /// Returns whether the range is new.
+    pub(crate) fn add_corruption(&mut self, new: Corruption) -> bool {
+        let mut corruptions: Vec<Corruption> = self.integrity().corruptions().cloned().collect();
+        let overlaps = |old: &Corruption| {
+            old.segment == new.segment
+                && (old.bytes == new.bytes
+                    || old.bytes.start < new.bytes.end && new.bytes.start < old.bytes.end)
+        };
+        if corruptions.iter().any(overlaps)
+            || corruptions.len() >= CORRUPTIONS_MAX
+            || new.offsets.end <= self.log.local_log_start()
+        {
+            return false;
+        }
+        // A look-up that has met the range has discarded the segment's index.
+        self.log.forget_positions(new.segment);
+        corruptions.push(new);
+        self.corruptions.0 = corruptions;
+        true
+    }
+
+    /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
+    pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
+        self.log.forget_positions(repaired.segment);
+        let corruptions = &mut self.corruptions.0;
+        if corruptions.is_empty() {
+            return;
+        }
+        for corruption in corruptions.iter_mut().filter(|it| *it == repaired) {
+            (corruption.bytes.start, corruption.offsets.start) =
+                (corruption.bytes.start + length, next);
+        }
+        corruptions.retain(|it| !it.bytes.is_empty() || it.flaw == Flaw::Missing);
+        self.cleaning.segment_repaired(repaired.segment);
     }
 }
 

@@ -23,18 +23,28 @@
 //! - A compacted segment replaces others at once. Positions that were looked up before are invalid then.
 //! - What need not be in order (sealing a closed segment, reserving blocks, opening an old segment)
 //!   runs beside the lane, each under an operation number of its own.
+//!
+//! The parts of a store keep their fields private and do no I/O. `durability` decides what is synced next and how far
+//! the log is durable, `active` has the file that is appended to, and `health` says whether appends are taken. They
+//! return the next operation as data, and the store submits it through `in_flight`.
 
+mod active;
 mod append;
 mod bad_sectors;
 mod cleaning;
+mod closed_files;
 mod compaction;
 mod disk_errors;
+mod durability;
 mod epochs;
 pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
+mod forwarding;
 pub(crate) mod full_disk;
 pub(crate) mod gaps;
+mod health;
+mod in_flight;
 pub(crate) mod integrity;
 pub(crate) mod jobs;
 pub(crate) mod journal;
@@ -43,13 +53,11 @@ mod load;
 mod metadata_copy;
 pub mod quarantine;
 mod read;
-mod read_faults;
 mod relocation;
 mod replica;
 pub(crate) mod reserve;
 mod shard_moves;
-mod spare;
-
+mod syncs;
 mod topic_id;
 mod trim;
 mod unsynced;
@@ -76,30 +84,27 @@ pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
 pub use crate::compat::task::{Submissions, Task, TaskOutcome};
 
 use crate::batch::HEADER_BYTES;
-use crate::io::{File, Operation, Outcome, Pieces, Token};
-use crate::job::{self, BoxedJob, Job, JobOutput, LogDirIndex, Operations};
+use crate::io::{File, Operation, Outcome, Pieces};
+use crate::job::{self, JobOutput, Operations};
 use crate::limits;
-use crate::log::{self, Log, Refused};
+use crate::log::{self, FileKind, Log, Refused};
 use crate::mutation::{Mutation, planted};
-use crate::sorted::SortedMap;
 use crate::types::{Now, Offset, Timestamp};
+use active::{ActiveSegment, Spare};
 use bytes::{Bytes, BytesMut};
-use cleaning::{Cleaning, Transit};
+use cleaning::Cleaning;
+use closed_files::ClosedFiles;
+use durability::Durability;
+use health::Health;
+use in_flight::{Background, InFlight};
 use std::collections::VecDeque;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use unsynced::Stretches;
 
 /// Bytes of one append at most: beyond this, a large append would delay the acknowledgement of the
 /// first batch in it without moving more bytes per second.
 const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// The first reservation ahead, after this many bytes have been appended since the file was opened;
-/// each later one is twice as large, up to the maximum.
-const ALLOCATE_BYTES_MIN: u64 = 1024 * 1024;
-const ALLOCATE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// What a shard learns from a completion.
 #[derive(Debug)]
@@ -206,113 +211,27 @@ enum Lane {
     SyncingTopicId,
 }
 
-/// What runs beside the lane.
-enum Background {
-    Sealing {
-        next: Offset,
-        seal: Arc<Seal>,
-    },
-    Opening {
-        base: Offset,
-        /// The store's when it began: after a swap the file may be another.
-        generation: u32,
-    },
-    /// Blocks are being reserved. A seal trims what is reserved too much, so one of the same file
-    /// waits here for its turn.
-    Reserving {
-        then: Option<(Arc<Seal>, Offset)>,
-    },
-    Headers {
-        file: File,
-        range: Range<u64>,
-    },
-    Epochs,
-    /// Files of segments that are out of the log get their new names.
-    Deleting {
-        /// How many segments.
-        count: usize,
-    },
-    /// A step of a compaction.
-    Compacting,
-    /// Compacted segments take their places in the directory.
-    Swapping,
-    /// What a compaction that was given up has written goes.
-    RemovingCleaned {
-        /// None may follow until the next start.
-        bars: bool,
-    },
-    /// Making durable what is complete, and maybe the names of its files.
-    Flushing {
-        to: Offset,
-        names_of: Option<Offset>,
-    },
-    Journal(journal::flush::Step),
-}
-
 /// One partition's files and log.
 pub struct Store {
-    slot: u32,
     directory: PathBuf,
-    /// The log directory whose threads run its jobs.
-    log_dir: Option<LogDirIndex>,
-    gaps: Option<Box<gaps::Gaps>>,
     log: Log,
-    active: File,
-    sealed: SortedMap<Offset, File>,
+    active: ActiveSegment,
+    closed: ClosedFiles,
     queue: VecDeque<Queued>,
     lane: Lane,
-    lane_operation: u32,
-    background: SortedMap<u32, Background>,
-    operations: u32,
-    /// Bytes of the active segment that an earlier process wrote: no sync proves that they are durable.
-    doubted: Range<u64>,
-    reserved: u64,
-    reserve_step: u64,
-    appended_since_open: u64,
+    in_flight: InFlight,
     /// Something was appended since the start.
     touched: bool,
-    /// The active segment's base while it has no file: `active` is that of the segment before.
-    unopened: Option<Offset>,
-    /// A full disk has refused that file.
-    lacks_space: bool,
-    spare: Option<spare::Spare>,
-    /// Seals that have failed or wait for the removal of a journal marker, each with the offset up to which it counts.
-    unsealed: Vec<(Arc<Seal>, Offset)>,
-    /// A flush has failed and is to be tried again.
-    unflushed: bool,
-    /// `leader-epoch-checkpoint` is to be written once more.
-    owes_epochs: bool,
-    /// A write of that file that syncs it has begun, and no other kind since.
-    has_synced_epochs: bool,
-    /// `partition.metadata` is to be synced before the first append.
-    owes_topic_id: bool,
-    /// The last append has failed, which has been said.
-    is_failing: bool,
-    /// A seal or a flush has failed since the log last became more durable.
-    has_put_off: bool,
-    /// Ends of seals and flushes that are done while an earlier seal is not.
-    durable_to: Vec<Offset>,
-    /// The segment whose name in the directory is durable.
-    named: Option<Offset>,
-    unsynced: Stretches,
+    durability: Durability,
+    health: Health,
     /// Segments that are out of the log and whose files have their old names, the oldest first.
     removed: Vec<Offset>,
     cleaning: Cleaning,
-    has_unreadable_batch: bool,
-    /// The segment whose repair lets compaction go on.
-    uncleanable_segment: Option<Offset>,
-    transit: Option<Transit>,
     /// Counts swaps of segments.
     generation: u32,
-    offline: bool,
-    /// It takes nothing more: it is offline, or another store comes in its place.
-    is_shut: bool,
-    has_read_fault: bool,
     replica: replica::ReplicaState,
-    /// Nothing while no corruption is known.
-    integrity: Option<Box<integrity::Integrity>>,
-    /// Nothing until a flush is awaited on a shard.
-    journal: Option<Box<journal::flush::FlushState>>,
+    corruptions: integrity::Corruptions,
+    gaps: Option<Box<gaps::Gaps>>,
 }
 
 impl Store {
@@ -326,55 +245,27 @@ impl Store {
         recovery_point: Offset,
     ) -> Store {
         log.set_flushed(recovery_point);
-        let doubted = match recovery_point < log.log_end() {
+        let inherited = match recovery_point < log.log_end() {
             true => load::behind(&mut log, recovery_point),
             false => 0..0,
         };
-        let left_bytes = doubted.end - doubted.start;
         Store {
-            owes_topic_id: log.size() == 0 && !planted(Mutation::AdoptedWithoutTopicId),
-            unsynced: Stretches::new(&log, recovery_point, left_bytes),
+            durability: Durability::new(&log, inherited),
             replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
             touched: log.lacks_derived_files(),
-            log_dir: None,
-            gaps: None,
-            owes_epochs: log.lacks_derived_files(),
-            has_synced_epochs: false,
-            has_read_fault: false,
-            integrity: None,
-            journal: None,
-            slot,
             directory,
             log,
-            active,
-            sealed: SortedMap::new(),
+            active: ActiveSegment::new(active, slot),
+            closed: ClosedFiles::default(),
             queue: VecDeque::new(),
             lane: Lane::Idle,
-            lane_operation: 0,
-            background: SortedMap::new(),
-            operations: 0,
-            doubted,
-            reserved: 0,
-            // Partitions with equal traffic must not preallocate at the same time.
-            reserve_step: ALLOCATE_BYTES_MIN / 256 * (256 + u64::from(slot) * 159 % 256),
-            appended_since_open: 0,
-            unopened: None,
-            lacks_space: false,
-            spare: None,
-            unsealed: Vec::new(),
-            unflushed: false,
-            is_failing: false,
-            has_put_off: false,
-            durable_to: Vec::new(),
-            named: None,
+            in_flight: InFlight::new(slot),
+            health: Health::default(),
             removed: Vec::new(),
-            cleaning: Cleaning::Idle,
-            transit: None,
-            has_unreadable_batch: false,
-            uncleanable_segment: None,
+            cleaning: Cleaning::default(),
             generation: 0,
-            offline: false,
-            is_shut: false,
+            corruptions: integrity::Corruptions::default(),
+            gaps: None,
         }
     }
 
@@ -390,7 +281,7 @@ impl Store {
 
     /// The active segment's file.
     pub fn active_file(&self) -> File {
-        self.active.clone()
+        self.active.file().clone()
     }
 
     /// Forgets producers not heard of for `producer.id.expiration.ms`.
@@ -409,25 +300,37 @@ impl Store {
         self.log.set_high_watermark(offset);
     }
 
+    /// Has the next batch of the metadata log written to its reserve. Nothing may be queued.
+    pub(crate) fn continue_in_reserve(&mut self) {
+        let active = self.log.active_segment();
+        if active.size == 0 {
+            // The reserve replaces the empty file. Nothing reads the metadata log through its store.
+            self.active.use_reserve(Some(active.base));
+        } else {
+            self.active.use_reserve(None);
+            self.log.end_segment();
+        }
+    }
+
     /// Applies changed settings.
     pub fn configure(&mut self, config: Arc<log::LogConfig>) {
         self.log.set_config(config);
     }
 
-    /// What a power cut would take now.
-    pub fn unsynced(&self) -> Unsynced {
-        self.unsynced.at_risk(&self.log)
+    pub(crate) fn health(&self) -> Health {
+        self.health
     }
 
     /// Whether it can take nothing more until the next start.
+    #[inline]
     pub fn is_offline(&self) -> bool {
-        self.offline
+        self.health.is_offline()
     }
 
     /// Whether it takes nothing more: it is offline, or another store comes in its place.
     #[inline]
     pub fn is_shut(&self) -> bool {
-        self.is_shut
+        self.health.is_shut()
     }
 
     /// Whether [`Store::drive`] would find something to do.
@@ -437,7 +340,7 @@ impl Store {
 
     /// Whether nothing is queued or in flight.
     pub fn is_quiet(&self) -> bool {
-        matches!(self.lane, Lane::Idle) && self.queue.is_empty() && self.background.is_empty()
+        matches!(self.lane, Lane::Idle) && self.queue.is_empty() && !self.in_flight.has_background()
     }
 
     /// Takes a completion of this partition. [`Store::drive`] comes next.
@@ -447,36 +350,20 @@ impl Store {
         outcome: Outcome<JobOutput>,
         out: &mut Operations,
     ) -> Option<Event> {
-        if operation == self.lane_operation && !matches!(self.lane, Lane::Idle) {
-            if self.offline {
+        if operation == self.in_flight.lane_number() && !matches!(self.lane, Lane::Idle) {
+            if self.is_offline() {
                 self.lane = Lane::Idle;
                 return None;
             }
             let event = self.handle_lane(outcome, out);
-            if self.is_shut {
+            if self.is_shut() {
                 self.forget_queued();
             }
             return event;
         }
-        let background = self
-            .background
-            .remove(&operation)
-            .expect("completions answer operations");
-        match (background, outcome) {
-            (Background::Sealing { next, seal }, Outcome::Done(output)) => {
-                match output.of::<Arc<Seal>>() {
-                    // A seal before this one may be the one that failed.
-                    _ if self.offline => None,
-                    Ok(()) => self.durable_up_to(next),
-                    Err(error) if is_of_the_disk(&error) => {
-                        Some(self.fail_for_good("sealing a segment", &error, true))
-                    }
-                    Err(error) => {
-                        self.put_off("sealing a segment", &error);
-                        self.unsealed.push((seal, next));
-                        None
-                    }
-                }
+        match (self.in_flight.complete(operation), outcome) {
+            (Background::Syncing(step), Outcome::Done(output)) => {
+                self.sync_ended(step, output, out)
             }
             (Background::Opening { base, generation }, Outcome::Done(output)) => {
                 // A swap has replaced the file: fetches that wait for it look again.
@@ -487,18 +374,18 @@ impl Store {
                     Ok((file, index)) => {
                         self.log
                             .index_loaded(base, index.map(Bytes::from).unwrap_or_default());
-                        self.keep_open(base, file);
+                        self.closed.insert(base, file);
                         None
                     }
-                    Err(error) => Some(self.note_read_error(&error)),
+                    Err(error) => Some(self.health.note_read_error(&error)),
                 };
                 Some(Event::Segment { base, failed })
             }
             // Blocks that could not be reserved are allocated when written; if the disk is full, the
             // append says so.
             (Background::Reserving { then }, Outcome::Done(_)) => {
-                if let Some((seal, next)) = then {
-                    self.submit_seal(seal, next, out);
+                if let Some(seal) = then {
+                    self.run_syncs(out, |durability, log| durability.start_seal(seal, log));
                 }
                 None
             }
@@ -510,40 +397,15 @@ impl Store {
                     result: Ok(1..),
                 },
             ) if buffer.len() < HEADER_BYTES => {
-                self.read_on(operation, file, range, buffer, out);
+                self.in_flight
+                    .read_headers(operation, file, range, buffer, out);
                 None
             }
             (Background::Headers { .. }, Outcome::Read { buffer, result }) => {
                 let bytes = result
                     .map(|_| buffer)
-                    .map_err(|error| self.note_read_error(&error));
+                    .map_err(|error| self.health.note_read_error(&error));
                 Some(Event::Headers { operation, bytes })
-            }
-            (Background::Flushing { .. }, Outcome::Done(_)) if self.offline => None,
-            (Background::Flushing { to, names_of }, Outcome::Done(output)) => {
-                match output.of::<jobs::Flush>() {
-                    Ok(()) => {
-                        self.doubted = 0..0;
-                        self.named = names_of.or(self.named);
-                        let event = self.durable_up_to(to);
-                        // Where a seal has failed the next flush is no better: it is for the caller to say when.
-                        if self.unsealed.is_empty() {
-                            self.flush_if_awaited(out);
-                        }
-                        event
-                    }
-                    Err(error) if is_of_the_disk(&error) => {
-                        Some(self.fail_for_good("a flush", &error, true))
-                    }
-                    Err(error) => {
-                        self.put_off("a flush", &error);
-                        self.unflushed = true;
-                        None
-                    }
-                }
-            }
-            (Background::Journal(step), Outcome::Done(output)) => {
-                self.on_journal_step(step, output, out)
             }
             (Background::Deleting { count }, Outcome::Done(output)) => {
                 self.deleted(count, output.of::<jobs::DeleteSegments>())
@@ -555,10 +417,18 @@ impl Store {
                 self.swapped(output.of::<jobs::SwapSegments>())
             }
             (Background::RemovingCleaned { bars }, Outcome::Done(output)) => {
-                self.cleaned_removed(bars, output.of::<jobs::RemoveCleaned>())
+                let result = output.of::<jobs::RemoveCleaned>();
+                self.cleaning.removed(bars, result, &self.directory);
+                Some(Event::CompactionEnded { cleaned: None })
             }
             (Background::Epochs, Outcome::Done(output)) => {
-                self.epochs_written(output.of::<jobs::Note>(), out);
+                let result = output.of::<jobs::Note>();
+                let is_outdated = self.durability.epochs_mut().end_write(result.is_ok());
+                if let Err(error) = result {
+                    self.put_off("writing the leader epochs", &error);
+                } else if is_outdated && !self.is_offline() {
+                    self.write_epochs(out);
+                }
                 None
             }
             (_, outcome) => unreachable!("no operation of a store ends with {outcome:?}"),
@@ -573,7 +443,7 @@ impl Store {
             log_start: log.log_start(),
             high_watermark: log.high_watermark(),
             cleaned: log.cleaned(),
-            clean: log.flushed() == log.log_end() && !self.offline && !self.owes_sync(),
+            clean: log.flushed() == log.log_end() && !self.is_offline() && !self.owes_sync(),
         }
     }
 
@@ -583,13 +453,13 @@ impl Store {
         assert!(self.is_quiet(), "a store closes when nothing is in flight");
         let is_durable =
             !self.touched && self.log.flushed() == self.log.log_end() && !self.log.wants_snapshot();
-        if is_durable && !self.owes_epochs || self.offline {
+        if is_durable && !self.durability.epochs().is_stale() || self.is_offline() {
             return false;
         }
-        self.seal_again(out);
-        if self.unopened.is_some() {
+        self.run_syncs(out, Durability::retry_seals);
+        if self.active.is_rolling() {
             // The active segment is empty and has no file: the next start makes it.
-            return !self.background.is_empty();
+            return self.in_flight.has_background();
         }
         let sealed = self.log.close_files();
         self.seal(sealed, self.log.log_end(), out);
@@ -599,7 +469,7 @@ impl Store {
     /// Takes nothing more: the log is closed next, and opened anew by another store. What is queued and not being
     /// written is not in the log.
     pub fn shut(&mut self) {
-        self.is_shut = true;
+        self.health.shut();
         self.forget_queued();
     }
 
@@ -620,7 +490,7 @@ impl Store {
     /// Begins what the lane can do next, if it is free. Called when a round of events has been dealt
     /// with, so that all batches of the round go into one append.
     pub(crate) fn start_appends(&mut self, now: Now, out: &mut Operations) {
-        if self.offline || !matches!(self.lane, Lane::Idle) {
+        if self.is_offline() || !matches!(self.lane, Lane::Idle) {
             return;
         }
         let Some(first) = self.queue.front_mut() else {
@@ -632,11 +502,11 @@ impl Store {
             self.roll(base, now, out);
             return;
         }
-        if let Some(base) = self.unopened {
+        if let Some(base) = self.active.unopened() {
             self.open_next(base, out);
             return;
         }
-        if self.owes_topic_id {
+        if self.durability.owes_topic_id() {
             self.sync_topic_id(out);
             return;
         }
@@ -665,19 +535,27 @@ impl Store {
         self.seal(sealed, base, out);
     }
 
-    /// Makes the file of the segment that the log has rolled to.
+    /// Makes the file of the segment that the log has rolled to. If a spare is renamed first, the opening that follows
+    /// reports a rename that has failed.
     fn open_next(&mut self, base: Offset, out: &mut Operations) {
-        self.unopened = Some(base);
-        self.lacks_space = false;
-        if let Some(spare) = self.spare.take() {
-            return self.rename_spare(spare, base, out);
-        }
-        self.lane = Lane::Rolling { base };
-        let task = jobs::OpenNext {
-            directory: self.directory.clone(),
-            base,
+        let operation = match self.active.begin_open(base) {
+            Some(spare) => {
+                if spare == Spare::Epochs {
+                    self.durability.epochs_mut().mark_stale();
+                }
+                self.lane = Lane::RenamingSpare { base };
+                job::operation(jobs::SetAside {
+                    directory: self.directory.join(spare.file_name()),
+                    renamed: self.directory.join(log::file_name(base, FileKind::Log)),
+                })
+            }
+            None => {
+                self.lane = Lane::Rolling { base };
+                let directory = self.directory.clone();
+                job::operation(jobs::OpenNext { directory, base })
+            }
         };
-        self.submit_lane(job::operation(task), out);
+        self.in_flight.submit_lane(operation, out);
     }
 
     /// Writes as many parts as one vectored write takes; a large batch that came in small parts has
@@ -696,8 +574,8 @@ impl Store {
             position,
             rest: pieces.split_off_parts(limits::IOVECS_MAX),
         };
-        let file = self.active.clone();
-        self.submit_lane(
+        let file = self.active.file().clone();
+        self.in_flight.submit_lane(
             Operation::Append {
                 file,
                 position,
@@ -722,20 +600,17 @@ impl Store {
             (Lane::Rolling { base }, Outcome::Done(output)) => {
                 match output.of::<jobs::OpenNext>() {
                     Ok(file) => {
-                        let closed = std::mem::replace(&mut self.active, file);
-                        self.unopened = None;
+                        let closed = self.active.opened(file);
                         if let Some(before) = self.before(base) {
-                            self.keep_open(before, closed);
+                            self.closed.insert(before, closed);
                         }
-                        self.reserved = 0;
-                        self.appended_since_open = 0;
                         None
                     }
                     Err(error) if is_of_the_disk(&error) => {
                         Some(self.fail_for_good("opening the next segment", &error, true))
                     }
                     Err(error) => {
-                        self.lacks_space = is_disk_full(&error);
+                        self.active.open_failed(is_disk_full(&error));
                         Some(self.appends_failed(&error.to_string()))
                     }
                 }
@@ -757,7 +632,7 @@ impl Store {
             (Lane::Cutting, Outcome::Done(output)) => match output.of::<jobs::Truncate>() {
                 Ok(()) => {
                     // Only a sync of the segment makes its truncation durable.
-                    self.require_direct_flush();
+                    self.durability.require_direct_flush();
                     None
                 }
                 Err(error) => {
@@ -793,16 +668,24 @@ impl Store {
                     return None;
                 }
                 self.queue.drain(..batches);
-                if self.is_failing {
-                    self.is_failing = false;
+                if self.health.set_failing(false) {
                     let directory = self.directory.display();
                     tracing::info!(%directory, "appends work again");
                 }
                 if self.log.complete(batches).epochs_changed {
                     self.write_epochs(out);
                 }
-                self.unsynced.appended(&self.log, bytes);
-                self.reserve_ahead(bytes, out);
+                self.durability.appended(&self.log, bytes);
+                let size = self.log.active_segment().size;
+                let size_max = self.log.config().segment_bytes;
+                let is_allocating = || {
+                    self.in_flight
+                        .has(|it| matches!(it, Background::Reserving { then: None }))
+                };
+                if let Some(job) = self.active.appended(bytes, size, size_max, is_allocating) {
+                    self.in_flight
+                        .submit(Background::Reserving { then: None }, job, out);
+                }
                 self.flush_if_awaited(out);
                 Some(Event::Appended {
                     to: self.log.log_end(),
@@ -819,20 +702,15 @@ impl Store {
     /// Forgets what is queued and cuts the file to what is complete.
     fn cut_back(&mut self, why: &str, out: &mut Operations) -> Event {
         let event = self.appends_failed(why);
-        // The blocks reserved behind the end go with the cut.
-        self.reserved = 0;
         self.lane = Lane::Cutting;
-        let task = jobs::Truncate {
-            file: self.active.clone(),
-            length: self.log.active_segment().size,
-        };
-        self.submit_lane(job::operation(task), out);
+        let task = self.active.truncate(self.log.active_segment().size);
+        self.in_flight.submit_lane(job::operation(task), out);
         event
     }
 
     /// Forgets what is queued. Producers try again and again: the log says it once.
     fn appends_failed(&mut self, why: &str) -> Event {
-        if !std::mem::replace(&mut self.is_failing, true) {
+        if self.health.set_failing(true) {
             let directory = self.directory.display();
             tracing::error!(%directory, "failed to append to a partition: {why}");
         }
@@ -843,95 +721,10 @@ impl Store {
 
     /// Something that nothing waits for has failed, and is tried again. The log says it once.
     fn put_off(&mut self, what: &str, error: &io::Error) {
-        if !std::mem::replace(&mut self.has_put_off, true) {
+        if self.durability.note_postponed() {
             let directory = self.directory.display();
             tracing::warn!(%directory, "{what} is put off: {error}");
         }
-    }
-
-    /// Flushes what is complete, unless the replica's end waits for nothing, or for the flush that is
-    /// under way. On a shard, [`Store::advance_flushes`] does that.
-    fn flush_if_awaited(&mut self, out: &mut Operations) {
-        if self.log.wants_flush().is_some() {
-            if self.log_dir.is_some() {
-                self.journal.get_or_insert_default();
-            } else {
-                self.begin_flush(out);
-            }
-        }
-    }
-
-    /// Whether a seal or a flush is to be tried again by [`Store::flush`].
-    pub fn owes_sync(&self) -> bool {
-        self.unflushed || !self.unsealed.is_empty()
-    }
-
-    /// Makes durable what is complete and not durable, unless that is being done.
-    pub(crate) fn begin_flush(&mut self, out: &mut Operations) {
-        self.seal_again(out);
-        self.sync_active_segment(out);
-    }
-
-    /// Returns whether a sync has begun.
-    fn sync_active_segment(&mut self, out: &mut Operations) -> bool {
-        if self.is_syncing_for_journal() {
-            return false;
-        }
-        self.unflushed = false;
-        let to = self.log.log_end();
-        let mut others = self.background.values();
-        let under_way = others.any(|it| matches!(it, Background::Flushing { .. }));
-        // While a roll opens the next file there is no file of the active segment; what is complete
-        // is being sealed.
-        if self.offline || under_way || self.is_rolling() || to <= self.log.flushed() {
-            return false;
-        }
-        let segment = self.log.active_segment().base;
-        let names_of = (self.named != Some(segment)).then_some(segment);
-        let task = jobs::Flush {
-            file: self.active.clone(),
-            doubted: self.doubted.clone(),
-            names: names_of.map(|_| self.directory.clone()),
-        };
-        self.unsynced.sync_begins(to);
-        let flushing = Background::Flushing { to, names_of };
-        self.submit_background(flushing, task, out);
-        true
-    }
-
-    /// The end of the first segment whose seal has yet to write its indexes. A flush may have reached that end.
-    fn first_unsealed_end(&self) -> Offset {
-        let pending = self
-            .background
-            .values()
-            .filter_map(|background| match background {
-                Background::Sealing { next, .. } => Some(*next),
-                Background::Reserving { then: Some(seal) } => Some(seal.1),
-                _ => None,
-            });
-        let pending = pending.chain(self.unsealed.iter().map(|(_, next)| *next));
-        pending.min().unwrap_or(Offset(i64::MAX))
-    }
-
-    /// Seals may end in another order than they began: the log is durable up to the first segment
-    /// that is not, or up to where a flush came in the last one.
-    fn durable_up_to(&mut self, next: Offset) -> Option<Event> {
-        self.durable_to.push(next);
-        let first_pending = self.first_unsealed_end();
-        let durable = self
-            .durable_to
-            .iter()
-            .copied()
-            .filter(|to| *to < first_pending)
-            .max()?;
-        self.durable_to.retain(|to| *to > durable);
-        if durable <= self.log.flushed() {
-            return None;
-        }
-        self.log.set_flushed(durable);
-        self.unsynced.durable(durable);
-        self.has_put_off = false;
-        Some(Event::Durable { to: durable })
     }
 
     fn fail_for_good(&mut self, what: &str, error: &io::Error, disk: bool) -> Event {
@@ -944,78 +737,9 @@ impl Store {
     /// Takes nothing more until the next start; what is queued is not in the log.
     pub fn take_offline(&mut self) {
         self.queue.clear();
-        self.unsealed.clear();
+        self.durability.abandon_seals();
         self.log.abandon();
-        self.offline = true;
-        self.is_shut = true;
-    }
-
-    fn seal(&mut self, sealed: log::Sealed, next: Offset, out: &mut Operations) {
-        if self.owes_epochs {
-            self.write_epochs(out);
-        }
-        self.unsynced.sync_begins(next);
-        let seal = Arc::new(Seal {
-            directory: self.directory.clone(),
-            sealed,
-            file: self.active.clone(),
-            doubted: std::mem::take(&mut self.doubted),
-        });
-        let reserving = self
-            .background
-            .values_mut()
-            .find_map(|background| match background {
-                Background::Reserving { then } if then.is_none() => Some(then),
-                _ => None,
-            });
-        match reserving {
-            Some(then) => *then = Some((seal, next)),
-            None => self.submit_seal(seal, next, out),
-        }
-    }
-
-    fn submit_seal(&mut self, seal: Arc<Seal>, next: Offset, out: &mut Operations) {
-        if self.retire_marker(seal.sealed.base, out) {
-            return self.unsealed.push((seal, next));
-        }
-        let task = seal.clone();
-        self.submit_background(Background::Sealing { next, seal }, task, out);
-    }
-
-    fn seal_again(&mut self, out: &mut Operations) {
-        for (seal, next) in std::mem::take(&mut self.unsealed) {
-            self.submit_seal(seal, next, out);
-        }
-    }
-
-    /// Reserves blocks in steps that grow with what the partition writes: an idle one costs no disk.
-    fn reserve_ahead(&mut self, bytes: u64, out: &mut Operations) {
-        self.appended_since_open += bytes;
-        let size = self.log.active_segment().size;
-        let near = self.reserved < size + self.reserve_step / 2;
-        let under_way = self
-            .background
-            .values()
-            .any(|it| matches!(it, Background::Reserving { then: None }));
-        if self.appended_since_open < ALLOCATE_BYTES_MIN || !near || under_way {
-            return;
-        }
-        let length = (size + self.reserve_step).min(self.log.config().segment_bytes);
-        if length <= self.reserved || length <= size {
-            return;
-        }
-        self.reserved = length;
-        self.reserve_step = (self.reserve_step * 2).min(ALLOCATE_BYTES_MAX);
-        let task = jobs::Allocate {
-            file: self.active.clone(),
-            length,
-        };
-        self.submit_background(Background::Reserving { then: None }, task, out);
-    }
-
-    /// Whether the active segment has no file yet.
-    fn is_rolling(&self) -> bool {
-        self.unopened.is_some()
+        self.health.take_offline();
     }
 
     /// The base of the segment before the one at `base`.
@@ -1027,37 +751,7 @@ impl Store {
             .find(|before| *before < base)
     }
 
-    // -- operations
-
     pub(crate) fn set_log_dir(&mut self, log_dir: usize) {
-        self.log_dir = log_dir.try_into().ok();
-    }
-
-    fn submit_lane(&mut self, mut operation: Operation<BoxedJob>, out: &mut Operations) {
-        if let Operation::Task(job) = &mut operation {
-            job.set_log_dir(self.log_dir);
-        }
-        self.lane_operation = self.next_operation();
-        out.push((self.token(self.lane_operation), operation));
-    }
-
-    fn submit_background(&mut self, what: Background, job: impl Job, out: &mut Operations) {
-        let number = self.next_operation();
-        self.background.insert(number, what);
-        let mut job = BoxedJob::new(job);
-        job.set_log_dir(self.log_dir);
-        out.push((self.token(number), Operation::Task(job)));
-    }
-
-    fn next_operation(&mut self) -> u32 {
-        self.operations = self.operations.wrapping_add(1);
-        self.operations
-    }
-
-    fn token(&self, operation: u32) -> Token {
-        Token::Partition {
-            slot: self.slot,
-            operation,
-        }
+        self.in_flight.set_log_dir(log_dir);
     }
 }

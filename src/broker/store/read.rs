@@ -3,18 +3,14 @@
 
 use super::{Background, Store, jobs};
 use crate::batch::HEADER_BYTES;
-use crate::io::{File, FileRange, Operation, Patience};
+use crate::io::{File, FileRange};
 use crate::job::Operations;
 use crate::log::{Isolation, Located, ScanStep};
 use crate::types::Offset;
 use bytes::BytesMut;
-use std::ops::Range;
 
 /// Bytes from an index entry onward read at most when a batch is looked for among small ones.
 pub const SCAN_BYTES: usize = 8 * 1024;
-
-/// Closed segments kept open per partition; older ones are opened again when asked for.
-const SEALED_OPEN_MAX: usize = 64;
 
 /// Where a look-up for a fetch stands.
 #[derive(Debug)]
@@ -89,11 +85,11 @@ pub struct Want {
 impl Store {
     /// Finds what a fetch may read.
     pub(crate) fn locate(&mut self, want: &Want, out: &mut Operations) -> Found {
-        if self.integrity.is_none() {
+        if self.corruptions.is_empty() {
             return self.locate_anywhere(want, out);
         }
         let found = self.locate_anywhere(want, out);
-        self.avoid_corruption(want, found)
+        self.integrity().avoid_corruption(want, found)
     }
 
     fn locate_anywhere(&mut self, want: &Want, out: &mut Operations) -> Found {
@@ -113,7 +109,7 @@ impl Store {
                 }),
                 None => self.open(segment, out),
             },
-            Located::LoadIndex { segment } => match self.in_transit(segment) {
+            Located::LoadIndex { segment } => match self.cleaning.in_transit(segment) {
                 Some(held) => {
                     let index = held.index.clone();
                     self.log.index_loaded(segment, index);
@@ -141,31 +137,10 @@ impl Store {
             return Err(buffer);
         };
         let file = file.clone();
-        let operation = self.next_operation();
-        self.read_on(operation, file, scan.from..scan.read_end(), buffer, out);
+        let operation = self.in_flight.next_number();
+        self.in_flight
+            .read_headers(operation, file, scan.from..scan.read_end(), buffer, out);
         Ok(operation)
-    }
-
-    /// Reads headers in this range, behind those that `buffer` already has.
-    pub(super) fn read_on(
-        &mut self,
-        operation: u32,
-        file: File,
-        range: Range<u64>,
-        buffer: BytesMut,
-        out: &mut Operations,
-    ) {
-        let position = range.start + buffer.len() as u64;
-        let read = Operation::Read {
-            file: file.clone(),
-            position,
-            length: (range.end - position) as usize,
-            buffer,
-            patience: Patience::Hot,
-        };
-        self.background
-            .insert(operation, Background::Headers { file, range });
-        out.push((self.token(operation), read));
     }
 
     /// Goes on with a look-up after its headers were read.
@@ -203,10 +178,10 @@ impl Store {
             ScanStep::Corrupt { .. } if self.log.index_lies(segment) => self.locate(want, out),
             ScanStep::Corrupt { .. } => Found::Corrupt,
         };
-        if self.integrity.is_some() {
-            self.avoid_corruption(want, found)
-        } else {
+        if self.corruptions.is_empty() {
             found
+        } else {
+            self.integrity().avoid_corruption(want, found)
         }
     }
 
@@ -246,25 +221,25 @@ impl Store {
     }
 
     pub(super) fn file_of(&self, segment: Offset) -> Option<&File> {
-        if segment == self.log.active_segment().base && !self.is_rolling() {
-            return Some(&self.active);
+        if segment == self.log.active_segment().base && !self.active.is_rolling() {
+            return Some(self.active.file());
         }
         // While a roll opens the next file, `active` is still the file of the segment before.
         if self
-            .unopened
+            .active
+            .unopened()
             .is_some_and(|base| self.before(base) == Some(segment))
         {
-            return Some(&self.active);
+            return Some(self.active.file());
         }
-        let held = self.in_transit(segment).map(|held| &held.log);
-        held.or_else(|| self.sealed.get(&segment))
+        let held = self.cleaning.in_transit(segment).map(|held| &held.log);
+        held.or_else(|| self.closed.get(segment))
     }
 
     fn open(&mut self, base: Offset, out: &mut Operations) -> Found {
         let under_way = self
-            .background
-            .values()
-            .any(|it| matches!(it, Background::Opening { base: at, .. } if *at == base));
+            .in_flight
+            .has(|it| matches!(it, Background::Opening { base: at, .. } if *at == base));
         if !under_way {
             let task = jobs::OpenSegment {
                 directory: self.directory.clone(),
@@ -272,15 +247,14 @@ impl Store {
             };
             let generation = self.generation;
             let opening = Background::Opening { base, generation };
-            self.submit_background(opening, task, out);
+            self.in_flight.submit(opening, task, out);
         }
         Found::Opening(base)
     }
 
-    pub(super) fn keep_open(&mut self, base: Offset, file: File) {
-        while self.sealed.len() >= SEALED_OPEN_MAX {
-            self.sealed.pop_first();
-        }
-        self.sealed.insert(base, file);
+    /// Whether this is one of the store's open segment files.
+    pub(crate) fn has_open(&self, file: &File) -> bool {
+        let mut open = self.closed.iter().chain([self.active.file()]);
+        open.any(|segment| segment.number() == file.number())
     }
 }

@@ -93,7 +93,7 @@ impl Store {
     /// The segments, as [`Relocation`] copies them.
     pub fn live_parts(&self) -> Vec<LivePart> {
         let segments: Vec<_> = self.log.segments().collect();
-        let unsealed_end = self.first_unsealed_end();
+        let unsealed_end = self.durability.first_unsealed_end();
         let ends = segments.iter().skip(1).map(|next| (next.base, true));
         let ends = ends.chain([(self.log.log_end(), false)]);
         { segments.iter().zip(ends) }

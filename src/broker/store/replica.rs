@@ -55,7 +55,9 @@ impl Store {
     /// Applies `remote.storage.enable`.
     pub(crate) fn set_tiered(&mut self, is_tiered: bool) {
         if is_tiered != self.log.is_tiered() {
-            self.owes_epochs |= self.log.set_tiered(is_tiered);
+            if self.log.set_tiered(is_tiered) {
+                self.durability.epochs_mut().mark_stale();
+            }
             if is_tiered {
                 // Its entry is removed whenever the log starts with its first segment.
                 self.replica.checkpointed_start = Offset(0);
@@ -84,6 +86,7 @@ impl Store {
             || remembered.high_watermark <= self.log.local_log_start()
                 && remembered.high_watermark < self.replica.recovered_end
             || self
+                .integrity()
                 .corruptions()
                 .any(|it| it.offsets.end > remembered.high_watermark)
         {
@@ -94,7 +97,7 @@ impl Store {
 
     /// Reverts [`Store::shut`], unless the store is offline.
     pub(crate) fn resume_serving(&mut self) {
-        self.is_shut = self.offline;
+        self.health.resume();
     }
 
     /// Takes over from the store that had the log before it was reopened. A log that a truncation has emptied notes the
@@ -122,7 +125,7 @@ impl Store {
     pub(crate) fn resume_appends(&mut self) {
         assert!(matches!(self.lane, Lane::Suspended));
         self.lane = Lane::Idle;
-        if self.is_shut {
+        if self.is_shut() {
             self.forget_queued();
         }
     }

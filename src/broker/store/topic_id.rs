@@ -17,13 +17,16 @@ impl Store {
     pub(super) fn sync_topic_id(&mut self, out: &mut Operations) {
         self.lane = Lane::SyncingTopicId;
         let directory = self.directory.clone();
-        self.submit_lane(job::operation(jobs::SyncTopicId { directory }), out);
+        self.in_flight
+            .submit_lane(job::operation(jobs::SyncTopicId { directory }), out);
     }
 
     #[cold]
     pub(super) fn topic_id_synced(&mut self, result: Result<()>) -> Option<Event> {
-        self.owes_topic_id = result.is_err();
-        let error = result.err()?;
+        let Err(error) = result else {
+            self.durability.topic_id_synced();
+            return None;
+        };
         Some(if is_of_the_disk(&error) {
             self.fail_for_good("syncing the topic id", &error, true)
         } else {

@@ -19,13 +19,14 @@ impl Store {
         now: Now,
         out: &mut Operations,
     ) -> bool {
-        if self.offline {
+        if self.is_offline() {
             return false;
         }
         let start = self.log.local_log_start();
         let from = rules.map_or(start, |rules| self.log.retained_from(rules, now.wall));
         // The records of a gap are newer than the segment before it, and other replicas would delete them too.
         let from = self
+            .integrity()
             .known_gaps()
             .find(|gap| gap.offsets.end == from)
             .map_or(from, |gap| gap.segment);
@@ -51,7 +52,7 @@ impl Store {
         now: Now,
         out: &mut Operations,
     ) {
-        if self.offline {
+        if self.is_offline() {
             return;
         }
         let expired_end = self.log.retained_from(rules, now.wall);
@@ -59,9 +60,13 @@ impl Store {
         let first_kept = self.log.segments().rfind(|it| it.base <= deletable_end);
         if let Some(start) = first_kept.map(|segment| segment.base)
             && start > self.log.local_log_start()
-            && self.sync_epochs(out)
         {
-            self.log.advance_local_start(start);
+            if !self.durability.epochs().has_begun_sync() {
+                self.write_epochs(out);
+            }
+            if self.durability.epochs().has_ended_sync() {
+                self.log.advance_local_start(start);
+            }
         }
         let is_expired =
             expired_end == self.log.log_end() && copied_end >= self.log.active_segment().base;
@@ -75,11 +80,14 @@ impl Store {
         let is_at_rest = matches!(self.lane, Lane::Idle) && self.log.staged() == 0;
         if is_due && is_at_rest && self.log.active_segment().size > 0 {
             self.roll(self.log.log_end(), now, out);
-        } else if let Some(base) = self.unopened
+        } else if let Some(base) = self.active.unopened()
             && is_all_deleted
             && is_at_rest
+            && !self.durability.epochs().is_writing()
         {
-            self.retry_next_segment(base, out);
+            // Until the next segment has a file, the space of the last one cannot be freed.
+            self.active.use_epochs_if_full();
+            self.open_next(base, out);
         }
         self.delete_old_segments(out);
     }
@@ -89,7 +97,7 @@ impl Store {
     pub fn is_to_trim(&self) -> bool {
         let next = self.oldest_two().map(|(_, next)| next);
         let is_before_start = next.is_some_and(|next| next <= self.log.local_log_start());
-        !self.offline && (is_before_start || !self.removed.is_empty())
+        !self.is_offline() && (is_before_start || !self.removed.is_empty())
     }
 
     /// The base of the oldest segment that has files under their own names.
@@ -128,39 +136,40 @@ impl Store {
     /// written, or its file is being opened; and so do all while the log is compacted. The renaming is an
     /// operation of the store, so that the partition's directory is not given to another topic meanwhile.
     pub(crate) fn delete_old_segments(&mut self, out: &mut Operations) {
-        if self.offline {
+        if self.is_offline() {
             return;
         }
         while let Some((base, next)) = self.oldest_two() {
             let is_before_start = next <= self.log.local_log_start();
-            if !is_before_start || self.is_compacting() || self.is_at_work_on(base, next) {
+            if !is_before_start || self.cleaning.is_compacting() || self.is_at_work_on(base, next) {
                 break;
             }
             let Some(segment) = self.log.remove_oldest() else {
                 break;
             };
             assert_eq!(segment.base, base, "the oldest segment goes first");
-            self.sealed.remove(&base);
-            // Its sync, if that has failed, need not be tried again.
-            self.unsealed.retain(|(_, to)| *to != next);
+            self.closed.remove(base);
+            self.durability.segment_deleted(next);
             self.removed.push(base);
         }
-        let mut others = self.background.values();
-        let under_way = others.any(|it| matches!(it, Background::Deleting { .. }));
+        let under_way = self
+            .in_flight
+            .has(|it| matches!(it, Background::Deleting { .. }));
         if !self.removed.is_empty() && !under_way {
             let task = jobs::DeleteSegments {
                 directory: self.directory.clone(),
                 segments: self.removed.clone(),
             };
             let count = self.removed.len();
-            self.submit_background(Background::Deleting { count }, task, out);
+            self.in_flight
+                .submit(Background::Deleting { count }, task, out);
         }
     }
 
     /// The files of that many segments have their new names, or some still have the old ones: then the next
     /// call of [`Store::trim`] tries again.
     pub(super) fn deleted(&mut self, count: usize, result: io::Result<()>) -> Option<Event> {
-        if self.offline {
+        if self.is_offline() {
             return None;
         }
         match result {
@@ -186,21 +195,10 @@ impl Store {
 
     fn is_at_work_on(&self, base: Offset, next: Offset) -> bool {
         // Until the next file is open, the one before is all that says where the log is.
-        self.unopened == Some(next)
-            || self.has_marker(base)
-            || self.background.values().any(|background| match background {
-                Background::Sealing { next: sealing, .. } => *sealing == next,
-                Background::Opening { base: opening, .. } => *opening == base,
-                Background::Reserving { then: Some(seal) } => seal.1 == next,
-                Background::Reserving { then: None }
-                | Background::Headers { .. }
-                | Background::Epochs
-                | Background::Journal(_)
-                | Background::Compacting
-                | Background::Swapping
-                | Background::RemovingCleaned { .. }
-                | Background::Deleting { .. }
-                | Background::Flushing { .. } => false,
-            })
+        self.active.unopened() == Some(next)
+            || self.durability.pins_segment(base..next)
+            || self
+                .in_flight
+                .has(|it| matches!(it, Background::Opening { base: at, .. } if *at == base))
     }
 }

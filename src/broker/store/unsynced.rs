@@ -28,7 +28,7 @@ struct Stretch {
 }
 
 /// All of it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Stretches {
     /// Those that are being synced.
     before: Vec<Stretch>,

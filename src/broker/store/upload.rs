@@ -59,7 +59,9 @@ pub(crate) enum Defect {
 impl Store {
     /// The segments that end by this offset are synced, and have all their files.
     pub(crate) fn sealed_end(&self) -> Offset {
-        self.log.flushed().min(self.first_unsealed_end().plus(-1))
+        self.log
+            .flushed()
+            .min(self.durability.first_unsealed_end().plus(-1))
     }
 
     /// Prepares the upload of a closed segment.
@@ -73,7 +75,7 @@ impl Store {
             verifier,
             size: segment.size,
             log_start: self.log.log_start(),
-            may_end_early: !self.suspects_gap_behind(segment.base),
+            may_end_early: !self.integrity().suspects_gap_behind(segment.base),
             epochs: epochs.text(),
         }
     }

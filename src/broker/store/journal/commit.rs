@@ -26,10 +26,14 @@ pub(crate) struct JournalFile {
 /// Whole batches of a marked segment.
 #[derive(Debug)]
 pub(crate) struct SegmentRange {
-    pub(super) marker: MarkerId,
-    pub(super) segment: Offset,
-    pub(super) range: FileRange,
+    pub(in crate::store) marker: MarkerId,
+    pub(in crate::store) segment: Offset,
+    pub(in crate::store) range: FileRange,
 }
+
+/// The output that completes a flush whose commit has succeeded. That of a failed one is an `io::Result<()>`.
+#[derive(Debug)]
+pub(crate) struct Committed;
 
 jobs! {
     /// Creates the journal of one of so many shards, durably.

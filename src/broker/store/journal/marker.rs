@@ -18,14 +18,14 @@ use std::path::{Path, PathBuf};
 const ID_MIN: u64 = 1 << 61;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct MarkerId(pub(super) u64);
+pub(in crate::store) struct MarkerId(pub(super) u64);
 
 impl MarkerId {
-    pub(super) fn draw(random: &mut Random) -> MarkerId {
+    pub(in crate::store) fn draw(random: &mut Random) -> MarkerId {
         MarkerId(ID_MIN + random.draw() % ID_MIN)
     }
 
-    pub(super) fn path(self, directory: &Path) -> PathBuf {
+    pub(in crate::store) fn path(self, directory: &Path) -> PathBuf {
         let name = log::staged_file_name(Offset(self.0 as i64), FileKind::TxnIndex, Stage::Deleted);
         directory.join(name + planted_suffix())
     }

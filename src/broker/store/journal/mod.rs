@@ -10,17 +10,16 @@
 //! - The journal has two halves. One is overwritten only after a checkpoint, which syncs the segments of its entries.
 //! - Whatever the journal cannot take is flushed directly, by a sync of its segment.
 //!
-//! `flush` is a partition's side of this, and `shard/data/partitions/group_commit.rs` the shard's.
+//! `store/durability/journal.rs` is a partition's side of this, and `shard/data/partitions/group_commit.rs` the shard's.
 
 mod block;
 mod commit;
-pub(super) mod flush;
 mod marker;
 mod replay;
 
 pub(crate) use block::space_for;
-pub(crate) use commit::{Commit, JournalFile, OpenJournal, SegmentRange};
-pub(crate) use flush::Committed;
+pub(crate) use commit::{Commit, Committed, JournalFile, OpenJournal, SegmentRange};
+pub(super) use marker::{CreateMarker, MarkerId, SyncSegment};
 pub use replay::{Replayed, replay_journals};
 
 use crate::types::ShardId;
