@@ -13,6 +13,8 @@
 
 mod epochs;
 mod journal;
+#[cfg(test)]
+mod tests;
 
 pub(super) use epochs::EpochWrite;
 
