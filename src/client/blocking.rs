@@ -95,11 +95,24 @@ impl Connection {
     /// is taken to have none, as a Produce with `acks=0`.
     pub fn send_as<'a, Q: Body<'a>>(&mut self, version: i16, request: &Q) -> Result<()> {
         self.core.expect_no_response();
+        self.send_with(|core| core.send_as(version, request, &[]))
+    }
+
+    /// Writes the request that `queue` puts on the connection.
+    pub(crate) fn send_with(
+        &mut self,
+        queue: impl FnOnce(&mut crate::Connection) -> Result<()>,
+    ) -> Result<()> {
         if !self.core.poll_ready(now_ns())? {
             self.complete_handshake(self.timeout)?;
         }
-        self.core.send_as(version, request, &[])?;
+        queue(&mut self.core)?;
         self.flush()
+    }
+
+    /// Whether a response is outstanding.
+    pub(crate) fn is_awaiting(&self) -> bool {
+        self.core.awaited().is_some()
     }
 
     /// Waits for the response to the last request.

@@ -7,6 +7,7 @@
 //!           consumer     fetch sessions, read_committed, group membership
 //!           share_consumer   the same for a share group, with acknowledgements
 //! drivers   blocking     one request at a time
+//!           round        one request to each leader, on the connections of an admin client
 //!           reactor      many clients on one thread, with epoll
 //! tools     admin_client the calls of the command line, the console and the doctor, on `blocking`
 //!           admin        its stable subset
@@ -32,6 +33,7 @@ mod outgoing;
 pub mod partitioner;
 pub mod producer;
 pub mod reactor;
+mod round;
 mod routing;
 #[doc(hidden)]
 mod share_consumer;
@@ -48,6 +50,7 @@ pub use routing::{NEVER, Peer, Retries, Transport};
 pub mod internal {
     pub use crate::admin_client::*;
     pub use crate::metadata::address;
+    pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener};
 
     /// The client behind an [`Admin`](crate::admin::Admin).

@@ -1,5 +1,6 @@
 //! What producers and consumers need from a driver, and what they report to it.
 
+use crate::admin_client::TopicState;
 use crate::clock::MILLISECOND_NS;
 use crate::{Connection, Error, Metadata, NEWEST, PartitionMetadata, Result};
 use millstream_formats::types::Uuid;
@@ -55,7 +56,7 @@ impl Retries {
     }
 }
 
-/// The leaders of one topic. Its id and partition count are fixed when the client is created.
+/// The leaders of one topic. An update changes neither its id nor its partition count.
 pub(crate) struct Route {
     pub(crate) topic: String,
     pub(crate) topic_id: Uuid,
@@ -78,6 +79,21 @@ impl Route {
             partitions: known.partitions.clone(),
             brokers: metadata.brokers.keys().copied().collect(),
         })
+    }
+
+    /// The route of a client whose admin client knows the brokers.
+    pub(crate) fn of(topic: &TopicState) -> Route {
+        let partitions = topic.partitions.iter().map(|it| PartitionMetadata {
+            leader: it.leader.map(|node| node.0),
+            leader_epoch: it.leader_epoch.0,
+            replicas: it.replicas.len(),
+        });
+        Route {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            partitions: partitions.collect(),
+            brokers: Vec::new(),
+        }
     }
 
     /// Ignores leaders of older epochs, which a lagging broker may report.

@@ -22,7 +22,7 @@ use millstream::batch::Codec;
 use millstream::sys::{clock, random_bytes};
 use millstream_schemas::{Format, Framing, Side};
 use partitioner::{Chooser, Partitioner};
-use send::{Acks, Rules, Sender};
+use send::{Rules, Sender};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::fs::File;
@@ -246,7 +246,7 @@ impl Produce {
         };
         let mut lines = Lines::new(source, ends, self.input == Input::Json);
         let result = self.pump(&mut lines, &mut sender, &mut chooser, &mut encoding);
-        if result.is_ok() || !sender.written.is_empty() {
+        if result.is_ok() || !sender.producer.written().is_empty() {
             self.conclude(&sender)?;
         }
         result
@@ -265,7 +265,7 @@ impl Produce {
         loop {
             let line = match lines.next() {
                 Next::Line(line) => line,
-                Next::Wait | Next::End if sender.has_open() => {
+                Next::Wait | Next::End if !sender.producer.is_idle() => {
                     sender.flush()?;
                     chooser.next_batch();
                     continue;
@@ -289,13 +289,8 @@ impl Produce {
                     return Err(in_line(why));
                 }
             };
-            let partition = match self.partition.or(record.partition) {
-                Some(partition) => {
-                    sender.topic.partition(partition)?;
-                    partition
-                }
-                None => chooser.choose(record.key.as_deref()),
-            };
+            let partition = self.partition.or(record.partition);
+            let partition = partition.unwrap_or_else(|| chooser.choose(record.key.as_deref()));
             if sender.push(partition, &record, clock().wall)? {
                 chooser.next_batch();
             }
@@ -363,10 +358,10 @@ impl Produce {
 
     /// Says what was written, also if not all could be.
     fn conclude(&self, sender: &Sender) -> Result<(), Failure> {
-        let records: u64 = sender.written.values().map(|it| it.records).sum();
+        let written = sender.producer.written();
+        let records: u64 = written.values().map(|it| it.records).sum();
         if self.connect.json {
-            let partitions: Vec<Value> = sender
-                .written
+            let partitions: Vec<Value> = written
                 .iter()
                 .map(|(partition, it)| {
                     json!({
@@ -386,7 +381,7 @@ impl Produce {
             return out.flush();
         }
         if !self.quiet {
-            let partitions = sender.written.len() as u64;
+            let partitions = written.len() as u64;
             eprintln!(
                 "{records} {} written to {partitions} {} of '{}'",
                 plural(records, "record"),
@@ -416,9 +411,9 @@ impl Produce {
         );
         Rules {
             acks: match acks {
-                AcksName::Nobody => Acks::Nobody,
-                AcksName::Leader => Acks::Leader,
-                AcksName::All => Acks::All,
+                AcksName::Nobody => 0,
+                AcksName::Leader => 1,
+                AcksName::All => -1,
             },
             codec: match codec.unwrap_or(CodecName::None) {
                 CodecName::None => Codec::None,
@@ -449,7 +444,7 @@ pub(super) fn write_values(
     values: impl Iterator<Item = (i32, Vec<u8>)>,
 ) -> Result<(), Failure> {
     let rules = Rules {
-        acks: Acks::All,
+        acks: -1,
         codec: Codec::None,
         batch_bytes: 256 << 10,
         idempotent: false,

@@ -2,7 +2,7 @@
 //! topic want the same key in the same partition.
 
 use clap::ValueEnum;
-use millstream_client::partitioner::murmur2;
+use millstream_client::partitioner::partition_for_key;
 
 /// How a partition is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -48,7 +48,9 @@ impl Chooser {
     /// The partition of a record with this key.
     pub(super) fn choose(&mut self, key: Option<&[u8]>) -> i32 {
         let partition = match (self.partitioner, key) {
-            (Partitioner::Murmur2, Some(key)) => (murmur2(key) & 0x7fff_ffff) % self.partitions,
+            (Partitioner::Murmur2, Some(key)) => {
+                partition_for_key(key, self.partitions as usize) as u32
+            }
             (Partitioner::Crc32, Some(key)) if !key.is_empty() => crc32(key) % self.partitions,
             (Partitioner::Crc32, _) => self.any(),
             (Partitioner::Fnv1a, Some(key)) => {
@@ -103,24 +105,6 @@ fn fnv1a(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn murmur2_gives_what_kafkas_own_test_says() {
-        // org.apache.kafka.common.utils.UtilsTest.testMurmur2
-        for (key, hash) in [
-            ("21", -973_932_308),
-            ("foobar", -790_332_482),
-            ("a-little-bit-long-string", -985_981_536),
-            ("a-little-bit-longer-string", -1_486_304_829),
-            (
-                "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8",
-                -58_897_971,
-            ),
-            ("abc", 479_470_107),
-        ] {
-            assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
-        }
-    }
 
     #[test]
     fn crc32_and_fnv1a_give_their_published_values() {

@@ -1,89 +1,57 @@
-//! Batches on their way: one per partition and request, one request per leader at a time, sent again
-//! with the same sequence numbers until it is known what became of them.
+//! When `produce` sends its batches, how long it retries, and how it words a failure.
 
 use super::input::NewRecord;
-use crate::client::{Client, Deadline, Partitions, To, TopicState, is_stale};
+use crate::client::{Client, Deadline, Partitions, To, TopicState};
 use crate::failure::Failure;
-use millstream::batch::{Builder, Codec};
-use millstream::sorted::SortedMap;
-use millstream::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp};
-use millstream::wire::{ApiKey, ErrorCode, InitProducerIdRequest, InitProducerIdResponse};
-use millstream_client::internal::{Outcome, Sent};
-
-/// Who must have a batch before it counts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Acks {
-    Nobody,
-    Leader,
-    All,
-}
-
-impl Acks {
-    fn wire(self) -> i16 {
-        match self {
-            Acks::Nobody => 0,
-            Acks::Leader => 1,
-            Acks::All => -1,
-        }
-    }
-}
+use millstream::batch::Codec;
+use millstream::types::Timestamp;
+use millstream::wire::ApiKey;
+use millstream_client::Error;
+use millstream_client::internal::{BlockingProducer, SendError, is_moving};
 
 /// How batches are made.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
-    pub(super) acks: Acks,
+    /// 0, 1, or -1 for all.
+    pub(super) acks: i16,
     pub(super) codec: Codec,
     /// Bytes of a batch, before compression, at which the next is begun.
     pub(super) batch_bytes: usize,
     pub(super) idempotent: bool,
 }
 
-/// What became of a partition's records.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Written {
-    pub(super) records: u64,
-    /// Not known without acks.
-    pub(super) first: Option<Offset>,
-    pub(super) last: Option<Offset>,
-}
-
 /// Sends records to a topic.
 pub(super) struct Sender {
     client: Client,
-    pub(super) topic: TopicState,
+    topic: TopicState,
+    pub(super) producer: BlockingProducer,
     rules: Rules,
-    producer: Option<(ProducerId, ProducerEpoch)>,
-    /// The next sequence number of each partition.
-    sequences: SortedMap<i32, i32>,
-    /// Batches in the making.
-    open: SortedMap<i32, Builder>,
-    pub(super) written: SortedMap<i32, Written>,
-}
-
-/// A batch that is complete.
-struct Batch {
-    bytes: Vec<u8>,
-    records: i32,
 }
 
 impl Sender {
     pub(super) fn new(
         mut client: Client,
         topic: TopicState,
-        rules: Rules,
+        mut rules: Rules,
     ) -> Result<Sender, Failure> {
-        let producer = match rules.idempotent && client.serves(To::Any, ApiKey::INIT_PRODUCER_ID)? {
-            true => Some(producer_id(&mut client)?),
-            false => None,
-        };
+        let mut producer =
+            BlockingProducer::new(&topic, rules.acks, rules.codec, client.timeout_ms());
+        rules.idempotent = rules.idempotent && client.serves(To::Any, ApiKey::INIT_PRODUCER_ID)?;
+        let deadline = Deadline::after(client.timeout());
+        while rules.idempotent
+            && let Err(error) = producer.enable_idempotence(&mut client)
+        {
+            let code = error.code().ok_or(error)?;
+            if !(is_moving(code) && deadline.back_off()) {
+                let failure = Failure::refused("a producer id", code, None);
+                return Err(failure.advise("--no-idempotence does without"));
+            }
+        }
         Ok(Sender {
             client,
             topic,
-            rules,
             producer,
-            sequences: SortedMap::new(),
-            open: SortedMap::new(),
-            written: SortedMap::new(),
+            rules,
         })
     }
 
@@ -94,67 +62,35 @@ impl Sender {
         record: &NewRecord,
         now: Timestamp,
     ) -> Result<bool, Failure> {
-        let headers: Vec<(&[u8], Option<&[u8]>)> = record
-            .headers
-            .iter()
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let headers = record.headers.iter();
+        let headers: Vec<_> = headers
             .map(|(name, value)| (&name[..], value.as_deref()))
             .collect();
-        let field = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let in_headers: usize = headers
-            .iter()
-            .map(|(n, v)| n.len() + v.map_or(0, <[u8]>::len))
-            .sum();
-        let bytes = field(&record.key) + field(&record.value) + in_headers;
-        let full = self
-            .open
-            .get(&partition)
-            .is_some_and(|batch| batch.size() + bytes > self.rules.batch_bytes);
-        if full {
+        let in_headers = headers.iter().flat_map(|&(name, it)| [Some(name), it]);
+        let fields = in_headers.chain([key, value]).flatten();
+        let bytes: usize = fields.map(<[u8]>::len).sum();
+        let batch_bytes = self.producer.batch_bytes(partition);
+        let is_full = batch_bytes.is_some_and(|size| size + bytes > self.rules.batch_bytes);
+        if is_full {
             self.flush()?;
         }
-        let sequences = &self.sequences;
-        let (rules, producer) = (&self.rules, self.producer);
-        let batch = self.open.entry(partition).or_insert_with(|| {
-            let batch = Builder::new(Offset(0), LeaderEpoch::UNKNOWN).codec(rules.codec);
-            match producer {
-                Some((id, epoch)) => {
-                    let sequence = sequences.get(&partition).copied().unwrap_or(0);
-                    batch.producer(id, epoch, sequence)
-                }
-                None => batch,
-            }
-        });
+        self.topic.partition(partition)?;
         let timestamp = record.timestamp.map_or(now, Timestamp);
-        batch.push(
-            timestamp,
-            record.key.as_deref(),
-            record.value.as_deref(),
-            &headers,
-        );
-        Ok(full)
-    }
-
-    /// Whether there is something to send.
-    pub(super) fn has_open(&self) -> bool {
-        !self.open.is_empty()
+        (self.producer).append(partition, timestamp, key, value, &headers)?;
+        Ok(is_full)
     }
 
     /// Sends all batches and waits until their fate is known.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        let mut batches = SortedMap::new();
-        for (partition, builder) in std::mem::take(&mut self.open) {
-            let records = builder.len() as i32;
-            let bytes = builder.finish();
-            batches.insert(partition, Batch { bytes, records });
-        }
         let mut deadline = Deadline::after(self.client.timeout());
         loop {
             let hang = Deadline::after(self.client.timeout() / 2);
-            let Some(failure) = self.round(&mut batches)? else {
+            let Some(failure) = self.attempt()? else {
                 return Ok(());
             };
             // A leader that hangs may have written the batches.
-            if self.producer.is_some() {
+            if self.rules.idempotent {
                 deadline.renew_after_hang(hang, self.client.timeout());
             }
             if deadline.left().is_none() {
@@ -165,142 +101,32 @@ impl Sender {
                 Err(failure) if failure.is_connection() && deadline.left().is_some() => {}
                 Err(failure) => return Err(failure),
             }
+            self.producer.set_topic(&self.topic);
         }
     }
 
-    /// One request to each leader. What was written leaves `batches`; what may yet be written stays,
-    /// and the failure that kept it is returned.
-    fn round(&mut self, batches: &mut SortedMap<i32, Batch>) -> Result<Option<Failure>, Failure> {
-        let mut by_leader: SortedMap<NodeId, Vec<i32>> = SortedMap::new();
-        for &partition in batches.keys() {
+    /// Sends the batches once, and returns the retriable failure that has kept any of them.
+    fn attempt(&mut self) -> Result<Option<Failure>, Failure> {
+        for partition in self.producer.unacknowledged() {
             self.topic.partition(partition)?;
-            match self.topic.leader(partition) {
-                Ok(leader) => by_leader.entry(leader).or_default().push(partition),
-                Err(no_leader) => return Ok(Some(no_leader)),
+            if let Err(no_leader) = self.topic.leader(partition) {
+                return Ok(Some(no_leader));
             }
         }
-        // A broken connection must not end the round: the retry would duplicate what the other leaders have written.
-        let mut kept = None;
-        let mut awaited = Vec::new();
-        for (leader, partitions) in by_leader {
-            match self.send(leader, &partitions, batches) {
-                Ok(sent) if self.rules.acks == Acks::Nobody => {
-                    self.client.expect_no_response(sent);
-                    for partition in partitions {
-                        let batch = batches.remove(&partition).expect("it was just sent");
-                        self.note(partition, &batch, None);
-                    }
-                }
-                Ok(sent) => awaited.push(sent),
-                Err(failure) if failure.is_connection() => kept = Some(failure),
-                Err(failure) => return Err(failure),
-            }
-        }
-        for sent in awaited {
-            let answers = match self.client.receive_produce(sent).map_err(Failure::from) {
-                Ok(answers) => answers,
-                Err(failure) if failure.is_connection() => {
-                    kept = Some(failure);
-                    continue;
-                }
-                Err(failure) => return Err(failure),
-            };
-            for Outcome {
-                code,
-                message,
-                value: answer,
-            } in answers
-            {
-                let Some(batch) = batches.remove(&answer.partition) else {
-                    return Err(Failure::new("the broker answers for what it was not sent"));
-                };
-                let subject = format!("'{}' partition {}", self.topic.name, answer.partition);
-                let message = answer.record_error.as_deref().or(message.as_deref());
-                match code {
-                    ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                        let base = (answer.base_offset >= 0).then_some(Offset(answer.base_offset));
-                        self.note(answer.partition, &batch, base);
-                    }
-                    code if is_retriable(code) => {
-                        kept = Some(Failure::refused(&subject, code, message));
-                        batches.insert(answer.partition, batch);
-                    }
-                    code => return Err(Failure::refused(&subject, code, message)),
-                }
-            }
-        }
-        if kept.is_none() && !batches.is_empty() {
-            return Err(Failure::new("the broker left partitions out of its answer"));
-        }
-        Ok(kept)
-    }
-
-    fn send(
-        &mut self,
-        leader: NodeId,
-        partitions: &[i32],
-        batches: &SortedMap<i32, Batch>,
-    ) -> Result<Sent, Failure> {
-        let batches = partitions
-            .iter()
-            .map(|index| (*index, &batches[index].bytes[..]));
-        let batches: Vec<_> = batches.collect();
-        let (to, topic) = (To::Node(leader), (self.topic.name.as_str(), self.topic.id));
-        let (acks, timeout_ms) = (self.rules.acks.wire(), self.client.timeout_ms());
-        Ok(self
-            .client
-            .send_produce(to, topic, &batches, acks, timeout_ms)?)
-    }
-
-    /// Takes note of a batch that was written.
-    fn note(&mut self, partition: i32, batch: &Batch, base: Option<Offset>) {
-        let sequence = self.sequences.entry(partition).or_insert(0);
-        *sequence = sequence.wrapping_add(batch.records) & i32::MAX;
-        let written = self.written.entry(partition).or_default();
-        written.records += batch.records.unsigned_abs() as u64;
-        if let Some(base) = base {
-            written.first = written.first.or(Some(base));
-            written.last = Some(base.plus(i64::from(batch.records) - 1));
-        }
-    }
-}
-
-fn is_retriable(code: ErrorCode) -> bool {
-    is_stale(code)
-        || matches!(
-            code,
-            ErrorCode::UNKNOWN_TOPIC_ID
-                | ErrorCode::NETWORK_EXCEPTION
-                | ErrorCode::REQUEST_TIMED_OUT
-                | ErrorCode::NOT_ENOUGH_REPLICAS
-                | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
-                | ErrorCode::KAFKA_STORAGE_ERROR
-        )
-}
-
-fn producer_id(client: &mut Client) -> Result<(ProducerId, ProducerEpoch), Failure> {
-    let deadline = Deadline::after(client.timeout());
-    let request = InitProducerIdRequest {
-        transactional_id: None,
-        transaction_timeout_ms: i32::MAX,
-        ..Default::default()
-    };
-    loop {
-        let reply = client.call(To::Any, &request)?;
-        let response: InitProducerIdResponse = reply.body()?;
-        return match response.error_code {
-            ErrorCode::NONE => Ok((
-                ProducerId(response.producer_id),
-                ProducerEpoch(response.producer_epoch),
-            )),
-            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                if deadline.left().is_some() =>
-            {
-                std::thread::sleep(std::time::Duration::from_millis(100));
-                continue;
-            }
-            code => Err(Failure::refused("a producer id", code, None)
-                .advise("--no-idempotence does without")),
+        let Err(SendError { error, rejected }) = self.producer.send(&mut self.client) else {
+            return Ok(None);
         };
+        let is_retriable = error.is_retriable();
+        let failure = match (error, rejected) {
+            (Error::Broker { code, .. }, Some((partition, message))) => {
+                let subject = format!("'{}' partition {partition}", self.topic.name);
+                Failure::refused(&subject, code, message.as_deref())
+            }
+            (error, _) => error.into(),
+        };
+        match is_retriable {
+            true => Ok(Some(failure)),
+            false => Err(failure),
+        }
     }
 }

@@ -16,6 +16,17 @@ pub(super) struct Origin {
     pub(super) is_transactional: bool,
 }
 
+/// A header's name and value.
+pub(super) type RecordHeader<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// What a [`Record`] cannot express.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Extras<'a> {
+    /// Whether a value without parts is null rather than empty.
+    pub(super) is_null: bool,
+    pub(super) headers: &'a [RecordHeader<'a>],
+}
+
 #[derive(Default)]
 pub(super) struct Batch {
     /// Space for the header, then the records. Empty once the batch is sealed.
@@ -34,34 +45,44 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn push(&mut self, record: &Record<'_>) {
+    pub(super) fn push(&mut self, record: &Record<'_>, Extras { is_null, headers }: Extras<'_>) {
         let buffer = &mut self.buffer;
         if self.created_ns.is_empty() {
             buffer.resize(HEADER_BYTES, 0);
             self.base_timestamp = record.timestamp_ms;
+            self.max_timestamp = Timestamp::NONE.0;
         }
         self.max_timestamp = self.max_timestamp.max(record.timestamp_ms);
         let key = record.key.unwrap_or_default();
         let value_bytes = record.value_bytes();
         let prefix = [
-            record.timestamp_ms - self.base_timestamp,
+            record.timestamp_ms.wrapping_sub(self.base_timestamp),
             self.created_ns.len() as i64,
-            record.key.map_or(-1, |key| key.len() as i64),
+            length(record.key),
         ];
-        let varints =
-            prefix.into_iter().map(varint_bytes).sum::<usize>() + varint_bytes(value_bytes as i64);
-        // The attributes and the count of headers take one byte each.
-        put_varint(buffer, (varints + key.len() + value_bytes + 2) as i32);
+        let value_length = if is_null { -1 } else { value_bytes as i64 };
+        let header_fields = || headers.iter().flat_map(|&(name, it)| [Some(name), it]);
+        // The attributes take one byte.
+        let mut size = 1 + prefix.into_iter().map(varint_bytes).sum::<usize>() + key.len();
+        size += varint_bytes(value_length) + value_bytes + varint_bytes(headers.len() as i64);
+        for field in header_fields() {
+            size += varint_bytes(length(field)) + field.map_or(0, <[u8]>::len);
+        }
+        put_varint(buffer, size as i32);
         buffer.push(0);
         for field in prefix {
             put_varlong(buffer, field);
         }
         buffer.extend_from_slice(key);
-        put_varint(buffer, value_bytes as i32);
+        put_varint(buffer, value_length as i32);
         for part in record.value {
             buffer.extend_from_slice(part);
         }
-        buffer.push(0);
+        put_varint(buffer, headers.len() as i32);
+        for field in header_fields() {
+            put_varlong(buffer, length(field));
+            buffer.extend_from_slice(field.unwrap_or_default());
+        }
         self.size = buffer.len();
         self.value_bytes += value_bytes;
         self.created_ns.push(record.created_ns);
@@ -143,6 +164,11 @@ impl Pool {
             });
         }
     }
+}
+
+/// The length that precedes a field.
+fn length(field: Option<&[u8]>) -> i64 {
+    field.map_or(-1, |bytes| bytes.len() as i64)
 }
 
 fn varint_bytes(value: i64) -> usize {

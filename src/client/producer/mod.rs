@@ -11,6 +11,7 @@
 //!   any first sequence number of an unknown producer, and deduplicates only the last five batches.
 
 mod batch;
+pub(crate) mod blocking;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -18,10 +19,12 @@ mod transaction;
 use crate::coordinator::CONCURRENT_TRANSACTIONS_BACKOFF_NS;
 use crate::routing::{RETRY_BACKOFF_NS, Route};
 use crate::{Connection, Error, Metadata, Peer, Response, Result, Retries, Transport};
-use batch::{Batch, Pool};
+use batch::{Batch, Extras, Pool};
 use millstream_formats::batch::{Codec, HEADER_BYTES};
+use millstream_formats::types::Offset;
 use millstream_formats::wire::{
-    ErrorCode, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records,
+    ErrorCode, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse,
+    ProduceTopic, Records,
 };
 use std::collections::{BTreeMap, VecDeque};
 use transaction::Transactions;
@@ -90,6 +93,24 @@ pub trait Listener {
     fn committed(&mut self, requested_ns: u64);
 }
 
+/// Receives the outcome of each batch, in more detail than a [`Listener`].
+trait Outcomes {
+    fn written(&mut self, partition: usize, batch: &Batch, base_offset: Option<Offset>);
+
+    fn rejected(&mut self, _: &ProducePartitionResponse<'_>) {}
+}
+
+impl Outcomes for dyn Listener + '_ {
+    fn written(&mut self, partition: usize, batch: &Batch, _: Option<Offset>) {
+        self.acknowledged(
+            partition,
+            batch.first_record,
+            &batch.created_ns,
+            batch.value_bytes,
+        );
+    }
+}
+
 #[derive(Default)]
 struct Partition {
     /// Unacknowledged batches, oldest first: `failed` ones, then those `in_flight`, then the unsent.
@@ -145,8 +166,11 @@ pub struct Producer {
 impl Producer {
     /// A producer for a topic that `metadata` describes.
     pub fn new(config: ProducerConfig, topic: &str, metadata: &Metadata) -> Result<Producer> {
-        let route = Route::new(topic, metadata)?;
-        Ok(Producer {
+        Ok(Producer::on_route(config, Route::new(topic, metadata)?))
+    }
+
+    fn on_route(config: ProducerConfig, route: Route) -> Producer {
+        Producer {
             transactions: Transactions::new(&config),
             partitions: route
                 .partitions
@@ -160,7 +184,7 @@ impl Producer {
             buffered_bytes: 0,
             pool: Pool::default(),
             retries: Retries::default(),
-        })
+        }
     }
 
     /// Connects to all leaders ahead of the first record. Returns whether that is done.
@@ -222,17 +246,25 @@ impl Producer {
         debug_assert!(self.may_append());
         let size = record.key.map_or(0, <[u8]>::len) + record.value_bytes();
         if !self.fits_open_batch(index, size) {
-            let partition = &mut self.partitions[index];
-            partition
-                .batches
-                .push_back(self.pool.take(partition.appended));
-            self.transactions.add_partition(index);
-            self.mark_pending(index);
+            self.open_batch(index);
         }
+        self.push(index, record, Extras::default());
+    }
+
+    fn open_batch(&mut self, index: usize) {
+        let partition = &mut self.partitions[index];
+        partition
+            .batches
+            .push_back(self.pool.take(partition.appended));
+        self.transactions.add_partition(index);
+        self.mark_pending(index);
+    }
+
+    fn push(&mut self, index: usize, record: &Record<'_>, extras: Extras<'_>) {
         let partition = &mut self.partitions[index];
         let batch = partition.batches.back_mut().expect("a batch is open");
         self.buffered_bytes -= batch.size;
-        batch.push(record);
+        batch.push(record, extras);
         self.buffered_bytes += batch.size;
         partition.appended += 1;
     }
@@ -268,7 +300,7 @@ impl Producer {
                 if self.config.acks == 0 {
                     connection.expect_no_response();
                     sent.into_iter()
-                        .for_each(|index| self.acknowledge(index, listener));
+                        .for_each(|index| self.acknowledge(index, None, listener));
                 } else {
                     node.requests.push_back(sent);
                 }
@@ -451,7 +483,7 @@ impl Producer {
         now_ns: u64,
         node: i32,
         response: ProduceResponse<'_>,
-        listener: &mut dyn Listener,
+        outcomes: &mut (impl Outcomes + ?Sized),
     ) -> Result<()> {
         let sent = self
             .nodes
@@ -473,7 +505,9 @@ impl Producer {
             let index = result.index as usize;
             match result.error_code {
                 ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                    self.acknowledge(index, listener)
+                    let base_offset =
+                        (result.base_offset >= 0).then_some(Offset(result.base_offset));
+                    self.acknowledge(index, base_offset, outcomes)
                 }
                 // The gap is the batch that failed before this one.
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.partitions[index].failed > 0 => {
@@ -483,6 +517,7 @@ impl Producer {
                     self.fail(index, now_ns + CONCURRENT_TRANSACTIONS_BACKOFF_NS)
                 }
                 code => {
+                    outcomes.rejected(result);
                     let operation = format!("produce to {}-{index}", self.route.topic);
                     self.retries.absorb(Error::broker(
                         operation,
@@ -497,7 +532,12 @@ impl Producer {
     }
 
     /// Completes the oldest batch in flight.
-    fn acknowledge(&mut self, index: usize, listener: &mut dyn Listener) {
+    fn acknowledge(
+        &mut self,
+        index: usize,
+        base_offset: Option<Offset>,
+        outcomes: &mut (impl Outcomes + ?Sized),
+    ) {
         let partition = &mut self.partitions[index];
         let batch = partition
             .batches
@@ -508,12 +548,7 @@ impl Producer {
             .front()
             .is_none_or(|next| next.sealed.is_none());
         self.buffered_bytes -= batch.size;
-        listener.acknowledged(
-            index,
-            batch.first_record,
-            &batch.created_ns,
-            batch.value_bytes,
-        );
+        outcomes.written(index, &batch, base_offset);
         self.pool.recycle(batch);
         self.end_attempt(index);
     }

@@ -179,6 +179,36 @@ fn batch_equals_that_of_the_general_builder() {
 }
 
 #[test]
+fn headers_null_values_and_extreme_timestamps_equal_those_of_the_general_builder() {
+    let long = [7; 200];
+    let headers: Vec<batch::RecordHeader<'_>> =
+        [(&b"a"[..], None), (b"", Some(&long[..]))].repeat(40);
+    for timestamps in [[-1, -1, -1], [i64::MIN, i64::MAX, 5]] {
+        let (mut batch, mut builder) = (Batch::default(), Builder::new(Offset(0), LeaderEpoch(-1)));
+        let contents = [(None, 0), (Some(&b""[..]), 2), (Some(&long), 80)];
+        for (timestamp_ms, (value, count)) in timestamps.into_iter().zip(contents) {
+            let (is_null, headers) = (value.is_none(), &headers[..count]);
+            let record = Record {
+                created_ns: 0,
+                timestamp_ms,
+                key: value,
+                value: value.as_slice(),
+            };
+            batch.push(&record, Extras { is_null, headers });
+            builder.push(Timestamp(timestamp_ms), value, value, headers);
+            assert_eq!(batch.size, builder.size());
+        }
+        let origin = batch::Origin {
+            id: -1,
+            epoch: -1,
+            sequence: -1,
+            is_transactional: false,
+        };
+        assert_eq!(batch.seal(Codec::None, &origin), builder.finish());
+    }
+}
+
+#[test]
 fn oldest_linger_sends_all_partitions_of_the_broker() {
     let mut test = Test::new(None);
     test.append(0, 10);

@@ -8,7 +8,7 @@ use super::batch::Origin;
 use crate::coordinator::{Coordinator, Key};
 use crate::error::check;
 use crate::routing::Route;
-use crate::{NEWEST, Response, Result, Transport};
+use crate::{Connection, NEWEST, Response, Result, Transport};
 use millstream_formats::wire::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, ApiKey,
     EndTxnRequest, EndTxnResponse, ErrorCode, InitProducerIdRequest, InitProducerIdResponse,
@@ -99,20 +99,10 @@ impl Transactions {
         else {
             return Ok(());
         };
-        let id = self.transactional_id.as_deref();
         let Some((producer_id, producer_epoch)) = self.producer else {
-            let level = connection
-                .versions()
-                .finalized_feature("transaction.version");
-            self.adds_explicitly = id.is_some() && level.unwrap_or(0) < 2;
-            let request = InitProducerIdRequest {
-                transactional_id: id.map(Into::into),
-                transaction_timeout_ms: self.timeout_ms,
-                ..Default::default()
-            };
-            return connection.send(&request, NEWEST);
+            return self.request_id(connection);
         };
-        let transactional_id = id.unwrap_or_default().into();
+        let transactional_id = self.transactional_id.as_deref().unwrap_or_default().into();
         if may_commit {
             let request = EndTxnRequest {
                 transactional_id,
@@ -140,6 +130,20 @@ impl Transactions {
             ..Default::default()
         };
         connection.send(&request, ADD_PARTITIONS_CAP)
+    }
+
+    pub(super) fn request_id(&mut self, connection: &mut Connection) -> Result<()> {
+        let id = self.transactional_id.as_deref();
+        let level = connection
+            .versions()
+            .finalized_feature("transaction.version");
+        self.adds_explicitly = id.is_some() && level.unwrap_or(0) < 2;
+        let request = InitProducerIdRequest {
+            transactional_id: id.map(Into::into),
+            transaction_timeout_ms: self.timeout_ms,
+            ..Default::default()
+        };
+        connection.send(&request, NEWEST)
     }
 
     /// If the response completes a commit, returns when that was requested.
