@@ -4,7 +4,8 @@
 //! core      Connection   framing, correlation ids, API versions, TLS
 //!           handshake    ApiVersions and SASL, shared with the broker's outgoing connections
 //!           producer     batching, idempotence, transactions, retries
-//!           consumer     fetch sessions, read_committed, group membership
+//!           fetcher      positions in many topics, fetch sessions, read_committed
+//!           consumer     a fetcher for one topic, with group membership
 //!           share_consumer   the same for a share group, with acknowledgements
 //! drivers   blocking     one request at a time
 //!           round        one request to each leader, on the connections of an admin client
@@ -25,6 +26,8 @@ pub mod consumer;
 mod coordinator;
 pub mod diagnostics;
 mod error;
+#[doc(hidden)]
+mod fetcher;
 pub mod handshake;
 mod metadata;
 #[cfg(test)]
@@ -49,6 +52,7 @@ pub use routing::{NEVER, Peer, Retries, Transport};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin_client::*;
+    pub use crate::fetcher::{Corruption, FetchPosition, FetchedTopic, Fetcher, RecordSink};
     pub use crate::metadata::address;
     pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener};

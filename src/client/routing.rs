@@ -1,9 +1,9 @@
 //! What producers and consumers need from a driver, and what they report to it.
 
-use crate::admin_client::TopicState;
+use crate::admin_client::{PartitionState, TopicState};
 use crate::clock::MILLISECOND_NS;
 use crate::{Connection, Error, Metadata, NEWEST, PartitionMetadata, Result};
-use millstream_formats::types::Uuid;
+use millstream_formats::types::{LeaderEpoch, NodeId, Uuid};
 
 /// A deadline that never passes.
 pub const NEVER: u64 = u64::MAX;
@@ -93,6 +93,27 @@ impl Route {
             topic_id: topic.id,
             partitions: partitions.collect(),
             brokers: Vec::new(),
+        }
+    }
+
+    /// The topic with its leaders, but without replicas.
+    pub(crate) fn state(&self) -> TopicState {
+        let partitions = (0..)
+            .zip(&self.partitions)
+            .map(|(index, it)| PartitionState {
+                index,
+                leader: it.leader.map(NodeId),
+                leader_epoch: LeaderEpoch(it.leader_epoch),
+                replicas: Vec::new(),
+                in_sync: Vec::new(),
+                offline: Vec::new(),
+            });
+        TopicState {
+            name: self.topic.clone(),
+            id: self.topic_id,
+            internal: false,
+            partitions: partitions.collect(),
+            error: Default::default(),
         }
     }
 

@@ -1,25 +1,31 @@
-//! Reading partitions from their leaders: one fetch per leader at a time, without sessions.
+//! What `consume` does between fetches: it follows leaders, new partitions and recreated topics, and gives up after
+//! its timeout.
 
-use super::format::Consumed;
-use crate::client::{At, Client, Deadline, Partitions, To, TopicState, accepted, is_stale};
+use super::Printer;
+use super::topics::{LOOK, PAUSE, Topics};
+use crate::client::{At, Client, Deadline, Part, Partitions, TopicState, is_stale};
 use crate::failure::{Failure, warn};
-use millstream::batch::{contents, records, scan, verify};
-use millstream::sorted::SortedMap;
-use millstream::types::{NodeId, Offset};
+use millstream::sorted::{SortedMap, SortedSet};
+use millstream::types::Offset;
 use millstream::wire::ErrorCode;
-use millstream_client::internal::{Aborted, FetchLimits, Fetched, Wanted};
+use millstream_client::Error;
+use millstream_client::consumer::ConsumerConfig;
+use millstream_client::internal::{
+    Corruption, Delivery, FetchPosition, FetchedTopic, Fetcher, RETRY_BACKOFF, RecordSink,
+};
+use std::ops::ControlFlow;
+use std::thread::sleep;
 use std::time::Duration;
 
-/// Bytes of one answer.
+/// The limits of a response, and of each partition in it.
 const BYTES_MAX: i32 = 50 * 1024 * 1024;
-/// The same of one partition.
-const PARTITION_BYTES_MAX: usize = 1024 * 1024;
-
-/// How long after its deletion a topic may be made again and is read on.
-const REMADE: Duration = Duration::from_secs(3);
-
-/// Between two looks whether a topic has more partitions.
-pub(super) const LOOK: Duration = Duration::from_secs(3);
+const PARTITION_BYTES_MAX: i32 = 1024 * 1024;
+/// How long a leader without records may hold a response back.
+const WAIT_MS: i32 = 500;
+/// What each topic adds to the pause after a round that brought nothing.
+const PAUSE_PER_TOPIC: Duration = Duration::from_millis(2);
+/// How long a deleted topic is waited for, in case it is recreated.
+const RECREATION_WAIT: Duration = Duration::from_secs(3);
 
 /// Which partitions are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,367 +38,354 @@ pub(super) enum Which {
     Assigned,
 }
 
-/// Where a partition is read.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
-    pub(super) next: Offset,
-    /// Where to stop.
-    pub(super) end: Option<Offset>,
-    /// Whether anything was read of it.
-    pub(super) has_moved: bool,
-}
-
-/// Reads some partitions of a topic.
-pub(super) struct Fetcher {
-    pub(super) topic: TopicState,
-    pub(super) places: SortedMap<i32, Place>,
-    /// Whether records of open and aborted transactions are passed over.
-    pub(super) committed: bool,
-    pub(super) which: Which,
+/// The fetcher of all topics, and the lookups that keep it up to date.
+pub(super) struct Reader {
+    pub(super) topics: Topics,
+    pub(super) fetcher: Fetcher,
+    scope: Scope,
     /// When to look for more partitions.
-    pub(super) look: Deadline,
-    /// While a partition has no leader: when to give up.
-    leader_deadline: Option<Deadline>,
+    next_look: Deadline,
+    /// When to give up on each topic that has a partition without a leader.
+    leader_deadlines: SortedMap<String, Deadline>,
 }
 
-/// What a reader of records says to go on or not.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Go {
-    On,
-    Stop,
+/// What is read of each topic.
+#[derive(Clone, Copy)]
+struct Scope {
+    which: Which,
+    read_committed: bool,
 }
 
-impl Fetcher {
+impl Reader {
     /// Reads nothing yet.
-    pub(super) fn new(topic: TopicState, which: Which, committed: bool) -> Fetcher {
-        Fetcher {
-            topic,
-            places: SortedMap::new(),
-            committed,
-            which,
-            look: Deadline::after(LOOK),
-            leader_deadline: None,
+    pub(super) fn new(topics: Topics, which: Which, read_committed: bool) -> Reader {
+        let config = ConsumerConfig {
+            read_committed,
+            max_wait_ms: WAIT_MS,
+            min_bytes: 1,
+            max_bytes: BYTES_MAX,
+            partition_max_bytes: PARTITION_BYTES_MAX,
+            commit_interval_ns: 0,
+            uses_sessions: false,
+        };
+        Reader {
+            topics,
+            // The metadata comes from one broker, which may lag.
+            fetcher: Fetcher::new(config, false),
+            scope: Scope {
+                which,
+                read_committed,
+            },
+            next_look: Deadline::after(LOOK),
+            leader_deadlines: SortedMap::new(),
         }
     }
 
-    /// Whether every partition has reached its end.
-    pub(super) fn is_done(&self) -> bool {
-        self.places.values().all(Place::is_done)
+    /// Fetches once from every leader, and prints the records.
+    pub(super) fn round(&mut self, printer: &mut Printer) -> Result<ControlFlow<()>, Failure> {
+        let scope = self.scope;
+        if scope.which == Which::All && self.next_look.left().is_none() {
+            self.next_look = Deadline::after(LOOK);
+            self.for_each_topic(|client, topic| scope.add_new_partitions(client, topic))?;
+        }
+        let topics = self.fetcher.topics().iter();
+        let active = topics.filter(|topic| !topic.is_done()).count();
+        let before = self.progress();
+        // A fetch that waits for one topic would delay the others.
+        let wait_ms = if active == 1 { WAIT_MS } else { 0 };
+        if self.fetch(wait_ms, printer)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.look_for_leaders()?;
+        if active != 1 && self.progress() == before {
+            sleep(PAUSE + PAUSE_PER_TOPIC * active.min(200) as u32);
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// A number that changes when any partition advances.
-    pub(super) fn position(&self) -> i64 {
-        self.places
-            .values()
-            .fold(0, |sum, place| sum.wrapping_add(place.next.0))
+    fn progress(&self) -> i64 {
+        let topics = self.fetcher.topics().iter();
+        let positions = topics.flat_map(|topic| topic.positions.values());
+        positions.fold(0, |sum, position| sum.wrapping_add(position.next.0))
     }
 
-    /// Fetches once from every leader and gives each record to `take`, in the order of each partition.
-    pub(super) fn round(
-        &mut self,
-        client: &mut Client,
-        wait_ms: i32,
-        take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
-    ) -> Result<Go, Failure> {
-        self.look_for_more(client)?;
-        let mut deadline = Deadline::after(client.timeout());
-        let remade = Deadline::after(client.timeout().min(REMADE));
+    /// Fetches, and does so again with new metadata until there is no retriable error.
+    fn fetch(&mut self, wait_ms: i32, printer: &mut Printer) -> Result<ControlFlow<()>, Failure> {
+        let (scope, timeout) = (self.scope, self.topics.client.timeout());
+        let mut deadline = Deadline::after(timeout);
+        let recreation = Deadline::after(timeout.min(RECREATION_WAIT));
         let mut has_warned = false;
         loop {
-            let hang = Deadline::after(client.timeout() / 2);
-            let fetched = self.fetch(client, wait_ms, take);
-            deadline.renew_after_hang(hang, client.timeout());
-            match fetched {
-                Ok(Ok(Go::On)) => return self.look_for_leaders(client).map(|()| Go::On),
-                Ok(Ok(Go::Stop)) => return Ok(Go::Stop),
-                Ok(Err(code)) => {
-                    let failure = Failure::refused(&format!("'{}'", self.topic.name), code, None);
-                    if deadline.left().is_none() {
-                        return Err(failure);
-                    }
-                    if code == ErrorCode::KAFKA_STORAGE_ERROR && !has_warned {
-                        has_warned = true;
-                        warn(format!("{failure}; retrying"));
-                    }
+            let hang = Deadline::after(timeout / 2);
+            let mut attempt = Attempt {
+                printer,
+                out_of_range: Vec::new(),
+                failed_topics: SortedSet::new(),
+                failure: None,
+            };
+            match (self.fetcher).round(&mut self.topics.client, wait_ms, &mut attempt) {
+                Ok(ControlFlow::Continue(())) => {}
+                Err(failure) if failure.is_connection() => {
+                    let topics = self.fetcher.topics().iter();
+                    attempt.failed_topics = topics.map(|it| it.state.name.clone()).collect();
+                    attempt.failure = Some((Cause::Connection, failure));
+                    attempt.out_of_range.clear();
                 }
-                Err(failure) if failure.is_connection() && deadline.left().is_some() => {}
-                Err(failure) => return Err(failure),
+                ended => return ended,
             }
-            match client.topic_again(&self.topic.name) {
-                Ok(topic) => self.update_topic(client, topic)?,
-                Err(failure) if failure.is_connection() && deadline.left().is_some() => {}
-                Err(failure) if failure.is_missing() && remade.left().is_some() => {}
-                Err(failure) => return Err(failure),
+            for (name, index) in attempt.out_of_range {
+                let topic = self.fetcher.topic_mut(&name).expect("it was just fetched");
+                skip_deleted_records(&mut self.topics.client, topic, index)?;
             }
+            let Some((cause, failure)) = attempt.failure else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            deadline.renew_after_hang(hang, timeout);
+            if deadline.left().is_none() {
+                return Err(failure);
+            }
+            if cause == Cause::Storage && !has_warned {
+                has_warned = true;
+                warn(format!("{failure}; retrying"));
+            }
+            sleep(RETRY_BACKOFF);
+            self.for_each_topic(|client, topic| {
+                if !attempt.failed_topics.contains(&topic.state.name) {
+                    return Ok(());
+                }
+                match client.topic(&topic.state.name, false) {
+                    Ok(state) => scope.update(client, topic, state),
+                    Err(failure) if failure.is_connection() && deadline.left().is_some() => Ok(()),
+                    Err(failure) if failure.is_missing() && recreation.left().is_some() => Ok(()),
+                    Err(failure) => Err(failure),
+                }
+            })?;
         }
-    }
-
-    fn update_topic(&mut self, client: &mut Client, topic: TopicState) -> Result<(), Failure> {
-        let before = std::mem::replace(&mut self.topic, topic);
-        if before.id != self.topic.id {
-            self.begin_anew(client)?;
-        }
-        Ok(())
     }
 
     /// Refreshes the metadata if a partition has no leader, and fails once that has lasted for the timeout.
-    fn look_for_leaders(&mut self, client: &mut Client) -> Result<(), Failure> {
-        let unfinished = self.places.iter().filter(|(_, place)| !place.is_done());
-        let mut leaders = unfinished.map(|(index, _)| self.topic.leader(*index));
-        let Some(no_leader) = leaders.find_map(Result::err) else {
-            self.leader_deadline = None;
-            return Ok(());
-        };
-        let timeout = client.timeout();
-        let deadline = self
-            .leader_deadline
-            .get_or_insert_with(|| Deadline::after(timeout));
-        if deadline.left().is_none() {
-            return Err(no_leader);
-        }
-        match client.topic_again(&self.topic.name) {
-            Ok(topic) => self.update_topic(client, topic),
-            Err(failure) if failure.is_connection() => Ok(()),
-            Err(failure) => Err(failure),
-        }
+    fn look_for_leaders(&mut self) -> Result<(), Failure> {
+        let (scope, mut deadlines) = (self.scope, SortedMap::new());
+        let earlier = std::mem::take(&mut self.leader_deadlines);
+        self.for_each_topic(|client, topic| {
+            let Some(index) = topic.leaderless() else {
+                return Ok(());
+            };
+            let deadline = earlier.get(&topic.state.name).copied();
+            let deadline = deadline.unwrap_or_else(|| Deadline::after(client.timeout()));
+            if deadline.left().is_none() {
+                topic.state.leader(index)?;
+            }
+            deadlines.insert(topic.state.name.clone(), deadline);
+            match client.topic_again(&topic.state.name) {
+                Ok(state) => scope.update(client, topic, state),
+                Err(failure) if failure.is_connection() => Ok(()),
+                Err(failure) => Err(failure),
+            }
+        })?;
+        self.leader_deadlines = deadlines;
+        Ok(())
     }
 
-    /// Begins with the partitions that the topic has got since the last look, at their first records.
-    fn look_for_more(&mut self, client: &mut Client) -> Result<(), Failure> {
-        let has_end = self.places.values().any(|place| place.end.is_some());
-        if self.which != Which::All || has_end || self.look.left().is_some() {
+    /// Acts on each unfinished topic up to the first failure. A missing topic that only a pattern has named is dropped.
+    fn for_each_topic(
+        &mut self,
+        mut act: impl FnMut(&mut Client, &mut FetchedTopic) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let is_pattern = self.topics.subscription.is_pattern();
+        let mut result = Ok(());
+        self.fetcher.retain(|topic| {
+            if result.is_ok() && !topic.is_done() {
+                match act(&mut self.topics.client, topic) {
+                    Err(failure) if failure.is_missing() && is_pattern => return false,
+                    acted => result = acted,
+                }
+            }
+            true
+        });
+        result
+    }
+}
+
+impl Scope {
+    /// Starts at the first records of the partitions that the topic has gained.
+    fn add_new_partitions(
+        self,
+        client: &mut Client,
+        topic: &mut FetchedTopic,
+    ) -> Result<(), Failure> {
+        if has_end(topic) {
             return Ok(());
         }
-        self.look = Deadline::after(LOOK);
         // What is wrong with the topic is for its fetches to find out.
-        let found = client.topic(&self.topic.name, false);
-        let is_led = |topic: &TopicState| topic.partitions.iter().all(|it| it.leader.is_some());
-        let Some(topic) = found.ok().filter(is_led) else {
+        let found = client.topic(&topic.state.name, false);
+        let is_led = |state: &TopicState| state.partitions.iter().all(|it| it.leader.is_some());
+        let Some(state) = found.ok().filter(is_led) else {
             return Ok(());
         };
-        let before = std::mem::replace(&mut self.topic, topic);
-        if before.id != self.topic.id {
-            return self.begin_anew(client);
-        }
-        let there = self.topic.partitions.iter().map(|it| it.index);
-        let new = there.filter(|index| !self.places.contains_key(index));
-        let new: SortedMap<i32, At> = new.map(|index| (index, At::Earliest)).collect();
-        if new.is_empty() {
-            return Ok(());
-        }
-        let starts = client.offsets(&mut self.topic, &new, self.committed)?;
-        for (index, start) in starts {
-            let place = Place {
+        self.update(client, topic, state)?;
+        let indexes = topic.state.indexes();
+        let new = indexes.filter(|index| !topic.positions.contains_key(index));
+        let new = new.map(|index| (index, At::Earliest)).collect();
+        for (index, start) in client.offsets(&mut topic.state, &new, self.read_committed)? {
+            let position = FetchPosition {
                 next: start.offset.unwrap_or(Offset(0)),
                 end: None,
                 has_moved: true,
             };
-            self.places.insert(index, place);
+            topic.positions.insert(index, position);
         }
         Ok(())
     }
 
-    /// The topic was deleted and made again under its name: its records are others, from the first on.
-    fn begin_anew(&mut self, client: &mut Client) -> Result<(), Failure> {
+    /// Applies new metadata. A topic that was recreated under its name is read from its first records.
+    fn update(
+        self,
+        client: &mut Client,
+        topic: &mut FetchedTopic,
+        state: TopicState,
+    ) -> Result<(), Failure> {
+        if std::mem::replace(&mut topic.state, state).id == topic.state.id {
+            return Ok(());
+        }
         if self.which == Which::Named {
-            for index in self.places.keys() {
-                self.topic.partition(*index)?;
+            for index in topic.positions.keys() {
+                topic.state.partition(*index)?;
             }
         }
-        let is_whole = self.which == Which::All;
-        let there = self.topic.partitions.iter().map(|it| it.index);
-        let wanted = there.filter(|index| is_whole || self.places.contains_key(index));
-        let wanted: Vec<i32> = wanted.collect();
-        let has_end = self.places.values().any(|place| place.end.is_some());
-        let mut ask = |at: At| {
+        let is_wanted =
+            |index: &i32| self.which == Which::All || topic.positions.contains_key(index);
+        let wanted: Vec<i32> = topic.state.indexes().filter(is_wanted).collect();
+        let has_end = has_end(topic);
+        let mut list = |at: At| {
             let wanted = wanted.iter().map(|index| (*index, at)).collect();
-            client.await_offsets(&mut self.topic, &wanted, self.committed)
+            client.await_offsets(&mut topic.state, &wanted, self.read_committed)
         };
-        let starts = ask(At::Earliest)?;
+        let starts = list(At::Earliest)?;
         let ends = match has_end {
-            true => ask(At::Latest)?,
+            true => list(At::Latest)?,
             false => SortedMap::new(),
         };
-        let place = |index: i32| Place {
+        let position = |index: i32| FetchPosition {
             next: starts[&index].offset.unwrap_or(Offset(0)),
             end: ends.get(&index).map(|it| it.offset.unwrap_or(Offset(0))),
             has_moved: true,
         };
-        self.places = wanted.iter().map(|index| (*index, place(*index))).collect();
+        topic.positions = wanted.iter().map(|it| (*it, position(*it))).collect();
+        Ok(())
+    }
+}
+
+fn has_end(topic: &FetchedTopic) -> bool {
+    topic.positions.values().any(|it| it.end.is_some())
+}
+
+/// Resumes after records that were deleted before a slow reader came to them. Any other offset out of range is fatal.
+fn skip_deleted_records(
+    client: &mut Client,
+    FetchedTopic { state, positions }: &mut FetchedTopic,
+    index: i32,
+) -> Result<(), Failure> {
+    let subject = format!("'{}' partition {index}", state.name);
+    let position = positions.get_mut(&index).expect("it was just fetched");
+    let next = position.next;
+    let mut bound = |at: At| {
+        let found = client.offsets(state, &SortedMap::from([(index, at)]), false);
+        found.ok()?[&index].offset
+    };
+    match (bound(At::Earliest), bound(At::Latest)) {
+        (Some(start), Some(_)) if position.has_moved && next < start => {
+            eprintln!(
+                "millstream: {subject}: the records from offset {next} on were deleted before they were read; \
+                 it goes on at {start}"
+            );
+            position.next = start;
+            Ok(())
+        }
+        (Some(start), Some(end)) => Err(Failure::new(format!(
+            "{subject} has no offset {next}: it begins at {start} and ends before {end}"
+        ))
+        .advise("--from beginning and --from end are always there")),
+        _ => Err(Failure::refused(
+            &subject,
+            ErrorCode::OFFSET_OUT_OF_RANGE,
+            None,
+        )),
+    }
+}
+
+/// Why a fetch is retried. Of several causes, the greatest is reported.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    StaleMetadata,
+    Storage,
+    Connection,
+}
+
+/// Prints the records of one fetch, and collects its retriable errors.
+struct Attempt<'a> {
+    printer: &'a mut Printer,
+    out_of_range: Vec<Part>,
+    failed_topics: SortedSet<String>,
+    failure: Option<(Cause, Failure)>,
+}
+
+impl RecordSink for Attempt<'_> {
+    type Error = Failure;
+
+    fn record(&mut self, delivery: &Delivery<'_>) -> Result<ControlFlow<()>, Failure> {
+        self.printer.print(delivery)
+    }
+
+    fn error(&mut self, topic: &str, partition: Option<i32>, error: Error) -> Result<(), Failure> {
+        let refused = |code| Failure::refused(&format!("'{topic}'"), code, None);
+        let (cause, failure) = match (error.code(), partition) {
+            (None, _) => return Err(error.into()),
+            (Some(ErrorCode::OFFSET_OUT_OF_RANGE), Some(index)) => {
+                self.out_of_range.push((topic.to_owned(), index));
+                return Ok(());
+            }
+            (Some(code @ ErrorCode::KAFKA_STORAGE_ERROR), Some(_)) => {
+                (Cause::Storage, refused(code))
+            }
+            (Some(code), _) if is_stale(code) || may_be_recreated(code) => (
+                Cause::StaleMetadata,
+                refused(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            ),
+            (Some(code), None) => return Err(refused(code)),
+            (Some(code), Some(index)) => {
+                let subject = format!("'{topic}' partition {index}");
+                return Err(Failure::refused(&subject, code, None));
+            }
+        };
+        self.failed_topics.insert(topic.to_owned());
+        if self
+            .failure
+            .as_ref()
+            .is_none_or(|(known, _)| *known < cause)
+        {
+            self.failure = Some((cause, failure));
+        }
         Ok(())
     }
 
-    /// Skips partitions without a leader. The inner error is retriable: a leader has moved, or its storage fails.
-    fn fetch(
-        &mut self,
-        client: &mut Client,
-        wait_ms: i32,
-        take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
-    ) -> Result<Result<Go, ErrorCode>, Failure> {
-        let mut by_leader: SortedMap<NodeId, Vec<Wanted>> = SortedMap::new();
-        for (&index, place) in self.places.iter().filter(|(_, place)| !place.is_done()) {
-            let Some(leader) = self.topic.partition(index)?.leader else {
-                continue;
-            };
-            by_leader.entry(leader).or_default().push(Wanted {
-                partition: index,
-                offset: place.next.0,
-                bytes_max: PARTITION_BYTES_MAX,
-            });
-        }
-        let limits = FetchLimits {
-            wait_ms,
-            bytes_max: BYTES_MAX,
-            read_committed: self.committed,
-        };
-        let topic = (self.topic.name.as_str(), self.topic.id);
-        let mut sent = Vec::new();
-        for (leader, wanted) in by_leader {
-            sent.push(client.send_fetch(To::Node(leader), topic, &wanted, limits)?);
-        }
-        let mut retriable = None;
-        let mut out_of_range = Vec::new();
-        for sent in sent {
-            let (response, _) = client.receive_fetch(sent)?;
-            let subject = format!("'{}'", self.topic.name);
-            if is_stale(response.code) || is_moved(response.code) {
-                retriable = retriable.or(Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-                continue;
-            }
-            for answer in accepted(response, &subject)? {
-                match answer.error {
-                    ErrorCode::NONE => {
-                        if self.partition(&answer, take)? == Go::Stop {
-                            return Ok(Ok(Go::Stop));
-                        }
-                    }
-                    ErrorCode::KAFKA_STORAGE_ERROR => retriable = Some(answer.error),
-                    code if is_stale(code) || is_moved(code) => {
-                        retriable = retriable.or(Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-                    }
-                    ErrorCode::OFFSET_OUT_OF_RANGE => out_of_range.push(answer.partition),
-                    code => {
-                        let subject = format!("{subject} partition {}", answer.partition);
-                        return Err(Failure::refused(&subject, code, None));
-                    }
-                }
-            }
-        }
-        // Not before every answer is here: this asks on the same connections.
-        for index in out_of_range {
-            self.go_back_into_range(client, index)?;
-        }
-        Ok(retriable.map_or(Ok(Go::On), Err))
-    }
-
-    /// The records of one partition.
-    fn partition(
-        &mut self,
-        answer: &Fetched,
-        take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
-    ) -> Result<Go, Failure> {
-        let (index, bytes) = (answer.partition, &answer.bytes[..]);
-        let Some(place) = self.places.get_mut(&index) else {
-            return Err(Failure::new("the broker answers for what it was not asked"));
-        };
-        let mut aborted = Aborted::new(&answer.aborted);
-        let before = place.next;
-        let mut batches = scan(bytes);
-        for (position, header) in &mut batches {
-            let batch = &bytes[position..position + header.size()];
-            let damaged = |what: String| {
-                Failure::new(format!(
-                    "'{}' partition {index}: the batch at offset {} is damaged: {what}",
-                    self.topic.name, header.base_offset
-                ))
-                .advise(format!("use --from {} to skip it", header.next_offset()))
-            };
-            verify(batch).map_err(|fault| damaged(fault.to_string()))?;
-            if self.committed && aborted.covers(&header, batch) || header.is_control() {
-                place.move_to(header.next_offset());
-                continue;
-            }
-            let contents = contents(&header, batch).map_err(|fault| damaged(fault.to_string()))?;
-            for record in records(&contents.records) {
-                let record = record.map_err(|fault| damaged(fault.to_string()))?;
-                let offset = contents.header.offset_of(&record);
-                // A batch comes whole, even if only its end was asked for.
-                if offset < place.next || place.end.is_some_and(|end| offset >= end) {
-                    continue;
-                }
-                let go = take(&Consumed {
-                    topic: &self.topic.name,
-                    partition: index,
-                    offset,
-                    timestamp: contents.header.time_of(&record),
-                    append_time: header.is_log_append_time(),
-                    key: record.key,
-                    value: record.value,
-                    headers: record.headers,
-                })?;
-                place.move_to(offset.plus(1));
-                if go == Go::Stop {
-                    return Ok(Go::Stop);
-                }
-            }
-            place.move_to(header.next_offset());
-        }
-        // An end that was taken away meanwhile is reached as well.
-        if place.next == before && place.next.0 >= answer.high_watermark && batches.position() == 0
-        {
-            place.end = place.end.map(|end| end.min(place.next));
-        }
-        Ok(Go::On)
-    }
-
-    /// Records may be deleted before a slow reader has come to them: it goes on behind them and says so.
-    fn go_back_into_range(&mut self, client: &mut Client, index: i32) -> Result<(), Failure> {
-        let subject = format!("'{}' partition {index}", self.topic.name);
-        let place = self.places[&index];
-        let mut bound = |at: At| {
-            let wanted = SortedMap::from([(index, at)]);
-            let found = client.offsets(&mut self.topic, &wanted, false).ok()?;
-            found[&index].offset
-        };
-        match (bound(At::Earliest), bound(At::Latest)) {
-            (Some(start), Some(_)) if place.has_moved && place.next < start => {
-                eprintln!(
-                    "millstream: {subject}: the records from offset {} on were deleted before they were read; \
-                     it goes on at {start}",
-                    place.next
-                );
-                self.places.get_mut(&index).expect("just read").next = start;
-                Ok(())
-            }
-            (Some(start), Some(end)) => Err(Failure::new(format!(
-                "{subject} has no offset {}: it begins at {start} and ends before {end}",
-                place.next
+    fn corrupt(corruption: Corruption<'_>) -> Failure {
+        let subject = format!("'{}' partition {}", corruption.topic, corruption.partition);
+        let damaged = |offset: Offset, reason: &str| {
+            Failure::new(format!(
+                "{subject}: the batch at offset {offset} is damaged: {reason}"
             ))
-            .advise("--from beginning and --from end are always there")),
-            _ => Err(Failure::refused(
-                &subject,
-                ErrorCode::OFFSET_OUT_OF_RANGE,
-                None,
-            )),
+        };
+        match corruption.batch {
+            Some((header, fault)) => damaged(header.base_offset, &fault.to_string())
+                .advise(format!("use --from {} to skip it", header.next_offset())),
+            None => damaged(corruption.position, "its header is invalid"),
         }
     }
 }
 
-impl Place {
-    fn move_to(&mut self, next: Offset) {
-        if next > self.next {
-            self.next = next;
-            self.has_moved = true;
-        }
-    }
-
-    fn is_done(&self) -> bool {
-        self.end.is_some_and(|end| self.next >= end)
-    }
-}
-
-/// Codes of a topic that may have been deleted and made again.
-fn is_moved(code: ErrorCode) -> bool {
+fn may_be_recreated(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::INCONSISTENT_TOPIC_ID

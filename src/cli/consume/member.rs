@@ -7,7 +7,7 @@
 
 use super::classic::Classic;
 use super::consumer::{Consumer, Joined};
-use super::fetch::{Fetcher, Go, Place, Which};
+use super::fetch::{Reader, Which};
 use super::topics::{PAUSE, Topics};
 use super::{Consume, Printer};
 use crate::client::{At, Client, Committer, Part, Partitions, TopicState, group_by};
@@ -17,6 +17,7 @@ use millstream::sorted::{SortedMap, SortedSet};
 use millstream::sys::signals;
 use millstream::types::{Offset, TopicId};
 use millstream::wire::{ApiKey, ErrorCode};
+use millstream_client::internal::{FetchPosition, FetchedTopic};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
@@ -96,12 +97,12 @@ impl Membership {
 }
 
 /// A member that reads.
-struct Reader<'a> {
+struct Member<'a> {
     consume: &'a Consume,
     group: &'a str,
     /// For the coordinator.
     client: Client,
-    topics: Topics,
+    reader: Reader,
     subscribed: Subscribed,
     membership: Membership,
     /// What is committed of the partitions that it has.
@@ -128,19 +129,19 @@ impl Consume {
         }
         let subscribed = subscribed(&found);
         let (membership, tended) = self.join(&mut client, group, &subscribed)?;
-        let mut reader = Reader {
+        let mut member = Member {
             consume: self,
             group,
             client,
-            topics,
+            reader: Reader::new(topics, Which::Assigned, self.is_committed()),
             subscribed,
             membership,
             committed: SortedMap::new(),
         };
-        reader.add_fetchers(found);
-        let read = reader
+        member.add_topics(found);
+        let read = member
             .take(tended)
-            .and_then(|()| reader.read(&mut printer, &stopped));
+            .and_then(|()| member.read(&mut printer, &stopped));
         if read.as_ref().is_err_and(Failure::is_unreachable) {
             // A commit and a leave would each wait for another timeout.
             return read;
@@ -148,12 +149,12 @@ impl Consume {
         // Whatever has happened, what is printed is committed, and the others need not wait for us.
         let flushed = printer.flush();
         let committed = match flushed {
-            Ok(()) => reader.commit(),
+            Ok(()) => member.commit(),
             Err(_) => Ok(()),
         };
         let left = match committed.as_ref().is_err_and(Failure::is_unreachable) {
             true => Ok(()),
-            false => reader.membership.leave(&mut reader.client),
+            false => member.membership.leave(&mut member.client),
         };
         read.and(flushed).and(committed).and(left)
     }
@@ -183,54 +184,47 @@ impl Consume {
     }
 }
 
-impl Reader<'_> {
+impl Member<'_> {
     fn read(&mut self, printer: &mut Printer, stopped: &AtomicBool) -> Result<(), Failure> {
         while !stopped.load(Ordering::Relaxed) {
             self.follow_patterns()?;
             let tended = self.membership.tend(&mut self.client)?;
             self.take(tended)?;
-            let has_partitions = self
-                .topics
-                .fetchers
-                .values()
-                .any(|it| !it.places.is_empty());
-            if self.consume.exit && has_partitions && self.topics.is_done() {
-                return Ok(());
-            }
-            if self.topics.is_done() {
+            if self.reader.fetcher.is_done() {
+                if self.consume.exit && self.places().next().is_some() {
+                    return Ok(());
+                }
                 sleep(PAUSE);
                 continue;
             }
-            let go = self.topics.round(&mut |record| printer.print(record));
+            let flow = self.reader.round(printer);
             printer.flush()?;
-            let go = go?;
+            let flow = flow?;
             self.commit()?;
-            if go == Go::Stop {
+            if flow.is_break() {
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    fn add_fetchers(&mut self, topics: Vec<TopicState>) {
-        let committed = self.consume.is_committed();
+    fn add_topics(&mut self, topics: Vec<TopicState>) {
         for topic in topics {
-            let entry = self.topics.fetchers.entry(topic.name.clone());
-            entry.or_insert_with(|| Fetcher::new(topic, Which::Assigned, committed));
+            self.reader.fetcher.insert(topic, SortedMap::new());
         }
     }
 
     /// Changes the subscription if other topics match now. What was printed is committed already.
     fn follow_patterns(&mut self) -> Result<(), Failure> {
-        let Some(found) = self.topics.match_again() else {
+        let Some(found) = self.reader.topics.match_again() else {
             return Ok(());
         };
         let now = subscribed(&found);
         let before = std::mem::replace(&mut self.subscribed, now.clone());
         let stays = |name: &String| before.get(name) == now.get(name);
-        self.topics.fetchers.retain(|name, _| stays(name));
+        self.reader.fetcher.retain(|topic| stays(&topic.state.name));
         self.committed.retain(|(name, _), _| stays(name));
-        self.add_fetchers(found);
+        self.add_topics(found);
         if before == now {
             return Ok(());
         }
@@ -246,16 +240,18 @@ impl Reader<'_> {
         let before: SortedSet<Part> = self.places().map(|(part, _)| part).collect();
         if !before.is_subset(&now) {
             self.commit()?;
-            for fetcher in self.topics.fetchers.values_mut() {
-                fetcher
-                    .places
-                    .retain(|index, _| now.contains(&fetcher.topic.part(*index)));
-            }
+            self.reader
+                .fetcher
+                .retain(|FetchedTopic { state, positions }| {
+                    positions.retain(|index, _| now.contains(&state.part(*index)));
+                    true
+                });
             self.committed.retain(|part, _| now.contains(part));
         }
         for (topic, partitions) in group_by(now.difference(&before).cloned()) {
             match self.begin(&topic, &partitions) {
-                Err(failure) if failure.is_missing() && self.topics.subscription.is_pattern() => {}
+                Err(failure)
+                    if failure.is_missing() && self.reader.topics.subscription.is_pattern() => {}
                 begun => begun?,
             }
         }
@@ -269,13 +265,11 @@ impl Reader<'_> {
         let Some(committed) = self.fetch_committed(name, partitions)? else {
             return Ok(());
         };
-        let Topics {
-            client, fetchers, ..
-        } = &mut self.topics;
-        let Some(fetcher) = fetchers.get_mut(name) else {
+        let client = &mut self.reader.topics.client;
+        let Some(fetched) = self.reader.fetcher.topic_mut(name) else {
             return Ok(());
         };
-        let topic = &mut fetcher.topic;
+        let topic = &mut fetched.state;
         if partitions.iter().any(|it| topic.partition(*it).is_err()) {
             // It has grown.
             *topic = client.topic(name, false)?;
@@ -298,7 +292,7 @@ impl Reader<'_> {
             } else {
                 of_command_line.insert(index, place);
             }
-            fetcher.places.insert(index, place);
+            fetched.positions.insert(index, place);
         }
         // Of a topic that is shared out, others may have what the command line means.
         match of_command_line.len() == topic.partitions.len() {
@@ -307,12 +301,10 @@ impl Reader<'_> {
         }
     }
 
-    fn places(&self) -> impl Iterator<Item = (Part, &Place)> {
-        self.topics.fetchers.values().flat_map(|fetcher| {
-            fetcher
-                .places
-                .iter()
-                .map(move |(index, place)| (fetcher.topic.part(*index), place))
+    fn places(&self) -> impl Iterator<Item = (Part, &FetchPosition)> {
+        self.reader.fetcher.topics().iter().flat_map(|topic| {
+            let positions = topic.positions.iter();
+            positions.map(|(index, place)| (topic.state.part(*index), place))
         })
     }
 
@@ -362,7 +354,7 @@ impl Reader<'_> {
                 // Others may have the partition by now, and print it from where we have committed last.
                 code if is_outdated(code) => {}
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID
-                    if self.topics.subscription.is_pattern() => {}
+                    if self.reader.topics.subscription.is_pattern() => {}
                 code => {
                     let subject = format!("'{topic}' partition {index} of group '{}'", self.group);
                     return Err(Failure::refused(&subject, code, None));
@@ -378,7 +370,7 @@ fn subscribed(topics: &[TopicState]) -> Subscribed {
 }
 
 /// Whether a partition has come further than is committed. A place at which nothing was read yet is none.
-fn is_news(committed: Option<&Offset>, place: &Place) -> bool {
+fn is_news(committed: Option<&Offset>, place: &FetchPosition) -> bool {
     match committed {
         Some(offset) => *offset != place.next,
         None => place.has_moved,
@@ -419,7 +411,7 @@ mod tests {
 
     #[test]
     fn what_is_committed_again_is_what_has_moved() {
-        let place = |next, has_moved| Place {
+        let place = |next, has_moved| FetchPosition {
             next: Offset(next),
             end: None,
             has_moved,

@@ -17,14 +17,16 @@ use super::output::Out;
 use super::{text, time};
 use clap::{Args, ValueEnum};
 use decode::Decoding;
-use fetch::{Fetcher, Go, Place, Which};
+use fetch::{Reader, Which};
 use format::{Column, Consumed, Template};
 use member::Protocol;
 use millstream::sorted::SortedMap;
 use millstream::sys::clock;
 use millstream::types::Offset;
+use millstream_client::internal::{Delivery, FetchPosition};
 use millstream_schemas::{Decoder, Format, Outcome};
 use schemas::SchemaOptions;
+use std::ops::ControlFlow;
 use topics::{Subscription, Topics};
 
 /// Consumes topics and prints their records until interrupted.
@@ -169,31 +171,36 @@ impl Consume {
             .or(self.read_committed.then_some(Isolation::Committed));
         self.apply_properties();
         let mut printer = self.printer()?;
-        let mut topics = Topics::new(Client::new(&self.connect), self.subscription()?);
+        let topics = Topics::new(Client::new(&self.connect), self.subscription()?);
         if let Some(group) = &self.group {
             return self.run_as_member(group, topics, printer);
         }
         if let Some(group) = &self.share_group {
             return self.run_in_share_group(group, topics, printer);
         }
-        for topic in self.resolve(&mut topics)? {
-            self.add(&mut topics, topic, self.start())?;
+        let which = match self.partition.is_empty() {
+            true => Which::All,
+            false => Which::Named,
+        };
+        let mut reader = Reader::new(topics, which, self.is_committed());
+        for topic in self.resolve(&mut reader.topics)? {
+            self.add(&mut reader, topic, self.start())?;
         }
-        let is_endless = topics.subscription.is_pattern() && !self.exit;
-        while is_endless || !topics.is_done() {
-            let matching = is_endless.then(|| topics.match_again()).flatten();
+        let is_endless = reader.topics.subscription.is_pattern() && !self.exit;
+        while is_endless || !reader.fetcher.is_done() {
+            let matching = is_endless.then(|| reader.topics.match_again()).flatten();
             for topic in matching.into_iter().flatten() {
-                if !topics.fetchers.contains_key(&topic.name) {
-                    match self.add(&mut topics, topic, From::At(At::Earliest)) {
+                if reader.fetcher.topic_mut(&topic.name).is_none() {
+                    match self.add(&mut reader, topic, From::At(At::Earliest)) {
                         Err(failure) if failure.is_missing() => {}
                         added => added?,
                     }
                 }
             }
-            let go = topics.round(&mut |record| printer.print(record));
+            let flow = reader.round(&mut printer);
             // What was read before a failure is shown.
             printer.flush()?;
-            if go? == Go::Stop {
+            if flow?.is_break() {
                 break;
             }
         }
@@ -222,18 +229,16 @@ impl Consume {
     }
 
     /// Starts to read a topic without a group.
-    fn add(&self, topics: &mut Topics, mut topic: TopicState, from: From) -> Result<(), Failure> {
-        let (partitions, which) = match self.partition.is_empty() {
-            true => (topic.indexes().collect(), Which::All),
-            false => (self.partition.clone(), Which::Named),
+    fn add(&self, reader: &mut Reader, mut topic: TopicState, from: From) -> Result<(), Failure> {
+        let partitions = match self.partition.is_empty() {
+            true => topic.indexes().collect(),
+            false => self.partition.clone(),
         };
-        let places = self.places(&mut topics.client, &mut topic, &partitions, from)?;
+        let places = self.places(&mut reader.topics.client, &mut topic, &partitions, from)?;
         if from == self.start() {
             self.check_places(&topic.name, &places)?;
         }
-        let mut fetcher = Fetcher::new(topic, which, self.is_committed());
-        fetcher.places = places;
-        topics.fetchers.insert(fetcher.topic.name.clone(), fetcher);
+        reader.fetcher.insert(topic, places);
         Ok(())
     }
 
@@ -299,11 +304,15 @@ impl Consume {
 
     /// Whether there is anything to read up to the ends. An offset beyond all of them is a mistake that
     /// nothing else would tell; some partitions may have fewer records than others. So is a time to come.
-    fn check_places(&self, topic: &str, places: &SortedMap<i32, Place>) -> Result<(), Failure> {
+    fn check_places(
+        &self,
+        topic: &str,
+        places: &SortedMap<i32, FetchPosition>,
+    ) -> Result<(), Failure> {
         let offset = match self.start() {
             From::Offset(offset) => offset,
             From::At(At::Time(time)) if time > clock().wall => {
-                let is_at_end = |place: &Place| place.end == Some(place.next);
+                let is_at_end = |place: &FetchPosition| place.end == Some(place.next);
                 return match !places.is_empty() && places.values().all(is_at_end) {
                     true => Err(Failure::new(format!(
                         "'{topic}' has no record from {} on: that time is still to come",
@@ -314,7 +323,7 @@ impl Consume {
             }
             From::At(_) | From::BeforeEnd(_) => return Ok(()),
         };
-        let is_beyond = |place: &Place| place.end.is_some_and(|end| offset > end);
+        let is_beyond = |place: &FetchPosition| place.end.is_some_and(|end| offset > end);
         if places.is_empty() || !places.values().all(is_beyond) {
             return Ok(());
         }
@@ -336,7 +345,7 @@ impl Consume {
         topic: &mut TopicState,
         partitions: &[i32],
         from: From,
-    ) -> Result<SortedMap<i32, Place>, Failure> {
+    ) -> Result<SortedMap<i32, FetchPosition>, Failure> {
         let mut ask = |at: At| {
             let wanted: SortedMap<i32, At> = partitions.iter().map(|it| (*it, at)).collect();
             client.await_offsets(topic, &wanted, self.is_committed())
@@ -358,7 +367,7 @@ impl Consume {
             };
             let end = self.exit.then(|| end(index));
             let has_moved = false;
-            let place = Place {
+            let place = FetchPosition {
                 next,
                 end,
                 has_moved,
@@ -382,7 +391,17 @@ struct Printer {
 }
 
 impl Printer {
-    fn print(&mut self, record: &Consumed<'_>) -> Result<Go, Failure> {
+    fn print(&mut self, delivery: &Delivery<'_>) -> Result<ControlFlow<()>, Failure> {
+        let record = &Consumed {
+            topic: delivery.topic,
+            partition: delivery.partition,
+            offset: delivery.offset,
+            timestamp: delivery.timestamp,
+            append_time: delivery.is_append_time,
+            key: delivery.record.key,
+            value: delivery.record.value,
+            headers: delivery.record.headers,
+        };
         let decoding = &mut self.decoding;
         self.line.clear();
         if self.out.json {
@@ -400,7 +419,10 @@ impl Printer {
         }
         self.out.bytes(&self.line)?;
         self.left -= 1;
-        Ok(if self.left == 0 { Go::Stop } else { Go::On })
+        Ok(match self.left {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        })
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

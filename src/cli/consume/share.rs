@@ -2,8 +2,6 @@
 //!
 //! A record is accepted only after it has been written to the output. Any other is released, so another member gets it.
 
-use super::fetch::Go;
-use super::format::Consumed;
 use super::member::stop_flag;
 use super::topics::Topics;
 use super::{Consume, Printer};
@@ -209,18 +207,8 @@ impl ShareListener for Output {
         if !self.is_open {
             return false;
         }
-        let printed = self.printer.print(&Consumed {
-            topic: delivery.topic,
-            partition: delivery.partition,
-            offset: delivery.offset,
-            timestamp: delivery.timestamp,
-            append_time: delivery.is_append_time,
-            key: delivery.record.key,
-            value: delivery.record.value,
-            headers: delivery.record.headers,
-        });
-        match printed {
-            Ok(go) => self.is_open = go == Go::On,
+        match self.printer.print(delivery) {
+            Ok(flow) => self.is_open = flow.is_continue(),
             Err(failure) => self.fail(failure),
         }
         self.failure.is_none()

@@ -1,19 +1,15 @@
-//! Which topics `consume` reads, and reading several of them in turn.
+//! Which topics `consume` reads.
 
-use super::fetch::{Fetcher, Go, LOOK};
-use super::format::Consumed;
 use crate::client::{Client, Deadline, TopicState};
 use crate::failure::Failure;
-use millstream::sorted::{SortedMap, SortedSet};
+use millstream::sorted::SortedSet;
 use regex::Regex;
-use std::thread::sleep;
 use std::time::Duration;
 
-/// How long a leader without records may hold a response back.
-const WAIT_MS: i32 = 500;
-/// The pause after a round over several topics that brought nothing, and what each topic adds to it.
+/// The pause when there is nothing to read.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_PER_TOPIC: Duration = Duration::from_millis(2);
+/// Between two looks for more topics or partitions.
+pub(super) const LOOK: Duration = Duration::from_secs(3);
 
 /// The topics of the command line.
 pub(super) enum Subscription {
@@ -64,10 +60,9 @@ impl Subscription {
     }
 }
 
-/// The fetchers of all topics, which share their connections.
+/// A subscription, and the client that resolves it.
 pub(super) struct Topics {
     pub(super) client: Client,
-    pub(super) fetchers: SortedMap<String, Fetcher>,
     pub(super) subscription: Subscription,
     /// When to match the patterns again.
     next_match: Deadline,
@@ -77,7 +72,6 @@ impl Topics {
     pub(super) fn new(client: Client, subscription: Subscription) -> Topics {
         Topics {
             client,
-            fetchers: SortedMap::new(),
             subscription,
             next_match: Deadline::after(LOOK),
         }
@@ -90,35 +84,5 @@ impl Topics {
         }
         self.next_match = Deadline::after(LOOK);
         self.subscription.resolve(&mut self.client).ok()
-    }
-
-    pub(super) fn is_done(&self) -> bool {
-        self.fetchers.values().all(Fetcher::is_done)
-    }
-
-    /// Fetches once from each topic. A topic that only a pattern has named may be deleted meanwhile.
-    pub(super) fn round(
-        &mut self,
-        take: &mut dyn FnMut(&Consumed<'_>) -> Result<Go, Failure>,
-    ) -> Result<Go, Failure> {
-        let active = self.fetchers.values().filter(|it| !it.is_done()).count();
-        // A fetch that waits for one topic would delay the others.
-        let wait_ms = if active == 1 { WAIT_MS } else { 0 };
-        let (mut is_idle, mut deleted) = (active != 1, Vec::new());
-        for fetcher in self.fetchers.values_mut().filter(|it| !it.is_done()) {
-            let before = fetcher.position();
-            match fetcher.round(&mut self.client, wait_ms, take) {
-                Ok(Go::On) => is_idle &= fetcher.position() == before,
-                Err(failure) if failure.is_missing() && self.subscription.is_pattern() => {
-                    deleted.push(fetcher.topic.name.clone());
-                }
-                other => return other,
-            }
-        }
-        self.fetchers.retain(|name, _| !deleted.contains(name));
-        if is_idle {
-            sleep(PAUSE + PAUSE_PER_TOPIC * active.min(200) as u32);
-        }
-        Ok(Go::On)
     }
 }

@@ -5,6 +5,7 @@
 use crate::clock::SECOND_NS;
 use crate::coordinator::{Coordinator, Key};
 use crate::error::check;
+use crate::fetcher::Fetcher;
 use crate::routing::Route;
 use crate::{Connection, NEWEST, Response, Result, Transport};
 use millstream_formats::wire::{
@@ -79,7 +80,8 @@ impl Membership {
         &mut self,
         now_ns: u64,
         route: &Route,
-        positions: &[i64],
+        fetcher: &Fetcher,
+        positions: &mut [i64],
         transport: &mut dyn Transport,
     ) -> Result<u64> {
         let due_ns = self.heartbeat_ns.min(self.commit_ns);
@@ -91,6 +93,7 @@ impl Membership {
                 .coordinator
                 .acquire(now_ns, &route.brokers, transport)?
         {
+            super::merge(fetcher, positions);
             self.send(now_ns, &route.topic, positions, connection)?;
         }
         Ok(self.coordinator.deadline(now_ns))

@@ -2,11 +2,13 @@
 
 use super::*;
 use crate::clock::SECOND_NS;
+use crate::fetcher::records;
 use crate::mock::{Brokers, TOPIC, metadata};
 use millstream_formats::batch::Builder;
 use millstream_formats::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use millstream_formats::wire::{
-    FetchAbortedTransaction, FetchPartitionResponse, FetchTopicResponse,
+    ErrorCode, FetchAbortedTransaction, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
+    Records,
 };
 
 /// Collects the values.
@@ -45,6 +47,7 @@ fn fetched(bytes: Vec<u8>) -> FetchResponse<'static> {
     FetchResponse {
         session_id: 9,
         responses: [FetchTopicResponse {
+            topic: TOPIC.into(),
             partitions,
             ..Default::default()
         }]
@@ -157,13 +160,27 @@ fn aborted_records_markers_and_a_partial_batch_are_skipped() {
         producer_id: 2,
         first_offset: 2,
     }];
-    let (mut position, mut values) = (1, Vec::new());
-    records::deliver(0, &bytes, aborted, &mut position, &mut values).unwrap();
-    assert_eq!((position, &values[..]), (6, &b"abc"[..]));
+    let deliver = |bytes: &[u8], aborted: &[_], next| {
+        let mut position = FetchPosition {
+            next: Offset(next),
+            end: None,
+            has_moved: false,
+        };
+        let mut values = Vec::new();
+        let mut sink = Sink {
+            listener: &mut values,
+            retriable: None,
+        };
+        let flow = records::deliver((TOPIC, 0), bytes, aborted, &mut position, &mut sink);
+        flow.map(|_| (position.next.0, values))
+    };
+    assert_eq!(deliver(&bytes, &aborted, 1), Ok((6, b"abc".to_vec())));
 
     bytes[67] ^= 1;
     assert_eq!(
-        records::deliver(0, &bytes, Vec::new(), &mut 0, &mut values),
-        Err("CRC mismatch".into())
+        deliver(&bytes, &[], 0),
+        Err(Error::Protocol(
+            "corrupt batch in orders-0 at offset 0: CRC mismatch".into()
+        ))
     );
 }
