@@ -5,7 +5,8 @@
 //!           handshake    ApiVersions and SASL, shared with the broker's outgoing connections
 //!           producer     batching, idempotence, transactions, retries
 //!           fetcher      positions in many topics, fetch sessions, read_committed
-//!           consumer     a fetcher for one topic, with group membership
+//!           membership   classic and KIP-848 consumer groups, assignors
+//!           consumer     both of them for one topic, with periodic commits
 //!           share_consumer   the same for a share group, with acknowledgements
 //! drivers   blocking     one request at a time
 //!           round        one request to each leader, on the connections of an admin client
@@ -29,6 +30,8 @@ mod error;
 #[doc(hidden)]
 mod fetcher;
 pub mod handshake;
+#[doc(hidden)]
+mod membership;
 mod metadata;
 #[cfg(test)]
 mod mock;
@@ -53,6 +56,10 @@ pub use routing::{NEVER, Peer, Retries, Transport};
 pub mod internal {
     pub use crate::admin_client::*;
     pub use crate::fetcher::{Corruption, FetchPosition, FetchedTopic, Fetcher, RecordSink};
+    pub use crate::membership::{
+        Assignor, ClassicConfig, CoordinatorChannel, Membership, PartitionCounts, Rebalance,
+        SubscribedTopics,
+    };
     pub use crate::metadata::address;
     pub use crate::producer::blocking::{BlockingProducer, SendError, Written};
     pub use crate::share_consumer::{Delivery, ShareConfig, ShareConsumer, ShareListener};

@@ -100,7 +100,10 @@ impl Brokers {
             let level = self.transaction_version;
             link.respond(&ApiVersionsResponse {
                 api_keys: (0..50)
-                    .chain([ApiKey::SHARE_GROUP_HEARTBEAT.0])
+                    .chain([
+                        ApiKey::CONSUMER_GROUP_HEARTBEAT.0,
+                        ApiKey::SHARE_GROUP_HEARTBEAT.0,
+                    ])
                     .map(|api_key| ApiVersion {
                         api_key,
                         min_version: 0,

@@ -5,27 +5,34 @@
 //! One thread does it all in turn: tend the membership, fetch, print, commit. An output that nobody takes
 //! holds up heartbeats, too, and the group then goes on without us; a pager is no consumer.
 
-use super::classic::Classic;
-use super::consumer::{Consumer, Joined};
 use super::fetch::{Reader, Which};
 use super::topics::{PAUSE, Topics};
 use super::{Consume, Printer};
-use crate::client::{At, Client, Committer, Part, Partitions, TopicState, group_by};
+use crate::client::{At, Client, Part, Partitions, Reply, TopicState, group_by};
 use crate::failure::Failure;
 use clap::ValueEnum;
 use millstream::sorted::{SortedMap, SortedSet};
-use millstream::sys::signals;
-use millstream::types::{Offset, TopicId};
-use millstream::wire::{ApiKey, ErrorCode};
-use millstream_client::internal::{FetchPosition, FetchedTopic};
+use millstream::sys::{random_bytes, signals};
+use millstream::types::{Offset, Uuid};
+use millstream::wire::{ApiKey, Body, ErrorCode};
+use millstream_client::Error;
+use millstream_client::clock::{SECOND_NS, now_ns};
+use millstream_client::internal::{
+    Assignor, ClassicConfig, CoordinatorChannel, FetchPosition, FetchedTopic, Membership,
+    Rebalance, SubscribedTopics,
+};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
+use std::time::Duration;
 
-/// How long the group waits for a sign of life, ms: Java's default.
-pub(super) const SESSION_MS: i32 = 45_000;
+/// The heartbeat interval is Java's default.
+const CLASSIC: ClassicConfig = ClassicConfig {
+    assignors: &[Assignor::Range, Assignor::RoundRobin],
+    heartbeat_interval_ns: 3 * SECOND_NS,
+};
 /// How long a rebalance waits for us, ms.
-pub(super) const REBALANCE_MS: i32 = 60_000;
+const REBALANCE_MS: i32 = 60_000;
 /// What a second signal ends the process with: 128 and the number of SIGINT.
 const INTERRUPTED: i32 = 130;
 
@@ -40,59 +47,20 @@ pub(super) enum Protocol {
     Consumer,
 }
 
-/// The topics that a member subscribes to. A pattern is matched by the client, which works with any coordinator.
-pub(super) type Subscribed = SortedMap<String, TopicId>;
+/// A group's coordinator. A request waits for its response, and is repeated while the coordinator moves.
+struct Coordinator<'a>(&'a mut Client, &'a str);
 
-/// What has become of a membership.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Tended {
-    /// Nothing.
-    Same,
-    /// These are the partitions that it has now.
-    Has(SortedSet<Part>),
-}
+impl CoordinatorChannel for Coordinator<'_> {
+    type Output = Result<Reply, Failure>;
 
-enum Membership {
-    Classic(Classic),
-    Consumer(Consumer),
-}
-
-impl Membership {
-    fn tend(&mut self, client: &mut Client) -> Result<Tended, Failure> {
-        match self {
-            Membership::Classic(member) => member.tend(client),
-            Membership::Consumer(member) => member.tend(client),
-        }
-    }
-
-    fn subscribe(&mut self, topics: &Subscribed) -> Tended {
-        match self {
-            Membership::Classic(member) => member.subscribe(topics),
-            Membership::Consumer(member) => member.subscribe(topics),
-        }
-    }
-
-    fn committer(&self) -> Committer<'_> {
-        match self {
-            Membership::Classic(member) => member.committer(),
-            Membership::Consumer(member) => member.committer(),
-        }
-    }
-
-    /// It has given up what is not among these, and begun with the others.
-    fn has(&mut self, owned: &SortedSet<Part>) {
-        match self {
-            // It says so by joining again.
-            Membership::Classic(_) => {}
-            Membership::Consumer(member) => member.has(owned),
-        }
-    }
-
-    fn leave(&mut self, client: &mut Client) -> Result<(), Failure> {
-        match self {
-            Membership::Classic(member) => member.leave(client),
-            Membership::Consumer(member) => member.leave(client),
-        }
+    fn send<'a, Q: Body<'a>>(
+        self,
+        delay_max: Duration,
+        request: impl Fn(i16) -> Q,
+    ) -> Self::Output {
+        let Coordinator(client, group) = self;
+        let code = |reply: &Reply| Ok(Membership::error_code(reply.response())?);
+        client.ask_coordinator_delayed(group, delay_max, request, code)
     }
 }
 
@@ -103,7 +71,6 @@ struct Member<'a> {
     /// For the coordinator.
     client: Client,
     reader: Reader,
-    subscribed: Subscribed,
     membership: Membership,
     /// What is committed of the partitions that it has.
     committed: SortedMap<Part, Offset>,
@@ -127,20 +94,18 @@ impl Consume {
             sleep(PAUSE);
             found = topics.match_again().unwrap_or_default();
         }
-        let subscribed = subscribed(&found);
-        let (membership, tended) = self.join(&mut client, group, &subscribed)?;
+        let (membership, rebalance) = self.join(&mut client, group, subscribed(&found))?;
         let mut member = Member {
             consume: self,
             group,
             client,
             reader: Reader::new(topics, Which::Assigned, self.is_committed()),
-            subscribed,
             membership,
             committed: SortedMap::new(),
         };
         member.add_topics(found);
         let read = member
-            .take(tended)
+            .take(rebalance)
             .and_then(|()| member.read(&mut printer, &stopped));
         if read.as_ref().is_err_and(Failure::is_unreachable) {
             // A commit and a leave would each wait for another timeout.
@@ -154,7 +119,7 @@ impl Consume {
         };
         let left = match committed.as_ref().is_err_and(Failure::is_unreachable) {
             true => Ok(()),
-            false => member.membership.leave(&mut member.client),
+            false => member.leave(),
         };
         read.and(flushed).and(committed).and(left)
     }
@@ -163,23 +128,27 @@ impl Consume {
         &self,
         client: &mut Client,
         group: &str,
-        topics: &Subscribed,
-    ) -> Result<(Membership, Tended), Failure> {
-        let classic = || {
-            let member = Classic::new(group, topics);
-            (Membership::Classic(member), Tended::Same)
-        };
+        topics: SubscribedTopics,
+    ) -> Result<(Membership, Option<Rebalance>), Failure> {
+        let classic = Membership::classic(group, topics.clone(), REBALANCE_MS, CLASSIC);
         let serves = client.coordinator_serves(group, ApiKey::CONSUMER_GROUP_HEARTBEAT)?;
         let protocol = self.group_protocol.unwrap_or(Protocol::Auto);
-        match protocol {
-            Protocol::Classic => return Ok(classic()),
-            Protocol::Auto if !serves => return Ok(classic()),
-            Protocol::Auto | Protocol::Consumer => {}
+        if protocol == Protocol::Classic || protocol == Protocol::Auto && !serves {
+            return Ok((classic, None));
         }
-        match Consumer::join(client, group, topics)? {
-            Joined::Yes(member, tended) => Ok((Membership::Consumer(member), tended)),
-            Joined::ClassicOnly(_) if protocol == Protocol::Auto => Ok(classic()),
-            Joined::ClassicOnly(why) => Err(why),
+        let member_id = Uuid::from_random(random_bytes()).to_string();
+        let mut membership = Membership::consumer(group, topics, REBALANCE_MS, member_id);
+        let reply = membership.send(Coordinator(client, group))??;
+        match membership.handle_response(now_ns(), reply.response()) {
+            Ok(rebalance) => Ok((membership, rebalance)),
+            Err(Error::Broker {
+                code:
+                    ErrorCode::UNSUPPORTED_VERSION
+                    | ErrorCode::GROUP_ID_NOT_FOUND
+                    | ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
+                ..
+            }) if protocol == Protocol::Auto => Ok((classic, None)),
+            Err(error) => Err(refused(group, error)),
         }
     }
 }
@@ -188,8 +157,8 @@ impl Member<'_> {
     fn read(&mut self, printer: &mut Printer, stopped: &AtomicBool) -> Result<(), Failure> {
         while !stopped.load(Ordering::Relaxed) {
             self.follow_patterns()?;
-            let tended = self.membership.tend(&mut self.client)?;
-            self.take(tended)?;
+            let rebalance = self.heartbeat()?;
+            self.take(rebalance)?;
             if self.reader.fetcher.is_done() {
                 if self.consume.exit && self.places().next().is_some() {
                     return Ok(());
@@ -208,6 +177,34 @@ impl Member<'_> {
         Ok(())
     }
 
+    /// Sends a heartbeat if one is due, or makes one attempt to join.
+    fn heartbeat(&mut self) -> Result<Option<Rebalance>, Failure> {
+        while self.membership.due_ns() <= now_ns() {
+            if let Some(names) = self.membership.topics_to_assign() {
+                let topics = self.client.topics(Some(&names), false)?.into_iter();
+                let topics = topics.filter(|topic| topic.error.is_none());
+                let counts = topics.map(|topic| (topic.name, topic.partitions.len() as i32));
+                self.membership.assign(&counts.collect())?;
+            }
+            let reply = (self.membership).send(Coordinator(&mut self.client, self.group))??;
+            let handled = self.membership.handle_response(now_ns(), reply.response());
+            let rebalance = handled.map_err(|error| refused(self.group, error))?;
+            if !self.membership.is_syncing() {
+                return Ok(rebalance);
+            }
+        }
+        Ok(None)
+    }
+
+    /// A refusal is ignored, because the session expires anyway.
+    fn leave(&mut self) -> Result<(), Failure> {
+        self.membership.leave();
+        if !self.membership.has_left() {
+            (self.membership).send(Coordinator(&mut self.client, self.group))??;
+        }
+        Ok(())
+    }
+
     fn add_topics(&mut self, topics: Vec<TopicState>) {
         for topic in topics {
             self.reader.fetcher.insert(topic, SortedMap::new());
@@ -220,7 +217,7 @@ impl Member<'_> {
             return Ok(());
         };
         let now = subscribed(&found);
-        let before = std::mem::replace(&mut self.subscribed, now.clone());
+        let before = self.membership.topics().clone();
         let stays = |name: &String| before.get(name) == now.get(name);
         self.reader.fetcher.retain(|topic| stays(&topic.state.name));
         self.committed.retain(|(name, _), _| stays(name));
@@ -228,14 +225,16 @@ impl Member<'_> {
         if before == now {
             return Ok(());
         }
-        let tended = self.membership.subscribe(&now);
-        self.take(tended)
+        let rebalance = self.membership.subscribe(now);
+        self.take(Some(rebalance))
     }
 
     /// Gives up what it has no more, and begins with what it has got.
-    fn take(&mut self, tended: Tended) -> Result<(), Failure> {
-        let Tended::Has(now) = tended else {
-            return Ok(());
+    fn take(&mut self, rebalance: Option<Rebalance>) -> Result<(), Failure> {
+        let now = match rebalance {
+            None => return Ok(()),
+            Some(Rebalance::Assigned(assigned)) => assigned,
+            Some(Rebalance::Revoked | Rebalance::Lost) => SortedSet::new(),
         };
         let before: SortedSet<Part> = self.places().map(|(part, _)| part).collect();
         if !before.is_subset(&now) {
@@ -255,7 +254,7 @@ impl Member<'_> {
                 begun => begun?,
             }
         }
-        self.membership.has(&now);
+        self.membership.acknowledge(&now);
         Ok(())
     }
 
@@ -365,7 +364,16 @@ impl Member<'_> {
     }
 }
 
-fn subscribed(topics: &[TopicState]) -> Subscribed {
+fn refused(group: &str, error: Error) -> Failure {
+    match error {
+        Error::Broker { code, message, .. } => {
+            Failure::refused(&format!("group '{group}'"), code, message.as_deref())
+        }
+        error => error.into(),
+    }
+}
+
+fn subscribed(topics: &[TopicState]) -> SubscribedTopics {
     topics.iter().map(|it| (it.name.clone(), it.id)).collect()
 }
 

@@ -1,8 +1,5 @@
 //! `millstream consume`: the records of topics, by partition or as a member of a group.
 
-mod assign;
-mod classic;
-mod consumer;
 mod decode;
 mod fetch;
 mod format;

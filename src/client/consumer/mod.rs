@@ -10,7 +10,7 @@ use crate::fetcher::{Corruption, FetchPosition, Fetcher, Progress, RecordSink};
 use crate::routing::Route;
 use crate::share_consumer::Delivery;
 use crate::{Error, Metadata, NEVER, Peer, Response, Result, Retries, Transport};
-use group::Membership;
+use group::Group;
 use millstream_formats::batch::{Fault, Record};
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::types::Offset;
@@ -60,7 +60,7 @@ pub trait Listener {
 pub struct Consumer {
     route: Route,
     fetcher: Fetcher,
-    group: Option<Membership>,
+    group: Option<Group>,
     /// `None` during a rebalance.
     assigned: Option<Vec<usize>>,
     /// The next offset of every partition of the topic. Those of assigned partitions may lag behind the fetcher's.
@@ -87,7 +87,10 @@ impl Consumer {
         }
         let (assigned, group) = match subscription {
             Subscription::Assigned(partitions) => (Some(partitions), None),
-            Subscription::Group(id) => (None, Some(Membership::new(id, config.commit_interval_ns))),
+            Subscription::Group(id) => (
+                None,
+                Some(Group::new(id, &route, config.commit_interval_ns)),
+            ),
         };
         let mut fetcher = Fetcher::new(config, true);
         fetcher.insert(route.state(), SortedMap::new());
@@ -130,13 +133,15 @@ impl Consumer {
     pub fn close(&mut self) {
         self.is_paused = true;
         if let Some(group) = &mut self.group {
-            group.is_leaving = true;
+            group.membership.leave();
         }
     }
 
     /// Whether it has a group that it has not left.
     pub fn is_member(&self) -> bool {
-        self.group.as_ref().is_some_and(|group| !group.has_left())
+        self.group
+            .as_ref()
+            .is_some_and(|group| !group.membership.has_left())
     }
 
     /// The requests that release its fetch sessions, by node. They can be sent on any connection.

@@ -6,10 +6,7 @@ use crate::fetcher::records;
 use crate::mock::{Brokers, TOPIC, metadata};
 use millstream_formats::batch::Builder;
 use millstream_formats::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
-use millstream_formats::wire::{
-    ErrorCode, FetchAbortedTransaction, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
-    Records,
-};
+use millstream_formats::wire::*;
 
 /// Collects the values.
 impl Listener for Vec<u8> {
@@ -64,19 +61,23 @@ struct Test {
 
 impl Test {
     fn new() -> Test {
+        Test::with(Subscription::Assigned(vec![0, 1]))
+    }
+
+    fn with(subscription: Subscription) -> Test {
         let config = ConsumerConfig {
             read_committed: false,
             max_wait_ms: 500,
             min_bytes: 1,
             max_bytes: 1000,
             partition_max_bytes: 1000,
-            commit_interval_ns: 0,
+            commit_interval_ns: 60 * SECOND_NS,
             uses_sessions: true,
         };
         let consumer = Consumer::new(
             config,
             TOPIC,
-            Subscription::Assigned(vec![0, 1]),
+            subscription,
             vec![0, 0],
             &metadata(&[1, 1], 0),
         );
@@ -104,6 +105,18 @@ impl Test {
         )
     }
 
+    /// Expects a request at the coordinator, and answers it.
+    fn coordinate<Q: Body<'static>, R: Body<'static>>(&mut self, answer: impl FnOnce(Q) -> R) {
+        let peer = Peer::Coordinator(1);
+        self.consumer.poll(SECOND_NS, &mut self.brokers).unwrap();
+        let link = self.brokers.link(peer);
+        let body = answer(link.request().unwrap().0);
+        let response = link.respond(&body).unwrap();
+        (self.consumer)
+            .handle_response(0, peer, response, &mut self.values)
+            .unwrap();
+    }
+
     fn respond(&mut self, node: i32, body: &FetchResponse<'_>) {
         let response = self.brokers.link(Peer::Leader(node)).respond(body).unwrap();
         self.consumer
@@ -128,6 +141,62 @@ fn session_lists_only_advanced_partitions_until_it_is_evicted() {
         },
     );
     assert_eq!(test.fetch(1), (0, vec![(0, 2), (1, 0)]));
+}
+
+#[test]
+fn member_starts_at_the_committed_offset_and_commits_before_it_rejoins() {
+    let mut test = Test::with(Subscription::Group("g".into()));
+    test.coordinate(|_: FindCoordinatorRequest| FindCoordinatorResponse {
+        node_id: 1,
+        ..Default::default()
+    });
+    test.coordinate(|join: JoinGroupRequest| JoinGroupResponse {
+        member_id: "m".into(),
+        leader: "m".into(),
+        protocol_name: Some(join.protocols[0].name.clone()),
+        members: vec![JoinGroupMember {
+            member_id: "m".into(),
+            metadata: join.protocols[0].metadata.clone(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    test.coordinate(|sync: SyncGroupRequest| SyncGroupResponse {
+        assignment: sync.assignments[0].assignment.clone(),
+        ..Default::default()
+    });
+    let committed = OffsetFetchPartitionResponse {
+        committed_offset: 5,
+        ..Default::default()
+    };
+    test.coordinate(|_: OffsetFetchRequest| OffsetFetchResponse {
+        topics: vec![OffsetFetchTopicResponse {
+            partitions: vec![committed],
+            ..Default::default()
+        }],
+        ..Default::default()
+    });
+    assert_eq!(test.fetch(1), (0, vec![(0, 5), (1, 0)]));
+    test.respond(1, &fetched(batch(5, 1, b"ab")));
+    test.coordinate(|_: HeartbeatRequest| HeartbeatResponse {
+        error_code: ErrorCode::REBALANCE_IN_PROGRESS,
+        ..Default::default()
+    });
+    test.brokers
+        .link(Peer::Leader(1))
+        .request::<FetchRequest>()
+        .unwrap();
+    test.respond(1, &fetched(batch(7, 1, b"c")));
+    test.coordinate(|commit: OffsetCommitRequest| {
+        let offsets = commit.topics[0]
+            .partitions
+            .iter()
+            .map(|it| it.committed_offset);
+        assert_eq!(offsets.collect::<Vec<_>>(), [7, 0]);
+        OffsetCommitResponse::default()
+    });
+    test.coordinate(|_: JoinGroupRequest| JoinGroupResponse::default());
+    assert_eq!(test.values, b"ab");
 }
 
 #[test]

@@ -1,40 +1,50 @@
-//! Who consumes what in a classic group that this client leads: Kafka's `range` and `roundrobin`, which
-//! the consumers of all languages have.
+//! The assignors of a classic group that the consumers of all languages have.
 
-use crate::client::Parts;
-use millstream::sorted::{SortedMap, SortedSet};
+use crate::admin_client::Parts;
+use millstream_formats::sorted::{SortedMap, SortedSet};
 
-/// The assignors that we speak, the preferred one first.
-pub(super) const ASSIGNORS: [&str; 2] = [RANGE, ROUND_ROBIN];
-const RANGE: &str = "range";
-const ROUND_ROBIN: &str = "roundrobin";
-
-/// The topics that each member wants.
-pub(super) type Wanted = SortedMap<String, SortedSet<String>>;
+/// The topics of each member.
+pub(super) type Subscriptions = SortedMap<String, SortedSet<String>>;
 /// How many partitions each topic has.
-pub(super) type Counts = SortedMap<String, i32>;
+pub type PartitionCounts = SortedMap<String, i32>;
 
-/// What each member gets; none if the assignor is not ours. Members without anything are among them.
-pub(super) fn assign(
-    assignor: &str,
-    wanted: &Wanted,
-    counts: &Counts,
-) -> Option<SortedMap<String, Parts>> {
-    let mut given: SortedMap<String, Parts> = wanted
-        .keys()
-        .map(|member| (member.clone(), Parts::new()))
-        .collect();
-    match assignor {
-        RANGE => range(wanted, counts, &mut given),
-        ROUND_ROBIN => round_robin(wanted, counts, &mut given),
-        _ => return None,
+/// How the leader of a classic group distributes the partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Assignor {
+    Range,
+    RoundRobin,
+}
+
+impl Assignor {
+    /// Its name in the protocol.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Assignor::Range => "range",
+            Assignor::RoundRobin => "roundrobin",
+        }
     }
-    Some(given)
+
+    /// The partitions of every member, also of those that get none.
+    pub(super) fn assign(
+        self,
+        wanted: &Subscriptions,
+        counts: &PartitionCounts,
+    ) -> SortedMap<String, Parts> {
+        let mut given = wanted
+            .keys()
+            .map(|member| (member.clone(), Parts::new()))
+            .collect();
+        match self {
+            Assignor::Range => range(wanted, counts, &mut given),
+            Assignor::RoundRobin => round_robin(wanted, counts, &mut given),
+        }
+        given
+    }
 }
 
 /// Of each topic, members in the order of their ids get stretches, the first ones one more where it
 /// does not come out even.
-fn range(wanted: &Wanted, counts: &Counts, given: &mut SortedMap<String, Parts>) {
+fn range(wanted: &Subscriptions, counts: &PartitionCounts, given: &mut SortedMap<String, Parts>) {
     for (topic, count) in counts {
         let members: Vec<&String> = wanted
             .iter()
@@ -54,7 +64,11 @@ fn range(wanted: &Wanted, counts: &Counts, given: &mut SortedMap<String, Parts>)
 }
 
 /// All partitions of all topics go around, each to the next member that wants its topic.
-fn round_robin(wanted: &Wanted, counts: &Counts, given: &mut SortedMap<String, Parts>) {
+fn round_robin(
+    wanted: &Subscriptions,
+    counts: &PartitionCounts,
+    given: &mut SortedMap<String, Parts>,
+) {
     let members: Vec<(&String, &SortedSet<String>)> = wanted.iter().collect();
     let mut next = 0;
     for (topic, count) in counts {
@@ -80,9 +94,9 @@ fn give(given: &mut SortedMap<String, Parts>, member: &str, topic: &str, partiti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Part;
+    use crate::admin_client::Part;
 
-    fn wanted(members: &[(&str, &[&str])]) -> Wanted {
+    fn wanted(members: &[(&str, &[&str])]) -> Subscriptions {
         let members = members.iter().map(|(member, topics)| {
             let topics = topics.iter().map(|topic| (*topic).to_owned());
             ((*member).to_owned(), topics.collect())
@@ -90,7 +104,7 @@ mod tests {
         members.collect()
     }
 
-    fn counts(topics: &[(&str, i32)]) -> Counts {
+    fn counts(topics: &[(&str, i32)]) -> PartitionCounts {
         let topics = topics.iter();
         topics
             .map(|(topic, count)| ((*topic).to_owned(), *count))
@@ -105,7 +119,7 @@ mod tests {
     fn range_gives_stretches_and_the_first_members_the_rest() {
         let wanted = wanted(&[("a", &["t", "u"]), ("b", &["t"]), ("c", &["t", "u"])]);
         let counts = counts(&[("t", 7), ("u", 2)]);
-        let given = assign("range", &wanted, &counts).unwrap();
+        let given = Assignor::Range.assign(&wanted, &counts);
         assert_eq!(of(&given, "a", "t"), [0, 1, 2]);
         assert_eq!(of(&given, "b", "t"), [3, 4]);
         assert_eq!(of(&given, "c", "t"), [5, 6]);
@@ -117,7 +131,7 @@ mod tests {
     fn round_robin_deals_to_whoever_wants_the_topic() {
         let wanted = wanted(&[("a", &["t"]), ("b", &["t", "u"])]);
         let counts = counts(&[("t", 3), ("u", 2)]);
-        let given = assign("roundrobin", &wanted, &counts).unwrap();
+        let given = Assignor::RoundRobin.assign(&wanted, &counts);
         assert_eq!(of(&given, "a", "t"), [0, 2]);
         assert_eq!(of(&given, "b", "t"), [1]);
         assert_eq!(of(&given, "b", "u"), [0, 1]);
@@ -125,18 +139,18 @@ mod tests {
 
     #[test]
     fn every_partition_that_is_wanted_has_one_owner() {
-        for assignor in ASSIGNORS {
+        for assignor in [Assignor::Range, Assignor::RoundRobin] {
             for members in 1..6 {
                 for count in 0..9 {
                     let names: Vec<String> = (0..members).map(|at| format!("m{at}")).collect();
-                    let mut all: Wanted = Wanted::new();
+                    let mut all: Subscriptions = Subscriptions::new();
                     for (at, name) in names.iter().enumerate() {
                         let topics: &[&str] = if at % 2 == 0 { &["t", "u"] } else { &["t"] };
                         let topics = topics.iter().map(|topic| (*topic).to_owned());
                         all.insert(name.clone(), topics.collect());
                     }
                     let counts = counts(&[("t", count), ("u", count), ("v", count)]);
-                    let given = assign(assignor, &all, &counts).unwrap();
+                    let given = assignor.assign(&all, &counts);
                     assert_eq!(given.len(), members, "everybody is told");
                     let mut owned: Vec<Part> = Vec::new();
                     for (member, parts) in &given {
@@ -150,14 +164,9 @@ mod tests {
                         .iter()
                         .flat_map(|topic| (0..count).map(|index| ((*topic).to_owned(), index)))
                         .collect();
-                    assert_eq!(owned, expected, "{assignor} {members} {count}");
+                    assert_eq!(owned, expected, "{assignor:?} {members} {count}");
                 }
             }
         }
-    }
-
-    #[test]
-    fn other_assignors_are_not_ours() {
-        assert_eq!(assign("sticky", &Wanted::new(), &Counts::new()), None);
     }
 }
