@@ -63,6 +63,14 @@ pub(crate) fn accepted<T>(outcome: Outcome<T>, subject: &str) -> Result<T, Failu
     }
 }
 
+/// The value of a part of a snapshot, or why `subject` is missing.
+pub(crate) fn required<'a, T>(part: &'a Result<T, Error>, subject: &str) -> Result<&'a T, Failure> {
+    part.as_ref().map_err(|error| match error {
+        Error::Broker { code, message, .. } => Failure::refused(subject, *code, message.as_deref()),
+        error => error.clone().into(),
+    })
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let text = error.to_string();

@@ -8,15 +8,16 @@ mod offsets;
 mod options;
 mod profile_store;
 pub(super) mod properties;
+mod snapshot;
 mod times;
 mod topics;
 
-pub(super) use errors::accepted;
+pub(super) use errors::{accepted, required};
 pub(super) use groups::unknown_group;
 pub(super) use millstream_client::blocking::Reply;
 pub(super) use millstream_client::internal::{
-    At, Committer, Deadline, Group, GroupMember, OffsetAt, Part, Parts, To, TopicState, group_by,
-    is_stale, resource,
+    At, Committer, Deadline, Group, GroupMember, OffsetAt, Part, Parts, Snapshot, To, TopicState,
+    group_by, is_stale, resource,
 };
 pub(super) use options::{Connect, address};
 pub(super) use profile_store::ProfileStore;

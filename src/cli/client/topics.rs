@@ -1,13 +1,10 @@
 //! Topics as metadata shows them, and their leaders.
 
-use super::{Client, Deadline, Part, To, TopicState, resource};
+use super::{Client, Deadline, To, TopicState, resource};
 use crate::failure::Failure;
 use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
-use millstream::wire::{
-    ApiKey, DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, DescribeTopicPartitionsTopic, ErrorCode,
-};
+use millstream::wire::{ApiKey, ErrorCode};
 use millstream_client::internal::{PartitionState, RETRY_BACKOFF};
 use std::thread::sleep;
 use std::time::Duration;
@@ -78,58 +75,6 @@ impl Client {
         let settings = self.config_values(To::Any, resource::TOPIC, topics, properties)?;
         let settings = settings.into_iter().map(|(name, it)| (name, it.value));
         Ok(settings.collect())
-    }
-
-    /// Replicas out of sync that may lead all the same (KIP-966), by partition; nothing where the broker is too old to
-    /// tell.
-    pub(crate) fn eligible_leaders(
-        &mut self,
-        topics: &[TopicState],
-    ) -> Result<Option<SortedMap<Part, Vec<i32>>>, Failure> {
-        if !self.serves(To::Any, ApiKey::DESCRIBE_TOPIC_PARTITIONS)? {
-            return Ok(None);
-        }
-        let mut found = SortedMap::new();
-        let mut next: Option<Part> = None;
-        let mut names: Vec<&str> = topics.iter().map(|it| it.name.as_str()).collect();
-        names.sort_unstable();
-        while !names.is_empty() {
-            let topic = |name: &&str| DescribeTopicPartitionsTopic {
-                name: (*name).to_owned().into(),
-            };
-            let cursor = next
-                .take()
-                .map(|(topic, index)| DescribeTopicPartitionsCursor {
-                    topic_name: topic.into(),
-                    partition_index: index,
-                });
-            let request = DescribeTopicPartitionsRequest {
-                topics: names.iter().map(topic).collect(),
-                cursor,
-                ..Default::default()
-            };
-            let reply = self.call(To::Any, &request)?;
-            let response: DescribeTopicPartitionsResponse = reply.body()?;
-            for topic in &response.topics {
-                let name = topic.name.as_deref().unwrap_or_default();
-                found.extend(topic.partitions.iter().map(|it| {
-                    let eligible = it.eligible_leader_replicas.clone().unwrap_or_default();
-                    ((name.to_owned(), it.partition_index), eligible)
-                }));
-            }
-            let Some(cursor) = &response.next_cursor else {
-                break;
-            };
-            let place = (cursor.topic_name.to_string(), cursor.partition_index);
-            // What is behind is not asked for again, and an answer without progress ends it.
-            let before = names.len();
-            names.retain(|name| **name >= *place.0);
-            if names.len() == before && response.topics.iter().all(|it| it.partitions.is_empty()) {
-                break;
-            }
-            next = Some(place);
-        }
-        Ok(Some(found))
     }
 
     /// Waits until the broker shows a change that the controller has committed, so that the next command sees it too.

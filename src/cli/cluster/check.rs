@@ -1,21 +1,20 @@
 //! `cluster check --stop N`: whether nodes can be stopped without making anything unavailable.
 
-use super::moving;
+use super::moving::REASSIGNMENTS;
 use super::quorum::{self, majority};
 use super::selection::name_partitions;
-use crate::client::{Client, Connect, Part, TopicState};
+use crate::client::{Client, Connect, Part, required};
 use crate::failure::Failure;
 use crate::output::{Out, list, plural};
 use clap::Args;
 use millstream::config::Address;
-use millstream::wire::{DescribeClusterBroker, ErrorCode};
+use millstream::wire::DescribeClusterBroker;
+use millstream_client::internal::{MIN_ISR, PartitionState, in_parallel, present};
 use serde_json::{Value, json};
-use std::thread;
 use std::time::Duration;
 
 /// A broker that takes longer to accept a connection and answer ApiVersions counts as down.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-const MIN_ISR: &str = "min.insync.replicas";
 
 /// Checks whether nodes can be stopped now. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
@@ -116,76 +115,58 @@ impl Check {
 
     /// The partitions that count on a node that is to stop: it is in their ISR, or is running and catching up.
     fn partitions(&self, client: &mut Client, live: &[i32]) -> Result<Vec<Partition>, Failure> {
-        let mut topics = client.topics(None, false)?;
-        for topic in &mut topics {
-            if !matches!(
-                topic.error,
-                ErrorCode::NONE | ErrorCode::LEADER_NOT_AVAILABLE
-            ) {
-                let subject = format!("topic '{}'", topic.name);
-                return Err(Failure::refused(&subject, topic.error, None));
-            }
-            topic.partitions.retain(|partition| {
-                self.stop.iter().any(|id| {
-                    let has_replica =
-                        partition.replicas.contains(id) && !partition.offline.contains(id);
-                    has_replica && (partition.in_sync.contains(id) || live.contains(id))
-                })
-            });
+        let mut snapshot = client.snapshot()?;
+        if let Some((name, code)) = snapshot.topic_errors.first_key_value() {
+            return Err(Failure::refused(&format!("topic '{name}'"), *code, None));
         }
-        topics.retain(|topic| !topic.partitions.is_empty());
-        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let settings = client.topic_settings(&names, &[MIN_ISR])?;
-        let min_isr = |topic: &TopicState| {
-            let value = settings.get(&topic.name).and_then(|it| it.get(MIN_ISR));
-            value.and_then(|value| value.parse::<usize>().ok()).ok_or_else(|| {
-                Failure::new(format!("cannot read {MIN_ISR} of '{}'", topic.name))
-                    .advise("the check needs DescribeConfigs on every topic; if the topic was just deleted, try again")
+        let is_affected = |partition: &PartitionState| {
+            self.stop.iter().any(|id| {
+                let has_replica =
+                    partition.replicas.contains(id) && !partition.offline.contains(id);
+                has_replica && (partition.in_sync.contains(id) || live.contains(id))
             })
         };
-        let moves = moving::under_way(client)?;
-        let mut partitions = Vec::new();
-        for topic in &topics {
-            let min_isr = min_isr(topic)?;
-            partitions.extend(topic.partitions.iter().map(|partition| {
-                let mut remaining = partition.in_sync.clone();
-                remaining.retain(|id| live.contains(id) && !self.stop.contains(id));
-                let part = topic.part(partition.index);
-                Partition {
-                    is_moving: moves.contains_key(&part),
-                    part,
-                    replicas: partition.replicas.clone(),
-                    remaining,
-                    // As the leader applies it.
-                    min_in_sync: min_isr.min(partition.replicas.len()),
-                }
-            }));
-        }
-        Ok(partitions)
+        snapshot.topics.retain(|_, topic| {
+            topic.partitions.retain(is_affected);
+            !topic.partitions.is_empty()
+        });
+        let names: Vec<String> = snapshot.topics.keys().cloned().collect();
+        client.load_topic_config(&mut snapshot, &names, MIN_ISR)?;
+        required(snapshot.load_reassignments(client), REASSIGNMENTS)?;
+        let moves = present(snapshot.reassignments.as_ref());
+        let partitions = snapshot.partitions().map(|(topic, partition)| {
+            let min_in_sync = snapshot.min_isr(&topic.name, partition).ok_or_else(|| {
+                Failure::new(format!("cannot read {MIN_ISR} of '{}'", topic.name))
+                    .advise("the check needs DescribeConfigs on every topic; if the topic was just deleted, try again")
+            })?;
+            let mut remaining = partition.in_sync.clone();
+            remaining.retain(|id| live.contains(id) && !self.stop.contains(id));
+            let part = topic.part(partition.index);
+            Ok(Partition {
+                is_moving: moves.is_some_and(|moves| moves.contains_key(&part)),
+                part,
+                replicas: partition.replicas.clone(),
+                remaining,
+                min_in_sync,
+            })
+        });
+        partitions.collect()
     }
 }
 
 /// The unfenced brokers that respond. One that has crashed stays in its ISRs until its session expires.
 pub(crate) fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec<i32> {
     let connect = connect.with_timeout_max(PROBE_TIMEOUT);
-    let probe = |broker: &DescribeClusterBroker<'_>| {
+    let unfenced: Vec<_> = brokers.iter().filter(|broker| !broker.is_fenced).collect();
+    let live = in_parallel(&unfenced, |broker| {
         let address = Address {
             host: broker.host.to_string(),
             port: u16::try_from(broker.port).ok()?,
         };
         connect.open(&address.to_string()).ok()?;
         Some(broker.broker_id)
-    };
-    thread::scope(|scope| {
-        let unfenced = brokers.iter().filter(|broker| !broker.is_fenced);
-        let probes: Vec<_> = unfenced
-            .map(|broker| scope.spawn(move || probe(broker)))
-            .collect();
-        probes
-            .into_iter()
-            .filter_map(|probe| probe.join().ok()?)
-            .collect()
-    })
+    });
+    live.into_iter().flatten().collect()
 }
 
 fn quorum_reason(voters: &[i32], remaining: &[i32], stop: &[i32]) -> Option<Reason> {

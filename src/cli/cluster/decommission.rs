@@ -10,12 +10,9 @@ use crate::failure::{Failure, warn};
 use crate::output::{Out, plural};
 use clap::Args;
 use millstream::wire::ErrorCode;
-use millstream_client::internal::{BalancerStatus, ConfigChange};
+use millstream_client::internal::{BalancerStatus, ConfigChange, DECOMMISSION, MAINTENANCE};
 use serde_json::json;
 use std::thread::sleep;
-
-const DECOMMISSION: &str = "millstream.decommission.brokers";
-const MAINTENANCE: &str = "millstream.maintenance.brokers";
 
 /// Removes a broker for good: drains it, takes it out of the quorum, and unregisters it.
 ///
@@ -183,11 +180,7 @@ fn check(client: &mut Client, status: &BalancerStatus, id: i32) -> Result<(), Fa
 
 /// An interrupted decommission may have left nothing but the mark.
 fn is_marked(client: &mut Client, id: i32) -> Result<bool, Failure> {
-    let described = client.config_values(To::Any, resource::BROKER, &[""], &[DECOMMISSION])?;
-    let mut lists = described
-        .iter()
-        .filter_map(|(_, it)| it.value.get(DECOMMISSION));
-    Ok(lists.any(|ids| ids.split(',').any(|it| it.trim().parse() == Ok(id))))
+    Ok(client.marks()?.value.decommission.contains(&id))
 }
 
 /// Waits until the broker has no replica.
@@ -217,9 +210,8 @@ fn drain(client: &mut Client, out: &mut Out, id: i32) -> Result<(), Failure> {
 impl Unregister {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let (mut client, id) = (Client::new(connect), self.id);
-        let topics = client.topics(None, false)?;
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let replicas = partitions.filter(|it| it.replicas.contains(&id)).count() as u64;
+        let counts = client.snapshot()?.replica_counts();
+        let replicas = counts.get(&id).map_or(0, |it| it.replicas as u64);
         if !self.force {
             if replicas > 0 {
                 let noun = plural(replicas, "replica");

@@ -4,19 +4,19 @@
 //! redundancy.
 
 use super::check::{PROBE_TIMEOUT, Reason, live_brokers};
-use super::moving::{self, OnTheMove};
-use super::overview::{Trouble, all_topics, troubles};
+use super::overview::{degraded_document, load_degraded};
+use super::quorum;
 use super::selection::name_partitions;
-use super::{maintenance, quorum};
-use crate::client::{Client, Connect, Deadline, Part, Parts, To, TopicState, accepted};
+use crate::client::{Client, Connect, Deadline, Part, Parts, Snapshot, accepted, required};
 use crate::failure::Failure;
 use crate::output::{Out, list, plural};
 use crate::time;
 use clap::Args;
-use millstream::sorted::{SortedMap, SortedSet};
-use millstream::types::{NodeId, Timestamp};
+use millstream::sorted::SortedSet;
+use millstream::types::Timestamp;
 use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use millstream_client::clock::wall_ms;
+use millstream_client::internal::{Availability, Degraded, present};
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
@@ -130,19 +130,17 @@ impl Verdict {
         let mut verdict = Verdict::default();
         // First, because it may take seconds, and the rest should be recent.
         let has_controller = verdict.judge_quorum(client)?;
-        let topics = all_topics(client)?;
+        let mut snapshot = client.snapshot()?;
         let brokers = client.cluster()?.brokers;
-        let excused = verdict.judge_brokers(client, &brokers, &topics, to_drain)?;
-        let moves = match has_controller {
-            true => moving::under_way(client).unwrap_or_default(),
-            false => SortedMap::new(),
-        };
-        let mut troubled = troubles(client, &topics)?;
-        troubled.retain(|it| !excused.is_some_and(|id| lacks_only(it, id)));
-        verdict.judge_partitions(&troubled, &moves);
+        let excused = verdict.judge_brokers(client, &mut snapshot, &brokers, to_drain)?;
+        if has_controller {
+            snapshot.load_reassignments(client);
+        }
+        load_degraded(client, &mut snapshot)?;
+        verdict.judge_partitions(&snapshot, excused);
         // It takes DescribeConfigs on the cluster, which the verdict does not.
-        let in_maintenance = maintenance::brokers(client).unwrap_or_default();
-        verdict.add_notes(&topics, &moves, &in_maintenance);
+        snapshot.load_marks(client);
+        verdict.add_notes(&snapshot);
         Ok(verdict)
     }
 
@@ -187,30 +185,29 @@ impl Verdict {
     fn judge_brokers(
         &mut self,
         client: &mut Client,
+        snapshot: &mut Snapshot,
         brokers: &[DescribeClusterBroker<'_>],
-        topics: &[TopicState],
         to_drain: Option<i32>,
     ) -> Result<Option<i32>, Failure> {
         // Brokers before Kafka 4.0 do not list fenced brokers, and an unregistered one may still have replicas.
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let mut down: SortedSet<i32> = partitions.flat_map(|it| &it.replicas).copied().collect();
+        let mut down: SortedSet<i32> = snapshot.replica_counts().into_keys().collect();
         down.extend(brokers.iter().map(|broker| broker.broker_id));
         let (mut unusable, mut excused) = (Vec::new(), None);
         for id in live_brokers(client.options(), brokers) {
-            let to = To::Node(NodeId(id));
-            let Ok(described) = client.describe_log_dirs(to, Some(&Parts::new())) else {
+            snapshot.load_log_dirs(client, [(id, Some(&Parts::new()))]);
+            let dirs = &snapshot.log_dirs[&id];
+            if dirs.as_ref().is_err_and(|error| error.code().is_none()) {
                 continue;
-            };
+            }
             down.remove(&id);
-            let dirs = accepted(described, &format!("the log directories of broker {id}"))?;
-            for dir in dirs {
+            for dir in required(dirs, &format!("the log directories of broker {id}"))? {
                 let lacks_room = is_full(dir.total_bytes, dir.usable_bytes);
                 if !dir.error.is_none() {
-                    unusable.push(("log_dir", "offline", id, dir.path));
+                    unusable.push(("log_dir", "offline", id, dir.path.clone()));
                 } else if lacks_room && to_drain == Some(id) {
                     excused = to_drain;
                 } else if lacks_room {
-                    unusable.push(("log_dir_full", "full", id, dir.path));
+                    unusable.push(("log_dir_full", "full", id, dir.path.clone()));
                 }
             }
         }
@@ -229,62 +226,60 @@ impl Verdict {
     }
 
     /// Each partition counts once, in its worst state. A replica that a reassignment is still copying is not missing.
-    fn judge_partitions(&mut self, troubles: &[Trouble], moves: &SortedMap<Part, OnTheMove>) {
-        let (mut offline, mut under_min, mut under_replicated) = (vec![], vec![], vec![]);
-        for it in troubles {
-            let is_added = |id: &i32| moves.get(&it.part).is_some_and(|it| it.adding.contains(id));
-            let is_missing = |id: &i32| !it.in_sync.contains(id) && !is_added(id);
-            if it.leader.is_none() {
-                offline.push(it);
-            } else if it.in_sync.len() < it.in_sync_min {
-                under_min.push(it);
-            } else if it.replicas.iter().any(is_missing) {
-                under_replicated.push(it);
-            }
-        }
-        for (kind, state, found) in [
-            ("offline", "offline", offline),
-            ("under_min_in_sync", "below min.insync.replicas", under_min),
-            ("under_replicated", "under-replicated", under_replicated),
+    fn judge_partitions(&mut self, snapshot: &Snapshot, excused: Option<i32>) {
+        let is_expected = |it: &Degraded<'_>| {
+            excused.is_some_and(|id| lacks_only(it, id))
+                || it.availability() == Availability::UnderReplicated
+                    && snapshot.lacks_only_new_replicas(it)
+        };
+        let degraded: Vec<Degraded<'_>> =
+            snapshot.degraded().filter(|it| !is_expected(it)).collect();
+        for (availability, kind, state) in [
+            (Availability::Offline, "offline", "offline"),
+            (
+                Availability::UnderMinIsr,
+                "under_min_in_sync",
+                "below min.insync.replicas",
+            ),
+            (
+                Availability::UnderReplicated,
+                "under_replicated",
+                "under-replicated",
+            ),
         ] {
-            let parts: Vec<&Part> = found.iter().map(|it| &it.part).collect();
-            let documents = found.iter().map(|it| it.document()).collect();
-            let found = partitions_are(kind, state, &parts, documents);
-            self.reasons.extend(found);
+            let found = degraded
+                .iter()
+                .filter(|it| it.availability() == availability);
+            let parts: Vec<Part> = found.clone().map(Degraded::part).collect();
+            let documents = found.map(|it| degraded_document(snapshot, it)).collect();
+            self.reasons
+                .extend(partitions_are(kind, state, &parts, documents));
         }
     }
 
-    fn add_notes(
-        &mut self,
-        topics: &[TopicState],
-        moves: &SortedMap<Part, OnTheMove>,
-        in_maintenance: &[i32],
-    ) {
+    fn add_notes(&mut self, snapshot: &Snapshot) {
+        let in_maintenance = snapshot.in_maintenance();
         if !in_maintenance.is_empty() {
             let message = format!("{} in maintenance", nodes_are("broker", in_maintenance));
             let details = json!({"brokers": in_maintenance});
             self.notes.push(reason("maintenance", message, details));
         }
-        let mut displaced = Vec::new();
-        for topic in topics {
-            for partition in &topic.partitions {
-                let could_lead = |id: &i32| {
-                    partition.leader.is_some_and(|leader| leader.0 != *id)
-                        && partition.in_sync.contains(id)
-                        && !partition.offline.contains(id)
-                        && !in_maintenance.contains(id)
-                };
-                if partition.replicas.first().is_some_and(could_lead) {
-                    displaced.push(topic.part(partition.index));
-                }
-            }
-        }
-        let (moving, displaced) = (Vec::from_iter(moves.keys()), Vec::from_iter(&displaced));
+        let moves = present(snapshot.reassignments.as_ref());
+        let moving = moves.into_iter().flat_map(|it| it.keys().cloned());
+        let displaced = snapshot.partitions().filter_map(|(topic, partition)| {
+            let preferred = *partition.replicas.first()?;
+            (partition.leader?.0 != preferred && snapshot.can_lead(partition, preferred))
+                .then(|| topic.part(partition.index))
+        });
         for (kind, state, parts) in [
-            ("reassignment", "being reassigned", moving),
-            ("leaders", "not led by the preferred replica", displaced),
+            ("reassignment", "being reassigned", Vec::from_iter(moving)),
+            (
+                "leaders",
+                "not led by the preferred replica",
+                displaced.collect(),
+            ),
         ] {
-            let document = |part: &&Part| json!({"topic": part.0, "partition": part.1});
+            let document = |part: &Part| json!({"topic": part.0, "partition": part.1});
             let documents = parts.iter().map(document).collect();
             let found = partitions_are(kind, state, &parts, documents);
             self.notes.extend(found);
@@ -330,10 +325,8 @@ fn is_full(total_bytes: i64, usable_bytes: i64) -> bool {
 }
 
 /// Whether the partition has a leader, and this broker is its only replica out of sync.
-fn lacks_only(trouble: &Trouble, id: i32) -> bool {
-    let replicas = trouble.replicas.iter();
-    let missing = replicas.filter(|it| !trouble.in_sync.contains(it));
-    trouble.leader.is_some() && missing.eq([&id])
+fn lacks_only(degraded: &Degraded<'_>, id: i32) -> bool {
+    !degraded.partition.is_offline() && degraded.partition.out_of_sync().eq([id])
 }
 
 /// `details` is an object, whose members follow `kind` and `message`.
@@ -345,13 +338,13 @@ fn reason(kind: &str, message: String, details: Value) -> Reason {
     Reason { message, document }
 }
 
-fn partitions_are(kind: &str, state: &str, parts: &[&Part], documents: Value) -> Option<Reason> {
+fn partitions_are(kind: &str, state: &str, parts: &[Part], documents: Value) -> Option<Reason> {
     let subject = match parts.len() {
         0 => return None,
         1 => "1 partition is".to_owned(),
         count => format!("{count} partitions are"),
     };
-    let named = name_partitions(parts.iter().copied());
+    let named = name_partitions(parts);
     let message = format!("{subject} {state}: {named}");
     Some(reason(kind, message, json!({"partitions": documents})))
 }

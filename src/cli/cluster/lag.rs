@@ -1,14 +1,13 @@
 //! How far replicas are behind their leaders. Every broker is asked for its own logs, the leaders first: records that
 //! arrive meanwhile are not counted as lag. What a broker does not tell stays unknown.
 
-use crate::client::{At, Client, Part, Parts, To, TopicState};
+use crate::client::{At, Client, Part, Parts, Snapshot, To};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::sys::clock;
 use millstream::types::{NodeId, Offset};
 use millstream_client::Error;
-use millstream_client::internal::{AdminClient, Visibility};
-use std::thread;
+use millstream_client::internal::{AdminClient, OffsetLookup, Source, Visibility, in_parallel};
 
 /// A partition's log on a broker.
 pub(super) type Replica = (Part, NodeId);
@@ -53,18 +52,20 @@ pub(super) struct Lags {
 
 impl Lags {
     /// Asks the brokers.
-    pub(super) fn of(client: &mut Client, topics: &[TopicState]) -> Result<Lags, Failure> {
+    pub(super) fn of(client: &mut Client, snapshot: &mut Snapshot) -> Result<Lags, Failure> {
         let mut survey = Survey {
-            live: client.brokers()?,
+            live: snapshot.brokers.keys().copied().collect(),
             client,
             silent: SortedSet::new(),
         };
         let (mut leaders, mut followers) = (Vec::new(), Vec::new());
-        for (part, leader, replica) in replicas(topics) {
-            match leader == Some(replica) {
-                true => leaders.push((part, replica)),
-                false if leader.is_some() => followers.push((part, replica)),
-                false => {}
+        for (topic, partition) in snapshot.partitions().filter(|(_, it)| !it.is_offline()) {
+            for &id in &partition.replicas {
+                let replica = (topic.part(partition.index), NodeId(id));
+                match partition.leader == Some(NodeId(id)) {
+                    true => leaders.push(replica),
+                    false => followers.push(replica),
+                }
             }
         }
         // A partition that nobody else has lags behind nobody.
@@ -100,7 +101,7 @@ impl Lags {
             lags.insert(follower, lag);
         }
         if !behind.is_empty() {
-            survey.measure(topics, &behind, &mut lags)?;
+            survey.measure(snapshot, &behind, &mut lags)?;
         }
         Ok(Lags {
             replicas: lags,
@@ -114,31 +115,6 @@ impl Lags {
     }
 }
 
-/// Every replica with its partition's leader.
-fn replicas(topics: &[TopicState]) -> impl Iterator<Item = (Part, Option<NodeId>, NodeId)> {
-    topics.iter().flat_map(|topic| {
-        topic.partitions.iter().flat_map(|partition| {
-            let part = topic.part(partition.index);
-            let replicas = partition.replicas.iter();
-            replicas.map(move |id| (part.clone(), partition.leader, NodeId(*id)))
-        })
-    })
-}
-
-/// Bytes of the logs that a broker has of these partitions.
-pub(super) fn sizes_at(
-    client: &mut AdminClient,
-    broker: NodeId,
-    parts: &Parts,
-) -> Result<Vec<(Part, i64)>, Error> {
-    let dirs = client
-        .describe_log_dirs(To::Node(broker), Some(parts))?
-        .value;
-    let sizes = dirs.iter().flat_map(|dir| dir.sizes());
-    let sizes = sizes.map(|(topic, index, bytes)| ((topic.to_owned(), index), bytes));
-    Ok(sizes.collect())
-}
-
 /// Questions to all brokers at once.
 struct Survey<'a> {
     client: &'a mut Client,
@@ -146,97 +122,106 @@ struct Survey<'a> {
     silent: SortedSet<NodeId>,
 }
 
-impl Survey<'_> {
-    /// Asks each broker for its own replicas, side by side. One that does not answer is not asked again.
-    fn ask<T: Send>(
+impl Source for Survey<'_> {
+    fn query_any<T>(
         &mut self,
-        replicas: &[Replica],
-        ask: impl Fn(&mut AdminClient, NodeId, &Parts) -> Result<Vec<(Part, T)>, Error> + Sync,
-    ) -> SortedMap<Replica, T> {
-        let mut by_broker: SortedMap<NodeId, Parts> = SortedMap::new();
-        for ((topic, index), broker) in replicas {
-            if self.live.contains(broker) && !self.silent.contains(broker) {
-                let parts = by_broker.entry(*broker).or_default();
-                parts.entry(topic.clone()).or_default().push(*index);
-            }
-        }
-        let (client, ask) = (&*self.client, &ask);
-        let answers = thread::scope(|scope| {
-            let asked = by_broker.iter().map(|(broker, parts)| {
-                let mut own = client.aside();
-                (*broker, scope.spawn(move || ask(&mut own, *broker, parts)))
-            });
-            let asked: Vec<_> = asked.collect();
-            let answers = asked.into_iter().map(|(broker, thread)| {
-                let answer = thread.join().expect("a question does not panic");
-                (broker, answer)
-            });
-            answers.collect::<Vec<_>>()
-        });
-        let mut found = SortedMap::new();
-        for (broker, answer) in answers {
-            match answer {
-                Ok(parts) => {
-                    found.extend(parts.into_iter().map(|(part, it)| ((part, broker), it)));
-                }
-                Err(_) => {
-                    self.silent.insert(broker);
-                }
-            }
-        }
-        found
+        query: impl Fn(&mut AdminClient) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.client.query_any(query)
     }
 
+    /// Each request has a connection of its own. A broker that does not respond is not queried again.
+    fn query_brokers<W: Sync, T: Send>(
+        &mut self,
+        mut requests: Vec<(i32, W)>,
+        query: impl Fn(&mut AdminClient, To, &W) -> Result<T, Error> + Sync,
+    ) -> Vec<(i32, Result<T, Error>)> {
+        let responds = |node| self.live.contains(&node) && !self.silent.contains(&node);
+        requests.retain(|(node, _)| responds(NodeId(*node)));
+        let client: &AdminClient = self.client;
+        let results = in_parallel(&requests, |(node, request)| {
+            (
+                *node,
+                query(&mut client.aside(), To::Node(NodeId(*node)), request),
+            )
+        });
+        for (node, result) in &results {
+            if result.as_ref().is_err_and(|error| error.code().is_none()) {
+                self.silent.insert(NodeId(*node));
+            }
+        }
+        results
+    }
+}
+
+impl Survey<'_> {
     /// One end of each log.
     fn offsets(&mut self, replicas: &[Replica], at: At) -> SortedMap<Replica, i64> {
-        self.ask(replicas, |client, broker, parts| {
-            let wanted = parts.iter().flat_map(|(name, indexes)| {
-                indexes.iter().map(move |index| (name.as_str(), *index, at))
-            });
-            let (wanted, timeout_ms) = (Vec::from_iter(wanted), client.timeout_ms());
-            let found =
-                client.list_offsets(To::Node(broker), &wanted, Visibility::OwnLog, timeout_ms)?;
-            let told = found
-                .into_iter()
-                .filter_map(|(part, it)| Some((part, it.ok()?.offset?.0)));
-            Ok(told.collect())
-        })
+        let lookup = OffsetLookup {
+            visibility: Visibility::OwnLog,
+            partitions_per_request: usize::MAX,
+            remote_timeout_ms: self.client.timeout_ms(),
+        };
+        let wanted = replicas
+            .iter()
+            .map(|((topic, index), node)| (node.0, (&**topic, *index, at)));
+        let mut offsets = SortedMap::new();
+        for (node, found) in lookup.run(self, wanted) {
+            let found = found.into_iter().flatten();
+            offsets.extend(
+                found.filter_map(|(part, it)| Some(((part, NodeId(node)), it.ok()?.offset?.0))),
+            );
+        }
+        offsets
     }
 
     /// Bytes of each log's segments.
-    fn sizes(&mut self, replicas: &[Replica]) -> SortedMap<Replica, i64> {
-        self.ask(replicas, sizes_at)
+    fn sizes(&mut self, snapshot: &mut Snapshot, replicas: &[Replica]) -> SortedMap<Replica, i64> {
+        let mut by_broker: SortedMap<i32, Parts> = SortedMap::new();
+        for ((topic, index), broker) in replicas {
+            let parts = by_broker.entry(broker.0).or_default();
+            parts.entry(topic.clone()).or_default().push(*index);
+        }
+        snapshot.load_log_dirs(
+            self,
+            by_broker.iter().map(|(node, parts)| (*node, Some(parts))),
+        );
+        let sizes = snapshot.replica_sizes();
+        sizes
+            .map(|(node, topic, index, bytes)| (((topic.to_owned(), index), NodeId(node)), bytes))
+            .collect()
     }
 
     /// Adds bytes and age to the lag of followers, which end there. Sizes are compared only where both logs begin at
     /// the same offset and nothing is compacted; else they do not tell what is missing.
     fn measure(
         &mut self,
-        topics: &[TopicState],
+        snapshot: &mut Snapshot,
         behind: &[(Replica, Offset)],
         lags: &mut SortedMap<Replica, Lag>,
     ) -> Result<(), Failure> {
-        let topic = |name: &str| { topics.iter() }.find(|it| it.name == name);
-        let leader_of = |(name, index): &Part| topic(name)?.get(*index)?.leader;
         let mut both: SortedSet<Replica> = SortedSet::new();
         let mut names: SortedSet<&str> = SortedSet::new();
         for (follower, _) in behind {
-            let leader = leader_of(&follower.0).map(|leader| (follower.0.clone(), leader));
-            both.extend([follower.clone()].into_iter().chain(leader));
+            both.insert(follower.clone());
+            both.extend(leader_of(snapshot, follower));
             names.insert(&follower.0.0);
         }
         let both: Vec<Replica> = both.into_iter().collect();
         let names: Vec<&str> = names.into_iter().collect();
-        let policies = self.client.topic_settings(&names, &["cleanup.policy"])?;
-        let (starts, sizes) = (self.offsets(&both, At::Earliest), self.sizes(&both));
+        self.client
+            .load_topic_config(snapshot, &names, "cleanup.policy")?;
+        let (starts, sizes) = (
+            self.offsets(&both, At::Earliest),
+            self.sizes(snapshot, &both),
+        );
         for (follower, _) in behind {
             let name = &follower.0.0;
-            let leader = leader_of(&follower.0).map(|leader| (follower.0.clone(), leader));
+            let leader = leader_of(snapshot, follower);
             let leader = leader.as_ref();
             let start = leader.and_then(|leader| starts.get(leader));
-            let deletes_only = policies
-                .get(name)
-                .and_then(|it| it.get("cleanup.policy"))
+            let deletes_only = snapshot
+                .topic_config(name, "cleanup.policy")
                 .is_some_and(|policy| !policy.contains("compact"));
             if deletes_only && start.is_some() && start == starts.get(follower) {
                 let size = leader.and_then(|leader| sizes.get(leader));
@@ -260,7 +245,8 @@ impl Survey<'_> {
             for (name, followers) in wanted {
                 let ends = followers.iter().map(|(index, (end, _))| (*index, *end));
                 // A leader that does not answer leaves the age unknown.
-                let times = topic(name).map(|it| self.client.times(it, &ends.collect()));
+                let topic = snapshot.topics.get(name);
+                let times = topic.map(|it| self.client.times(it, &ends.collect()));
                 let now = clock().wall;
                 for (index, written) in times.and_then(Result::ok).unwrap_or_default() {
                     let follower = ((name.to_owned(), index), followers[&index].1);
@@ -270,6 +256,10 @@ impl Survey<'_> {
         }
         Ok(())
     }
+}
+
+fn leader_of(snapshot: &Snapshot, (part, _): &Replica) -> Option<Replica> {
+    Some((part.clone(), NodeId(snapshot.leader(&part.0, part.1)?)))
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use crate::client::{Client, Connect, Parts, To, accepted};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, known, known_json};
 use clap::{Args, Subcommand};
-use millstream::sorted::SortedSet;
 use millstream::types::NodeId;
 use millstream::wire::ErrorCode;
 use serde_json::{Value, json};
@@ -138,17 +137,12 @@ impl LogDirs {
 
 /// The live brokers. Warns of the others that have replicas.
 fn live_brokers(client: &mut Client) -> Result<Vec<NodeId>, Failure> {
-    let live = client.brokers()?;
-    let topics = client.topics(None, false)?;
-    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let assigned: SortedSet<i32> = partitions
-        .flat_map(|partition| &partition.replicas)
-        .copied()
-        .collect();
-    for id in assigned.iter().filter(|id| !live.contains(&NodeId(**id))) {
+    let snapshot = client.snapshot()?;
+    let assigned = snapshot.replica_counts().into_keys();
+    for id in assigned.filter(|id| !snapshot.brokers.contains_key(&NodeId(*id))) {
         warn(format!(
             "broker {id} is down: its log directories are not shown"
         ));
     }
-    Ok(live)
+    Ok(snapshot.brokers.into_keys().collect())
 }

@@ -5,19 +5,17 @@
 //! list. So it is only ever changed by those operations, and their success shows that the active controller obeys it.
 
 use super::health::{Verdict, impatient_client, nodes_are};
-use super::overview::all_topics;
 use super::selection::name_partitions;
-use crate::client::{Client, Connect, Deadline, Part, To, TopicState, accepted, resource};
+use crate::client::{Client, Connect, Deadline, Part, Snapshot, To, accepted, required, resource};
 use crate::failure::Failure;
 use crate::output::{Out, Table, list, plural};
 use clap::{Args, Subcommand};
 use millstream::types::NodeId;
-use millstream_client::internal::{ConfigChange, ConfigDetails};
+use millstream_client::internal::{ConfigChange, MAINTENANCE, Marks};
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
 
-const SETTING: &str = "millstream.maintenance.brokers";
 /// Between two looks at a broker's leaders.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -75,31 +73,22 @@ impl Maintenance {
 }
 
 /// The brokers in maintenance, ascending.
-pub(super) fn brokers(client: &mut Client) -> Result<Vec<i32>, Failure> {
-    let elements = elements(client)?;
-    let mut ids: Vec<i32> = elements.iter().filter_map(|it| id_of(it)).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    Ok(ids)
+fn brokers(client: &mut Client) -> Result<Vec<i32>, Failure> {
+    Ok(load_marks(client, &mut Snapshot::default())?
+        .maintenance
+        .clone())
 }
 
-/// The elements of the list as they are stored, which is how SUBTRACT must name them.
-fn elements(client: &mut Client) -> Result<Vec<String>, Failure> {
-    let (keys, details) = (Some(&[SETTING][..]), ConfigDetails::default());
-    let mut elements = Vec::new();
-    for (_, outcome) in client.describe_configs(To::Any, resource::BROKER, &[""], keys, details)? {
-        let properties = accepted(outcome, "the cluster's settings")?;
-        for property in properties.iter().filter(|it| it.name == SETTING) {
-            // A broker hides the value of a setting that it does not know.
-            let value = property.value.as_deref().ok_or_else(unsupported)?;
-            elements.extend(value.split(',').map(str::to_owned));
-        }
+/// Fails unless the broker shows which brokers are in maintenance.
+pub(super) fn load_marks<'a>(
+    client: &mut Client,
+    snapshot: &'a mut Snapshot,
+) -> Result<&'a Marks, Failure> {
+    let marks = required(snapshot.load_marks(client), "the cluster's settings")?;
+    match marks.is_maintenance_hidden {
+        true => Err(unsupported()),
+        false => Ok(marks),
     }
-    Ok(elements)
-}
-
-fn id_of(element: &str) -> Option<i32> {
-    element.trim().parse().ok()
 }
 
 fn alter(
@@ -107,9 +96,9 @@ fn alter(
     change: ConfigChange<'_>,
     validate_only: bool,
 ) -> Result<(), Failure> {
-    let changes = [(SETTING, change)];
+    let changes = [(MAINTENANCE, change)];
     let outcome = client.alter_configs(To::Any, resource::BROKER, "", &changes, validate_only)?;
-    let names_setting = |message: &str| message.contains(SETTING);
+    let names_setting = |message: &str| message.contains(MAINTENANCE);
     match !outcome.code.is_none() && outcome.message.as_deref().is_some_and(names_setting) {
         true => Err(unsupported()),
         false => accepted(outcome, "the cluster's settings"),
@@ -206,13 +195,14 @@ fn expect_healthy(connect: &Connect, id: i32) -> Result<(), Failure> {
 fn drain(client: &mut Client, out: &mut Out, id: i32) -> Result<Led, Failure> {
     let (mut fewest, mut deadline) = (usize::MAX, Deadline::after(client.timeout()));
     loop {
-        let in_maintenance = brokers(client)?;
-        if !in_maintenance.contains(&id) {
+        let mut snapshot = Snapshot::default();
+        if !load_marks(client, &mut snapshot)?.maintenance.contains(&id) {
             return Err(Failure::new(format!(
                 "the maintenance of broker {id} was disabled meanwhile"
             )));
         }
-        let led = Led::by(id, &all_topics(client)?, &in_maintenance);
+        client.load_topics(&mut snapshot)?;
+        let led = Led::by(id, &snapshot);
         let left = led.movable.len();
         if left == 0 {
             return Ok(led);
@@ -239,15 +229,17 @@ fn drain(client: &mut Client, out: &mut Out, id: i32) -> Result<Led, Failure> {
 }
 
 fn disable(client: &mut Client, out: &mut Out, id: i32) -> Result<(), Failure> {
-    let mut elements = elements(client)?;
-    elements.retain(|element| id_of(element) == Some(id));
+    let mut snapshot = Snapshot::default();
+    let mut elements = load_marks(client, &mut snapshot)?
+        .maintenance_elements(id)
+        .join(",");
     let changed = !elements.is_empty();
     if !changed {
         expect_registered(client, id)?;
         // The bootstrap broker may not show a recent `enable` yet.
-        elements.push(id.to_string());
+        elements = id.to_string();
     }
-    alter(client, ConfigChange::Subtract(&elements.join(",")), false)?;
+    alter(client, ConfigChange::Subtract(&elements), false)?;
     await_mode(client, id, false)?;
     match (out.json, changed) {
         (true, _) => out.document(&json!({"broker": id, "changed": changed})),
@@ -257,8 +249,11 @@ fn disable(client: &mut Client, out: &mut Out, id: i32) -> Result<(), Failure> {
 }
 
 fn show(client: &mut Client, out: &mut Out) -> Result<(), Failure> {
-    let (ids, topics) = (brokers(client)?, all_topics(client)?);
-    let all = ids.iter().map(|id| (*id, Led::by(*id, &topics, &ids)));
+    let mut snapshot = Snapshot::default();
+    load_marks(client, &mut snapshot)?;
+    client.load_topics(&mut snapshot)?;
+    let ids = snapshot.in_maintenance();
+    let all = ids.iter().map(|id| (*id, Led::by(*id, &snapshot)));
     if out.json {
         let documents: Vec<Value> = all.map(|(id, led)| led.document(id)).collect();
         return out.document(&json!({"brokers": documents}));
@@ -279,22 +274,18 @@ fn show(client: &mut Client, out: &mut Out) -> Result<(), Failure> {
 }
 
 impl Led {
-    fn by(id: i32, topics: &[TopicState], in_maintenance: &[i32]) -> Led {
+    fn by(id: i32, snapshot: &Snapshot) -> Led {
         let mut led = Led::default();
-        for topic in topics {
-            for partition in topic
-                .partitions
+        let partitions = snapshot.partitions();
+        for (topic, partition) in partitions.filter(|(_, it)| it.leader == Some(NodeId(id))) {
+            let part = topic.part(partition.index);
+            match partition
+                .in_sync
                 .iter()
-                .filter(|it| it.leader == Some(NodeId(id)))
+                .any(|id| snapshot.can_lead(partition, *id))
             {
-                let can_lead = |other: &i32| {
-                    !in_maintenance.contains(other) && !partition.offline.contains(other)
-                };
-                let part = topic.part(partition.index);
-                match partition.in_sync.iter().any(can_lead) {
-                    true => led.movable.push(part),
-                    false => led.kept.push(part),
-                }
+                true => led.movable.push(part),
+                false => led.kept.push(part),
             }
         }
         led

@@ -1,25 +1,25 @@
 //! `cluster move`: gives partitions other replicas (KIP-455), shows the plan first, and follows what is under way.
 
-use super::lag::sizes_at;
 use super::plan::{Move, Placed, Wish, plan};
 use super::throttle::{Limits, Throttle};
-use crate::client::{Client, Connect, Part, Parts, To, TopicState, unknown};
+use crate::client::{Client, Connect, Part, Parts, Snapshot, To, accepted, unknown};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, or_none, plural};
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
-use millstream::types::NodeId;
 use millstream::wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ReassignablePartition,
-    ReassignableTopic,
+    ReassignablePartition, ReassignableTopic,
 };
+use millstream_client::internal::Reassignments;
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
 
 /// Between two looks at moves that are under way.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The subject of a refusal to list them.
+pub(super) const REASSIGNMENTS: &str = "moves under way";
 
 /// Plans the partition reassignment that moves the fewest replicas; --execute runs it.
 ///
@@ -79,9 +79,9 @@ impl MoveReplicas {
             return Err(Failure::new(format!("{count} {noun} are on the move"))
                 .advise("wait with --follow, or call them off with --cancel"));
         }
-        let topics = client.topics(None, false)?;
-        let moves = self.plan(&mut client, &topics)?;
-        let sizes = sizes(&mut client, &topics, &moves)?;
+        let mut snapshot = Snapshot::new(&mut client, None, |_| true)?;
+        let moves = self.plan(&mut client, &snapshot)?;
+        let sizes = sizes(&mut client, &mut snapshot, &moves)?;
         if !out.json {
             show(&mut out, &moves, &sizes)?;
         }
@@ -114,14 +114,14 @@ impl MoveReplicas {
     }
 
     /// The partitions that are moving, with what they have and get, as far as they are meant.
-    fn under_way(&self, client: &mut Client) -> Result<SortedMap<Part, OnTheMove>, Failure> {
-        let mut moving = under_way(client)?;
+    fn under_way(&self, client: &mut Client) -> Result<Reassignments, Failure> {
+        let mut moving = accepted(client.list_reassignments()?, REASSIGNMENTS)?;
         moving.retain(|(topic, _), _| self.topic.is_empty() || self.topic.contains(topic));
         Ok(moving)
     }
 
-    fn plan(&self, client: &mut Client, topics: &[TopicState]) -> Result<Vec<Move>, Failure> {
-        let known = |name: &&String| !topics.iter().any(|it| it.name == **name);
+    fn plan(&self, client: &mut Client, snapshot: &Snapshot) -> Result<Vec<Move>, Failure> {
+        let known = |name: &&String| !snapshot.topics.contains_key(*name);
         if let Some(name) = self.topic.iter().find(known) {
             return Err(unknown(name));
         }
@@ -135,10 +135,9 @@ impl MoveReplicas {
                 .advise("`millstream cluster` shows which there are"));
         }
         // An unregistered broker can still have replicas to move away.
+        let assigned = snapshot.replica_counts();
         let exists = |id: &i32| {
-            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            response.brokers.iter().any(|it| it.broker_id == *id)
-                || partitions.any(|partition| partition.replicas.contains(id))
+            response.brokers.iter().any(|it| it.broker_id == *id) || assigned.contains_key(id)
         };
         if let Some(id) = self.empty.iter().find(|id| !exists(id)) {
             return Err(Failure::new(format!(
@@ -149,12 +148,8 @@ impl MoveReplicas {
         let emptied: SortedSet<i32> = self.empty.iter().copied().collect();
         let balances = emptied.is_empty() && self.replication_factor.is_none();
         let states = || {
-            topics.iter().flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(|state| (topic.part(state.index), state))
-            })
+            let partitions = snapshot.partitions();
+            partitions.map(|(topic, state)| (topic.part(state.index), state))
         };
         let wish = Wish {
             isr: states()
@@ -168,18 +163,16 @@ impl MoveReplicas {
             emptied,
             factor: self.replication_factor.map(usize::from),
         };
-        let partitions = topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|partition| Placed {
-                part: topic.part(partition.index),
-                replicas: partition.replicas.clone(),
-                may_move: self.topic.is_empty() || self.topic.contains(&topic.name),
-            })
+        let partitions = states().map(|(part, state)| Placed {
+            may_move: self.topic.is_empty() || self.topic.contains(&part.0),
+            part,
+            replicas: state.replicas.clone(),
         });
         let partitions: Vec<Placed> = partitions.collect();
         let moves = plan(&partitions, &wish).map_err(|why| {
             Failure::new(why).advise("start more brokers, or keep fewer replicas")
         })?;
-        let offline = states().filter(|(_, state)| state.leader.is_none());
+        let offline = states().filter(|(_, state)| state.is_offline());
         let offline: SortedSet<Part> = offline.map(|(part, _)| part).collect();
         for stalled in moves
             .iter()
@@ -192,43 +185,6 @@ impl MoveReplicas {
         }
         Ok(moves)
     }
-}
-
-/// What becomes of a partition that is on the move.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct OnTheMove {
-    /// The brokers that have had it.
-    pub(super) from: Vec<i32>,
-    /// Those that get it.
-    pub(super) adding: Vec<i32>,
-}
-
-pub(super) fn under_way(client: &mut Client) -> Result<SortedMap<Part, OnTheMove>, Failure> {
-    let request = ListPartitionReassignmentsRequest {
-        timeout_ms: client.timeout_ms(),
-        topics: None,
-    };
-    let reply = client.call(To::Controller, &request)?;
-    let response: ListPartitionReassignmentsResponse = reply.body()?;
-    if !response.error_code.is_none() {
-        let message = response.error_message.as_deref();
-        return Err(Failure::refused(
-            "moves under way",
-            response.error_code,
-            message,
-        ));
-    }
-    let partitions = response.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|it| {
-            let had = |id: &&i32| !it.adding_replicas.contains(id);
-            let moving = OnTheMove {
-                from: it.replicas.iter().filter(had).copied().collect(),
-                adding: it.adding_replicas.clone(),
-            };
-            ((topic.name.to_string(), it.partition_index), moving)
-        })
-    });
-    Ok(partitions.collect())
 }
 
 /// Begins moves to these brokers, or calls them off.
@@ -316,23 +272,29 @@ fn follow(
 /// Bytes of the partitions that are copied, as their leaders have them.
 fn sizes(
     client: &mut Client,
-    topics: &[TopicState],
+    snapshot: &mut Snapshot,
     moves: &[Move],
 ) -> Result<SortedMap<Part, i64>, Failure> {
-    let mut by_leader: SortedMap<NodeId, Parts> = SortedMap::new();
+    let mut by_leader: SortedMap<i32, Parts> = SortedMap::new();
     for it in moves.iter().filter(|it| it.adding().next().is_some()) {
-        let topic = { topics.iter() }.find(|topic| topic.name == it.part.0);
-        let partition = topic.and_then(|topic| topic.get(it.part.1));
-        if let Some(leader) = partition.and_then(|partition| partition.leader) {
+        if let Some(leader) = snapshot.leader(&it.part.0, it.part.1) {
             let parts = by_leader.entry(leader).or_default();
             parts.entry(it.part.0.clone()).or_default().push(it.part.1);
         }
     }
-    let mut sizes = SortedMap::new();
-    for (leader, parts) in by_leader {
-        sizes.extend(sizes_at(client, leader, &parts)?);
+    for (leader, parts) in &by_leader {
+        snapshot.load_log_dirs(client, [(*leader, Some(parts))]);
+        // A refusal only leaves the sizes unknown.
+        if let Some(Err(error)) = snapshot.log_dirs.get(leader)
+            && error.code().is_none()
+        {
+            return Err(error.clone().into());
+        }
     }
-    Ok(sizes)
+    let sizes = snapshot.leader_sizes();
+    Ok(sizes
+        .map(|(topic, index, bytes)| ((topic.to_owned(), index), bytes))
+        .collect())
 }
 
 /// Bytes that a move copies; nothing if the partition's size is not known.

@@ -2,33 +2,48 @@
 
 use super::lag::{Lag, Lags};
 use super::{maintenance, quorum};
-use crate::client::{Client, Connect, Part, TopicState};
+use crate::client::{Client, Connect, Snapshot, required};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, or_none, plural, seconds};
-use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
-use millstream::wire::{DescribeClusterBroker, ErrorCode};
+use millstream::wire::DescribeClusterBroker;
+use millstream_client::internal::{Availability, Degraded, MIN_ISR, ReplicaCounts, present};
 use serde_json::{Value, json};
 
 /// Shows the brokers, and the partitions that are not as they should be.
 pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     let mut client = Client::new(connect);
     let response = client.cluster()?;
-    let topics = all_topics(&mut client)?;
-    let lags = Lags::of(&mut client, &topics)?;
-    let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
-    let troubles = troubles(&mut client, &topics)?;
+    let mut snapshot = client.snapshot()?;
+    let lags = Lags::of(&mut client, &mut snapshot)?;
+    load_degraded(&mut client, &mut snapshot)?;
     let controller = quorum::leader(&mut client).unwrap_or(response.controller_id);
     // It takes DescribeConfigs on the cluster, which the rest of the overview does not.
-    let in_maintenance = maintenance::brokers(&mut client).ok();
-    let mut brokers: Vec<Broker<'_>> = { response.brokers.iter() }
-        .map(|told| Broker::new(told, controller, in_maintenance.as_deref(), &topics, &lags))
-        .collect();
+    let has_marks = maintenance::load_marks(&mut client, &mut snapshot).is_ok();
+    let counts = snapshot.replica_counts();
+    let brokers = response.brokers.iter().map(|told| {
+        let id = told.broker_id;
+        let held = snapshot
+            .partitions()
+            .filter(|(_, it)| it.replicas.contains(&id));
+        let held = held.map(|(topic, it)| lags.get(&(topic.part(it.index), NodeId(id))));
+        Broker {
+            told,
+            is_controller: id == controller,
+            is_silent: lags.silent.contains(&NodeId(id)),
+            is_in_maintenance: has_marks.then(|| snapshot.in_maintenance().contains(&id)),
+            counts: counts.get(&id).copied().unwrap_or_default(),
+            lag: held.fold(Lag::NONE, Lag::and),
+        }
+    });
+    let mut brokers: Vec<Broker<'_>> = brokers.collect();
     brokers.sort_by_key(|broker| broker.told.broker_id);
-    let count = |of: fn(&Trouble) -> bool| troubles.iter().filter(|it| of(it)).count();
-    let offline = count(|it| it.leader.is_none());
-    let under_replicated = count(|it| it.in_sync.len() < it.replicas.len());
-    let under_min = count(|it| it.in_sync.len() < it.in_sync_min);
+    let partitions = snapshot.partitions().count();
+    let degraded: Vec<Degraded<'_>> = snapshot.degraded().collect();
+    let count = |is: fn(&Degraded<'_>) -> bool| degraded.iter().filter(|it| is(it)).count();
+    let offline = count(|it| it.partition.is_offline());
+    let under_replicated = count(|it| it.partition.is_under_replicated());
+    let under_min = count(|it| it.is_under_min_isr());
     let mut out = Out::new(connect.json);
     if out.json {
         out.document(&json!({
@@ -39,7 +54,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
             "under_replicated": under_replicated,
             "under_min_in_sync": under_min,
             "offline": offline,
-            "troubles": troubles.iter().map(Trouble::document).collect::<Vec<_>>(),
+            "troubles": degraded.iter().map(|it| degraded_document(&snapshot, it)).collect::<Vec<_>>(),
         }))?;
         return out.flush();
     }
@@ -64,7 +79,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         table.row(broker.row());
     }
     out.table(&table)?;
-    if !troubles.is_empty() {
+    if !degraded.is_empty() {
         out.line("")?;
         let mut table = Table::new(&[
             "TOPIC",
@@ -75,19 +90,12 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
             "ELIGIBLE",
             "STATE",
         ]);
-        for trouble in &troubles {
-            table.row(trouble.row());
+        for partition in &degraded {
+            table.row(degraded_row(&snapshot, partition));
         }
         out.table(&table)?;
     }
     out.flush()
-}
-
-/// The topics that the user may describe.
-pub(super) fn all_topics(client: &mut Client) -> Result<Vec<TopicState>, Failure> {
-    let mut topics = client.topics(None, false)?;
-    topics.retain(|it| matches!(it.error, ErrorCode::NONE | ErrorCode::LEADER_NOT_AVAILABLE));
-    Ok(topics)
 }
 
 /// A broker with its replicas.
@@ -97,44 +105,11 @@ struct Broker<'a> {
     is_silent: bool,
     /// `None` if the cluster does not tell.
     is_in_maintenance: Option<bool>,
-    leads: usize,
-    replicas: usize,
-    out_of_sync: usize,
+    counts: ReplicaCounts,
     lag: Lag,
 }
 
-impl<'a> Broker<'a> {
-    fn new(
-        told: &'a DescribeClusterBroker<'a>,
-        controller: i32,
-        in_maintenance: Option<&[i32]>,
-        topics: &[TopicState],
-        lags: &Lags,
-    ) -> Broker<'a> {
-        let id = told.broker_id;
-        let mut broker = Broker {
-            told,
-            is_controller: id == controller,
-            is_silent: lags.silent.contains(&NodeId(id)),
-            is_in_maintenance: in_maintenance.map(|ids| ids.contains(&id)),
-            leads: 0,
-            replicas: 0,
-            out_of_sync: 0,
-            lag: Lag::NONE,
-        };
-        for topic in topics {
-            let held = topic.partitions.iter();
-            for partition in held.filter(|it| it.replicas.contains(&id)) {
-                let part = topic.part(partition.index);
-                broker.leads += usize::from(partition.leader == Some(NodeId(id)));
-                broker.replicas += 1;
-                broker.out_of_sync += usize::from(!partition.in_sync.contains(&id));
-                broker.lag = broker.lag.and(lags.get(&(part, NodeId(id))));
-            }
-        }
-        broker
-    }
-
+impl Broker<'_> {
     fn row(&self) -> [String; 10] {
         let states = [
             (self.told.is_fenced, "fenced"),
@@ -148,9 +123,9 @@ impl<'a> Broker<'a> {
             format!("{}:{}", self.told.host, self.told.port),
             self.told.rack.as_deref().unwrap_or("-").to_owned(),
             list(&states.collect::<Vec<_>>()),
-            self.leads.to_string(),
-            self.replicas.to_string(),
-            self.out_of_sync.to_string(),
+            self.counts.leaders.to_string(),
+            self.counts.replicas.to_string(),
+            self.counts.out_of_sync.to_string(),
             or_none(self.lag.records),
             or_none(self.lag.bytes),
             or_none(self.lag.ms.map(seconds)),
@@ -166,9 +141,9 @@ impl<'a> Broker<'a> {
             "fenced": self.told.is_fenced,
             "silent": self.is_silent,
             "maintenance": self.is_in_maintenance,
-            "leads": self.leads,
-            "replicas": self.replicas,
-            "out_of_sync": self.out_of_sync,
+            "leads": self.counts.leaders,
+            "replicas": self.counts.replicas,
+            "out_of_sync": self.counts.out_of_sync,
             "lag": self.lag.records,
             "lag_bytes": self.lag.bytes,
             "lag_seconds": self.lag.seconds(),
@@ -176,118 +151,92 @@ impl<'a> Broker<'a> {
     }
 }
 
-/// A partition that is not as it should be.
-pub(super) struct Trouble {
-    pub(super) part: Part,
-    pub(super) leader: Option<NodeId>,
-    pub(super) replicas: Vec<i32>,
-    pub(super) in_sync: Vec<i32>,
-    /// How many have to be in sync, by the topic's settings.
-    pub(super) in_sync_min: usize,
-    /// Nothing where the broker does not tell.
-    eligible: Option<Vec<i32>>,
-}
-
-pub(super) fn troubles(
-    client: &mut Client,
-    topics: &[TopicState],
-) -> Result<Vec<Trouble>, Failure> {
-    let mut troubled: Vec<TopicState> = topics.to_vec();
-    for topic in &mut troubled {
-        { &mut topic.partitions }
-            .retain(|it| it.leader.is_none() || it.in_sync.len() < it.replicas.len());
+/// Loads the min ISR and the eligible leaders of the degraded partitions.
+pub(super) fn load_degraded(client: &mut Client, snapshot: &mut Snapshot) -> Result<(), Failure> {
+    let names = snapshot.degraded_topics();
+    if names.is_empty() {
+        return Ok(());
     }
-    troubled.retain(|topic| !topic.partitions.is_empty());
-    if troubled.is_empty() {
-        return Ok(Vec::new());
-    }
-    let names: Vec<&str> = troubled.iter().map(|it| it.name.as_str()).collect();
-    const MIN: &str = "min.insync.replicas";
-    let settings = client.topic_settings(&names, &[MIN])?;
-    let is_unknown = |name: &&&str| settings.get(**name).is_none_or(|it| !it.contains_key(MIN));
-    if let Some(name) = names.iter().find(is_unknown) {
+    client.load_topic_config(snapshot, &names, MIN_ISR)?;
+    if let Some(name) = names
+        .iter()
+        .find(|name| snapshot.topic_config(name, MIN_ISR).is_none())
+    {
         warn(format_args!(
-            "cannot read {MIN} of '{name}', which needs DescribeConfigs: more partitions than shown may reject writes"
+            "cannot read {MIN_ISR} of '{name}', which needs DescribeConfigs: more partitions than shown may reject writes"
         ));
     }
-    let eligible = client.eligible_leaders(&troubled)?;
-    let minimum = |topic: &TopicState, replicas: usize| {
-        let value = settings.get(&topic.name).and_then(|it| it.get(MIN));
-        let value = value.and_then(|it| it.parse().ok());
-        value.map_or(1, |minimum: usize| minimum.min(replicas))
-    };
-    let partitions = troubled.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| {
-            let part = topic.part(partition.index);
-            Trouble {
-                leader: partition.leader,
-                in_sync_min: minimum(topic, partition.replicas.len()),
-                replicas: partition.replicas.clone(),
-                in_sync: partition.in_sync.clone(),
-                eligible: eligible_of(eligible.as_ref(), &part),
-                part,
-            }
-        })
-    });
-    Ok(partitions.collect())
+    required(
+        snapshot.load_eligible_leaders(client, &names),
+        "the eligible leaders",
+    )
+    .map(drop)
 }
 
-/// Of one partition; nothing where the broker does not tell.
-fn eligible_of(eligible: Option<&SortedMap<Part, Vec<i32>>>, part: &Part) -> Option<Vec<i32>> {
-    Some(eligible?.get(part).cloned().unwrap_or_default())
+/// `None` if the broker does not report them.
+fn eligible_leaders(snapshot: &Snapshot, degraded: &Degraded<'_>) -> Option<Vec<i32>> {
+    let all = present(snapshot.eligible_leaders.as_ref())?.as_ref()?;
+    Some(all.get(&degraded.part()).cloned().unwrap_or_default())
 }
 
-impl Trouble {
-    /// The worst first: clients can neither write nor read, they cannot write with `acks=all`, or a copy is missing.
-    fn state(&self) -> &'static str {
-        match self.leader {
-            None => "offline",
-            Some(_) if self.in_sync.len() < self.in_sync_min => "under min.insync.replicas",
-            Some(_) => "under-replicated",
-        }
+fn state(degraded: &Degraded<'_>) -> &'static str {
+    match degraded.availability() {
+        Availability::Offline => "offline",
+        Availability::UnderMinIsr => "under min.insync.replicas",
+        Availability::UnderReplicated => "under-replicated",
     }
+}
 
-    fn row(&self) -> [String; 7] {
-        [
-            self.part.0.clone(),
-            self.part.1.to_string(),
-            self.leader.map_or("none".to_owned(), |it| it.to_string()),
-            list(&self.replicas),
-            list(&self.in_sync),
-            list(self.eligible.as_deref().unwrap_or_default()),
-            self.state().to_owned(),
-        ]
-    }
+fn degraded_row(snapshot: &Snapshot, degraded: &Degraded<'_>) -> [String; 7] {
+    let partition = degraded.partition;
+    [
+        degraded.topic.to_owned(),
+        partition.index.to_string(),
+        partition
+            .leader
+            .map_or("none".to_owned(), |it| it.to_string()),
+        list(&partition.replicas),
+        list(&partition.in_sync),
+        list(&eligible_leaders(snapshot, degraded).unwrap_or_default()),
+        state(degraded).to_owned(),
+    ]
+}
 
-    pub(super) fn document(&self) -> Value {
-        json!({
-            "topic": self.part.0,
-            "partition": self.part.1,
-            "leader": self.leader.map(|it| it.0),
-            "replicas": self.replicas,
-            "in_sync": self.in_sync,
-            "eligible_leaders": self.eligible,
-            "state": self.state(),
-        })
-    }
+pub(super) fn degraded_document(snapshot: &Snapshot, degraded: &Degraded<'_>) -> Value {
+    let partition = degraded.partition;
+    json!({
+        "topic": degraded.topic,
+        "partition": partition.index,
+        "leader": partition.leader.map(|it| it.0),
+        "replicas": partition.replicas,
+        "in_sync": partition.in_sync,
+        "eligible_leaders": eligible_leaders(snapshot, degraded),
+        "state": state(degraded),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use millstream::types::LeaderEpoch;
+    use millstream_client::internal::PartitionState;
 
     #[test]
     fn a_partitions_state_is_the_worst_that_is_so() {
         let state = |leader: Option<i32>, in_sync: &[i32]| {
-            let trouble = Trouble {
-                part: ("orders".into(), 0),
+            let partition = PartitionState {
+                index: 0,
                 leader: leader.map(NodeId),
+                leader_epoch: LeaderEpoch(0),
                 replicas: vec![1, 2, 3],
                 in_sync: in_sync.to_vec(),
-                in_sync_min: 2,
-                eligible: None,
+                offline: Vec::new(),
             };
-            trouble.state()
+            state(&Degraded {
+                topic: "orders",
+                partition: &partition,
+                min_isr: 2,
+            })
         };
         assert_eq!(state(None, &[]), "offline");
         assert_eq!(state(Some(1), &[1]), "under min.insync.replicas");

@@ -1,6 +1,5 @@
 //! Partitions as a command line selects them, and as a message names them.
 
-use super::overview::all_topics;
 use crate::client::{Client, Part, Partitions, TopicState};
 use crate::failure::Failure;
 use clap::Args;
@@ -30,7 +29,7 @@ impl Selection {
     /// The selected topics, or all, with only their selected partitions. Fails if a named one does not exist.
     pub(super) fn topics(&self, client: &mut Client) -> Result<Vec<TopicState>, Failure> {
         if self.topic.is_empty() {
-            return all_topics(client);
+            return Ok(client.snapshot()?.topics.into_values().collect());
         }
         let names: SortedSet<&String> = self.topic.iter().collect();
         let topics = names.into_iter().map(|name| {

@@ -1,14 +1,13 @@
 //! What moves may take of the brokers' network (KIP-73): a rate for each broker, and the replicas for which it holds.
 //! Throttles that were not set for moves are left alone.
 
-use super::moving::OnTheMove;
 use super::plan::Move;
 use crate::client::{Client, Part, To, accepted};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::types::NodeId;
-use millstream_client::internal::ConfigChange;
 use millstream_client::internal::resource::{BROKER, TOPIC};
+use millstream_client::internal::{ConfigChange, Reassignment};
 
 /// Sources of a value that was set on the topic or the broker itself.
 const SET_ON_ITSELF: [i8; 2] = [1, 2];
@@ -108,7 +107,7 @@ impl Limits {
     /// have ended.
     pub(super) fn of(
         client: &mut Client,
-        moving: &SortedMap<Part, OnTheMove>,
+        moving: &SortedMap<Part, Reassignment>,
         ended: &[String],
     ) -> Result<Limits, Failure> {
         let topics = moving.keys().map(|(topic, _)| topic).chain(ended);
@@ -149,7 +148,7 @@ impl Limits {
 /// `*`, or lack replicas that are read or written.
 fn brokers_of_moves<'a>(
     lists: &SortedMap<&'static str, String>,
-    moving: impl Iterator<Item = (i32, &'a OnTheMove)>,
+    moving: impl Iterator<Item = (i32, &'a Reassignment)>,
 ) -> Option<SortedSet<i32>> {
     let list = |name| -> Option<SortedSet<(i32, i32)>> {
         let replicas = lists.get(name)?.split(',').map(|replica| {
@@ -233,11 +232,11 @@ mod tests {
 
     #[test]
     fn a_throttle_is_that_of_moves_if_it_names_their_replicas() {
-        let moving = |from: &[i32], adding: &[i32]| OnTheMove {
+        let moving = |from: &[i32], adding: &[i32]| Reassignment {
             from: from.to_vec(),
             adding: adding.to_vec(),
         };
-        let brokers = |read: &str, written: &str, moving: &[OnTheMove]| {
+        let brokers = |read: &str, written: &str, moving: &[Reassignment]| {
             let lists = [(READ, read), (WRITTEN, written)];
             let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
             let lists = lists.map(|(name, list)| (name, list.to_owned())).collect();

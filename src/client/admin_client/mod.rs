@@ -6,6 +6,8 @@
 //! deadline       time limits and the backoff between attempts
 //! outcome        error codes as data
 //! aborted        the batches that `read_committed` skips
+//! parallel       queries to several brokers at once
+//! snapshot       the state of a cluster, put together from several calls
 //! the others     the calls, one file per subject
 //! ```
 //!
@@ -23,13 +25,17 @@ mod deadline;
 mod groups;
 mod health;
 mod log_dirs;
+mod marks;
 mod offsets;
 mod outcome;
+mod parallel;
 mod quotas;
 mod records;
+mod replicas;
 mod security;
 mod share_groups;
 mod share_windows;
+mod snapshot;
 mod streams_groups;
 #[cfg(test)]
 mod tests;
@@ -49,14 +55,20 @@ pub use health::{
     SickReplica, UploadBacklog,
 };
 pub use log_dirs::LogDir;
+pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
 pub(crate) use offsets::list_offsets_request;
 pub use offsets::{At, OffsetAt, Visibility, is_stale};
 pub use outcome::{ByName, ByPartition, Outcome, check_all};
+pub use parallel::in_parallel;
 pub use quotas::{ClientQuota, QuotaEntity};
 pub use records::{FetchLimits, Fetched, Produced, Wanted};
+pub use replicas::{EligibleLeaders, Reassignment, Reassignments};
 pub use security::AclBinding;
 pub use share_groups::ShareOffset;
 pub use share_windows::{OldestShareRecord, SHARE_WINDOWS_MAX, SharePartitionWindow};
+pub use snapshot::{
+    Availability, Degraded, MIN_ISR, OffsetLookup, ReplicaCounts, Snapshot, Source, present,
+};
 pub use streams_groups::MemberTasks;
 pub use topics::{CreatedTopic, PartitionState, TopicState};
 pub use transactions::{ListedTransactions, OPEN_STATES, Transaction, TransactionFilter};

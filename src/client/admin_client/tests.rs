@@ -19,14 +19,14 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// The server's end of one connection.
-struct Broker {
+pub(super) struct Broker {
     stream: TcpStream,
-    port: i32,
+    pub(super) port: i32,
 }
 
 impl Broker {
     /// A client of a broker that serves these APIs up to these versions, and then follows the script.
-    fn start(
+    pub(super) fn start(
         apis: &'static [(ApiKey, i16)],
         script: fn(&mut Broker),
     ) -> (AdminClient, JoinHandle<()>) {
@@ -56,7 +56,7 @@ impl Broker {
     }
 
     /// Answers the next request, and returns its body and version. The bytes are leaked.
-    fn respond<'a, R: Body<'a>>(&mut self, response: &R) -> (Reader<'static>, i16) {
+    pub(super) fn respond<'a, R: Body<'a>>(&mut self, response: &R) -> (Reader<'static>, i16) {
         let mut size = [0; 4];
         self.stream.read_exact(&mut size).unwrap();
         let frame = vec![0; u32::from_be_bytes(size) as usize].leak();

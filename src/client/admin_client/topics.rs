@@ -57,7 +57,24 @@ impl TopicState {
     }
 }
 
+/// A topic stands for its name in a request.
+impl AsRef<str> for TopicState {
+    fn as_ref(&self) -> &str {
+        &self.name
+    }
+}
+
 impl PartitionState {
+    pub fn is_offline(&self) -> bool {
+        self.leader.is_none()
+    }
+
+    /// The replicas outside the ISR.
+    pub fn out_of_sync(&self) -> impl Iterator<Item = i32> {
+        let replicas = self.replicas.iter().copied();
+        replicas.filter(|id| !self.in_sync.contains(id))
+    }
+
     pub fn is_under_replicated(&self) -> bool {
         self.in_sync.len() < self.replicas.len()
     }
