@@ -212,7 +212,7 @@ fn sample_brokers(viewer: &Viewer, view: &View<'_>) {
 fn sample_offsets(viewer: &Viewer, view: &View<'_>) {
     let groups = view.groups();
     let (committed, share_lags) = view.committed(&groups[..groups.len().min(SERIES_MAX)]);
-    let names: Vec<&str> = view.topics.keys().map(String::as_str).collect();
+    let names: Vec<&str> = view.snapshot.topics.keys().map(String::as_str).collect();
     let ends = view.offsets(&view.partitions_of(&names), Place::HighWatermark);
     let (at_ms, at_us) = (wall_ms(), now_ns() / 1000);
     let watched: Vec<String> = {
@@ -231,8 +231,8 @@ fn sample_offsets(viewer: &Viewer, view: &View<'_>) {
     let mut history = lock(&viewer.history);
     history
         .topics
-        .retain(|name, _| view.topics.contains_key(name));
-    for (name, topic) in &view.topics {
+        .retain(|name, _| view.snapshot.topics.contains_key(name));
+    for (name, topic) in &view.snapshot.topics {
         if history.topics.len() < SERIES_MAX || history.topics.contains_key(name) {
             let reading = ends.sum(name, topic).map(|sum| (at_us, sum.unsigned_abs()));
             history

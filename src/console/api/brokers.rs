@@ -2,17 +2,14 @@
 
 use super::changes::connect;
 use super::{Context, Failure, Output, Result, parse};
-use crate::kafka::View;
 use axum::http::StatusCode;
 use millstream::config::Source;
 use millstream_client::internal::{
-    AdminClient, ConfigChange, ConfigDetails, ConfigProperty, To, resource,
+    AdminClient, ConfigChange, ConfigDetails, ConfigProperty, MAINTENANCE, To, resource,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-const MAINTENANCE: &str = "millstream.maintenance.brokers";
-const DECOMMISSION: &str = "millstream.decommission.brokers";
 /// The name of the resource that holds the dynamic defaults of all brokers.
 const ALL_BROKERS: &str = "";
 
@@ -38,32 +35,6 @@ const OPERATIONAL: &[&str] = &[
     "transaction.",
     "unclean.",
 ];
-
-/// The brokers that an operator has marked.
-#[derive(Default)]
-pub struct Marks {
-    pub maintenance: Vec<i32>,
-    pub decommission: Vec<i32>,
-}
-
-impl Marks {
-    /// `None` without DescribeConfigs on the cluster.
-    pub fn load(view: &View<'_>) -> Option<Marks> {
-        let keys = [MAINTENANCE, DECOMMISSION];
-        let described = view.client.query_own(|admin| {
-            admin.config_values(To::Any, resource::BROKER, &[ALL_BROKERS], &keys)
-        });
-        let values = described.ok()?.pop()?.1.ok()?;
-        let ids = |key: &str| {
-            let ids = values.get(key).into_iter().flat_map(|ids| ids.split(','));
-            ids.filter_map(|id| id.trim().parse().ok()).collect()
-        };
-        Some(Marks {
-            maintenance: ids(MAINTENANCE),
-            decommission: ids(DECOMMISSION),
-        })
-    }
-}
 
 pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
     #[derive(Deserialize)]

@@ -1,51 +1,42 @@
 //! Brokers, disks, unhealthy partitions, the quorum, and the brokers' latencies.
 
-use super::brokers::Marks;
 use super::{Context, Output, Result, exact, finish};
 use crate::history::{History, Rate, Throughput};
-use crate::kafka::View;
-use crate::kafka::topics::{partition_json, setting};
+use crate::kafka::successes;
+use crate::kafka::topics::partition_json;
 use crate::limits::PAGE_ROWS;
 use crate::lock;
-use millstream::types::NodeId;
 use millstream::wire::QuorumReplica;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, LogDir, PartitionState, To, address};
+use millstream_client::internal::{
+    AdminClient, Degraded, LogDir, MIN_ISR, Snapshot, address, present,
+};
 use millstream_doctor::internal::imbalances;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const MIN_ISR: &str = "min.insync.replicas";
-
 pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
-    let view = context.view(None)?;
+    let mut view = context.view(None)?;
     let cluster = view.client.query_own(AdminClient::describe_cluster)?;
     let mut cluster = cluster.check("describe the cluster")?;
     cluster.brokers.sort_by_key(|broker| broker.broker_id);
-    let log_dirs = view.log_dirs(None);
+    view.load_log_dirs(None);
     let diagnostics = view.diagnostics(view.brokers.keys().copied(), Sections::LOG_DIRS, None);
-    let health = health(&view);
-    let marks = Marks::load(&view);
-    let answering = diagnostics.keys().map(|node| (*node, ())).collect();
-    let extended = view.query_each(&answering, |admin, node, ()| {
-        admin.extended_diagnostics(To::Node(node))
-    });
+    let (snapshot, mut pool) = view.split();
+    // The page is shown without them too.
+    let _ = snapshot.load_topic_configs(&mut pool, &snapshot.degraded_topics(), &[MIN_ISR]);
+    snapshot.load_marks(&mut pool);
+    snapshot.load_diagnostics(&mut pool, diagnostics.keys().copied());
+    let log_dirs = successes(std::mem::take(&mut snapshot.log_dirs));
 
-    // Leaders, replicas, and replicas outside the ISR.
-    let mut counts: BTreeMap<i32, [usize; 3]> = BTreeMap::new();
-    for partition in view.topics.values().flat_map(|topic| &topic.partitions) {
-        for node in &partition.replicas {
-            let [leaders, replicas, out_of_sync] = counts.entry(*node).or_default();
-            *leaders += usize::from(partition.leader == Some(NodeId(*node)));
-            *replicas += 1;
-            *out_of_sync += usize::from(!partition.in_sync.contains(node));
-        }
-    }
+    let snapshot = &view.snapshot;
+    let (marks, counts) = (present(snapshot.marks.as_ref()), snapshot.replica_counts());
     let history = lock(&context.viewer.history);
     let brokers = cluster.brokers.iter().map(|broker| {
         let node = broker.broker_id;
-        let [leaders, replicas, out_of_sync] = counts.get(&node).copied().unwrap_or_default();
+        let counts = counts.get(&node).copied().unwrap_or_default();
+        let extended = present(snapshot.diagnostics.get(&node));
         let diagnostics = diagnostics.get(&node);
         let shards = diagnostics.map(|broker| &broker.shards);
         let dirs = log_dirs.get(&node).into_iter().flatten();
@@ -58,29 +49,29 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
                 (false, true) => "unreachable",
                 (false, false) => "up",
             },
-            "maintenance": marks.as_ref().map(|marks| marks.maintenance.contains(&node)),
-            "decommissioning": marks.as_ref().map(|marks| marks.decommission.contains(&node)),
+            "maintenance": marks.map(|marks| marks.maintenance.contains(&node)),
+            "decommissioning": marks.map(|marks| marks.decommission.contains(&node)),
             "version": diagnostics.map(|broker| &broker.version),
             "connections": shards.map(|shards| shards.iter().map(|shard| shard.connections).sum::<u64>()),
-            "io_backend": extended.get(&node).map(|it| &it.io_backend),
-            "scrub": extended.get(&node).and_then(|it| it.health.as_ref()).map(|it| json!({
+            "io_backend": extended.map(|it| &it.io_backend),
+            "scrub": extended.and_then(|it| it.health.as_ref()).map(|it| json!({
                 "oldest_at_ms": it.oldest_scrub_at_ms,
                 "unscrubbed_logs": it.unscrubbed_logs,
                 "corrupt_ranges": it.corrupt.len(),
             })),
-            "leaders": leaders,
-            "replicas": replicas,
-            "out_of_sync": out_of_sync,
+            "leaders": counts.leaders,
+            "replicas": counts.replicas,
+            "out_of_sync": counts.out_of_sync,
             "disks": dirs.map(|dir| disk(dir, diagnostics)).collect::<Value>(),
         })
     });
     let brokers: Value = brokers.collect();
     // Diagnostics are the proof that the viewer may describe the cluster.
     let may_describe = diagnostics.contains_key(&view.client.own_node());
-    let marks = marks.unwrap_or_default();
+    let marks = marks.cloned().unwrap_or_default();
     // Without Describe on the cluster there are no log directories, and so no findings.
     let imbalances = imbalances(
-        &view.topics,
+        &snapshot.topics,
         &log_dirs,
         &marks.maintenance,
         &marks.decommission,
@@ -89,41 +80,29 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
         "id": cluster.cluster_id,
         "now_ms": wall_ms(),
         "brokers": brokers,
-        "topics": view.topics.len(),
-        "partitions": view.topics.values().map(|topic| topic.partitions.len()).sum::<usize>(),
-        "health": health,
+        "topics": snapshot.topics.len(),
+        "partitions": snapshot.partitions().count(),
+        "health": health(snapshot),
         "imbalances": imbalances,
         "throughput": may_describe.then(|| throughput(context, &history)),
     });
     finish(&view, document)
 }
 
-fn health(view: &View<'_>) -> Value {
-    let mut troubled: Vec<(&str, &PartitionState)> = Vec::new();
-    for (name, topic) in &view.topics {
-        let partitions = topic.partitions.iter();
-        let partitions = partitions.filter(|it| it.leader.is_none() || it.is_under_replicated());
-        troubled.extend(partitions.map(|partition| (name.as_str(), partition)));
-    }
-    let mut names: Vec<&str> = troubled.iter().map(|(name, _)| *name).collect();
-    names.dedup();
-    let settings = view.settings(&names, Some(&[MIN_ISR])).unwrap_or_default();
-    let is_below_min = |(name, partition): &(&str, &PartitionState)| {
-        let minimum = setting(&settings, name, MIN_ISR).and_then(|value| value.parse().ok());
-        partition.in_sync.len() < partition.replicas.len().min(minimum.unwrap_or(1))
-    };
-    troubled.sort_by_cached_key(|entry| (entry.1.leader.is_some(), !is_below_min(entry)));
-    let worst = troubled.iter().take(PAGE_ROWS).map(|entry| {
-        let mut row = partition_json(entry.1);
-        row["topic"] = entry.0.into();
-        row["below_min_isr"] = is_below_min(entry).into();
+fn health(snapshot: &Snapshot) -> Value {
+    let mut degraded: Vec<Degraded<'_>> = snapshot.degraded().collect();
+    degraded.sort_by_key(|it| (!it.partition.is_offline(), !it.is_under_min_isr()));
+    let worst = degraded.iter().take(PAGE_ROWS).map(|it| {
+        let mut row = partition_json(it.partition);
+        row["topic"] = it.topic.into();
+        row["below_min_isr"] = it.is_under_min_isr().into();
         row
     });
     json!({
-        "offline": troubled.iter().filter(|(_, partition)| partition.leader.is_none()).count(),
-        "under_replicated": troubled.iter().filter(|(_, partition)| partition.is_under_replicated()).count(),
-        "below_min_isr": troubled.iter().filter(|entry| is_below_min(entry)).count(),
-        "total": troubled.len(),
+        "offline": degraded.iter().filter(|it| it.partition.is_offline()).count(),
+        "under_replicated": degraded.iter().filter(|it| it.partition.is_under_replicated()).count(),
+        "below_min_isr": degraded.iter().filter(|it| it.is_under_min_isr()).count(),
+        "total": degraded.len(),
         "worst": worst.collect::<Value>(),
     })
 }

@@ -1,10 +1,10 @@
 //! The list of topics, and one topic's partitions and settings.
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
-use crate::kafka::topics::{PerPartition, Place, partition_json, setting};
+use crate::kafka::topics::{PerPartition, Place, partition_json};
 use crate::lock;
 use millstream_client::clock::wall_ms;
-use millstream_client::internal::TopicState;
+use millstream_client::internal::{Snapshot, TopicState};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -33,14 +33,10 @@ struct TopicRequest {
 
 pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let ListRequest { paging, internal } = parse(body)?;
-    let view = context.view(None)?;
-    let topics = view
-        .topics
-        .iter()
-        .map(|(name, topic)| (name.as_str(), topic));
-    let mut topics: Vec<(&str, &TopicState)> = topics
-        .filter(|(name, topic)| (internal || !topic.internal) && paging.matches(name))
-        .collect();
+    let mut view = context.view(None)?;
+    let all_sizes = (paging.sort == "size").then(|| view.sizes(None));
+    let mut topics: Vec<&TopicState> = view.snapshot.topics.values().collect();
+    topics.retain(|topic| (internal || !topic.internal) && paging.matches(&topic.name));
     let rate = |name: &str| {
         lock(&context.viewer.history)
             .topics
@@ -48,26 +44,24 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
             .series
             .last()
     };
-    let all_sizes = (paging.sort == "size").then(|| view.sizes(None));
     match (&*paging.sort, &all_sizes) {
-        (_, Some(sizes)) => topics.sort_by_cached_key(|(name, topic)| sizes.sum(name, topic)),
-        ("partitions", _) => topics.sort_by_key(|(_, topic)| topic.partitions.len()),
-        ("rate", _) => topics.sort_by_cached_key(|(name, _)| rate(name).map(f64::to_bits)),
+        (_, Some(sizes)) => topics.sort_by_cached_key(|topic| sizes.sum(&topic.name, topic)),
+        ("partitions", _) => topics.sort_by_key(|topic| topic.partitions.len()),
+        ("rate", _) => topics.sort_by_cached_key(|topic| rate(&topic.name).map(f64::to_bits)),
         _ => {}
     }
-    let selection = paging.select(topics);
-    let names: Vec<&str> = selection.rows.iter().map(|(name, _)| *name).collect();
+    let selection = paging.select(topics.into_iter().map(|topic| topic.name.clone()).collect());
+    let names: Vec<&str> = selection.rows.iter().map(String::as_str).collect();
     let sizes = all_sizes.unwrap_or_else(|| view.sizes(Some(&names)));
     let partitions = view.partitions_of(&names);
     let starts = view.offsets(&partitions, Place::Start);
     let ends = view.offsets(&partitions, Place::HighWatermark);
-    let settings = view.settings(&names, Some(SUMMARY_SETTINGS))?;
-    let document = selection.document(|&(name, topic)| {
-        let mut row = summary(name, topic, &starts, &ends, &sizes);
+    let (snapshot, mut pool) = view.split();
+    snapshot.load_topic_configs(&mut pool, &names, SUMMARY_SETTINGS)?;
+    let document = selection.document(|name| {
+        let mut row = summary(name, &snapshot.topics[name], &starts, &ends, &sizes);
         row["rate"] = rate(name).into();
-        for key in SUMMARY_SETTINGS {
-            row["settings"][key] = setting(&settings, name, key).into();
-        }
+        row["settings"] = summary_settings(snapshot, name);
         row
     });
     finish(&view, document)
@@ -79,18 +73,18 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         paging,
     } = parse(body)?;
     let names = [name.as_str()];
-    let view = context.view(Some(&names))?;
-    let topic = view.topic(&name)?;
+    let mut view = context.view(Some(&names))?;
+    view.topic(&name)?;
     let partitions = view.partitions_of(&names);
     let starts = view.offsets(&partitions, Place::Start);
     let ends = view.offsets(&partitions, Place::HighWatermark);
     let sizes = view.sizes(Some(&names));
-    let settings = view.settings(&names, Some(SUMMARY_SETTINGS))?;
+    let (snapshot, mut pool) = view.split();
+    snapshot.load_topic_configs(&mut pool, &names, SUMMARY_SETTINGS)?;
+    let (snapshot, topic) = (&view.snapshot, view.topic(&name)?);
     let mut document = summary(&name, topic, &starts, &ends, &sizes);
-    for key in SUMMARY_SETTINGS {
-        document["settings"][key] = setting(&settings, &name, key).into();
-    }
-    let is_tiered = setting(&settings, &name, "remote.storage.enable") == Some("true");
+    document["settings"] = summary_settings(snapshot, &name);
+    let is_tiered = snapshot.topic_config(&name, "remote.storage.enable") == Some("true");
     let tiered = if is_tiered { &partitions[..] } else { &[] };
     let local_starts = view.offsets(tiered, Place::LocalStart);
     let mut remote_ends = PerPartition::default();
@@ -136,8 +130,7 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
 pub fn settings(context: &Context, body: &[u8]) -> Result<Output> {
     let TopicRequest { topic, .. } = parse(body)?;
     let view = context.view(Some(&[]))?;
-    let settings = view.settings(&[&topic], None)?.remove(&topic);
-    let mut settings = settings.transpose()?.unwrap_or_default();
+    let mut settings = view.settings(&topic)?;
     settings.sort_by_cached_key(|setting| (setting.source != "topic", setting.name.clone()));
     finish(&view, json!({ "settings": settings }))
 }
@@ -157,9 +150,15 @@ fn summary(
         "internal": topic.internal,
         "partitions": topic.partitions.len(),
         "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
-        "offline": partitions().filter(|partition| partition.leader.is_none()).count(),
+        "offline": partitions().filter(|partition| partition.is_offline()).count(),
         "under_replicated": partitions().filter(|partition| partition.is_under_replicated()).count(),
         "offsets": offsets.map(|(start, end)| end.saturating_sub(start)),
         "size": sizes.sum(name, topic),
     })
+}
+
+fn summary_settings(snapshot: &Snapshot, topic: &str) -> Value {
+    let keys = SUMMARY_SETTINGS.iter();
+    keys.map(|&key| (key, snapshot.topic_config(topic, key)))
+        .collect()
 }

@@ -16,12 +16,14 @@ use millstream_client::admin::Admin;
 use millstream_client::blocking::Connection;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, Outcome, To, TopicState};
+use millstream_client::internal::{
+    AdminClient, Outcome, Snapshot, Source, To, TopicState, group_by, in_parallel,
+};
 use millstream_client::{Config, Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
 /// Connections are replaced this often, so that a deleted user or a changed password ends the session.
 const CONNECTION_NS: u64 = 60 * SECOND_NS;
@@ -149,29 +151,23 @@ impl Client {
     }
 }
 
-/// The cluster during one call. A broker that fails is not waited for again.
+/// The cluster during one call.
 pub struct View<'a> {
-    pub client: &'a Client,
-    /// The addresses of the unfenced brokers.
-    pub brokers: BTreeMap<i32, String>,
-    /// The requested topics that exist and that the viewer may describe.
-    pub topics: BTreeMap<String, TopicState>,
-    /// Why the other requested topics are missing.
-    topic_errors: BTreeMap<String, ErrorCode>,
-    unreachable: Mutex<BTreeMap<i32, Error>>,
-    warnings: Mutex<BTreeSet<String>>,
+    pub snapshot: Snapshot,
+    pool: BrokerPool<'a>,
 }
 
 impl<'a> View<'a> {
     /// Fetches the metadata of these topics, or of all.
     pub fn new(client: &'a Client, topics: Option<&[&str]>) -> Result<View<'a>> {
         let mut view = View {
-            client,
-            brokers: BTreeMap::new(),
-            topics: BTreeMap::new(),
-            topic_errors: BTreeMap::new(),
-            unreachable: Mutex::default(),
-            warnings: Mutex::default(),
+            snapshot: Snapshot::default(),
+            pool: BrokerPool {
+                client,
+                brokers: BTreeMap::new(),
+                unreachable: Mutex::default(),
+                warnings: Mutex::default(),
+            },
         };
         view.load(topics)?;
         Ok(view)
@@ -179,34 +175,78 @@ impl<'a> View<'a> {
 
     /// Adds the metadata of these topics, or of all.
     pub fn load(&mut self, topics: Option<&[&str]>) -> Result<()> {
-        let client = self.client;
-        let cluster = client.query_own(|admin| admin.metadata(To::Any, topics))?;
-        for (NodeId(node), advertised) in cluster.brokers {
+        self.snapshot
+            .load_metadata(&mut &self.pool, topics, |code| code.is_none())?;
+        let client = self.pool.client;
+        for (&NodeId(node), advertised) in &self.snapshot.brokers {
             let address = if node == client.own_node {
-                client.own_address.clone()
+                &client.own_address
             } else {
                 advertised
             };
-            self.brokers.insert(node, address);
-        }
-        for topic in cluster.topics {
-            if topic.error.is_none() {
-                self.topics.insert(topic.name.clone(), topic);
-            } else {
-                self.topic_errors.insert(topic.name, topic.error);
-            }
+            self.pool.brokers.insert(node, address.clone());
         }
         Ok(())
     }
 
+    /// The snapshot, and the source to load its parts from.
+    pub fn split(&mut self) -> (&mut Snapshot, &BrokerPool<'a>) {
+        (&mut self.snapshot, &self.pool)
+    }
+
     pub fn topic(&self, name: &str) -> Result<&TopicState> {
-        self.topics.get(name).ok_or_else(|| {
-            let code = self.topic_errors.get(name).copied();
+        self.snapshot.topics.get(name).ok_or_else(|| {
+            let code = self.snapshot.topic_errors.get(name).copied();
             let code = code.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             refusal(format!("describe topic {name}"), code, None)
         })
     }
+}
 
+impl<'a> Deref for View<'a> {
+    type Target = BrokerPool<'a>;
+
+    fn deref(&self) -> &BrokerPool<'a> {
+        &self.pool
+    }
+}
+
+/// The brokers during one call. One that fails is not waited for again.
+pub struct BrokerPool<'a> {
+    pub client: &'a Client,
+    /// The addresses of the unfenced brokers.
+    pub brokers: BTreeMap<i32, String>,
+    unreachable: Mutex<BTreeMap<i32, Error>>,
+    warnings: Mutex<BTreeSet<String>>,
+}
+
+impl Source for &BrokerPool<'_> {
+    fn query_any<T>(&mut self, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
+        self.client.query_own(query)
+    }
+
+    /// A broker's requests share a connection, and fail together.
+    fn query_brokers<W: Sync, T: Send>(
+        &mut self,
+        requests: Vec<(i32, W)>,
+        query: impl Fn(&mut AdminClient, To, &W) -> Result<T> + Sync,
+    ) -> Vec<(i32, Result<T>)> {
+        let by_broker = self.try_each(&group_by(requests), |admin, node, requests| {
+            let results = requests.iter().map(|it| query(admin, To::Node(node), it));
+            results.collect::<Result<Vec<T>>>()
+        });
+        let mut results = Vec::new();
+        for (node, result) in by_broker {
+            match result {
+                Ok(values) => results.extend(values.into_iter().map(|it| (node, Ok(it)))),
+                Err(error) => results.push((node, Err(error))),
+            }
+        }
+        results
+    }
+}
+
+impl BrokerPool<'_> {
     /// Runs a query on one broker.
     pub fn query<T>(&self, node: i32, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
         if let Some(error) = lock(&self.unreachable).get(&node) {
@@ -225,21 +265,29 @@ impl<'a> View<'a> {
 
     /// Runs a query on several brokers at once, each with its own share of the work. Failures become warnings, except
     /// for a lack of rights, which only leaves figures out.
+    fn try_each<W: Sync, T: Send>(
+        &self,
+        shares: &SortedMap<i32, W>,
+        query: impl Fn(&mut AdminClient, NodeId, &W) -> Result<T> + Sync,
+    ) -> Vec<(i32, Result<T>)> {
+        in_parallel(&Vec::from_iter(shares), |&(&node, share)| {
+            let result = self.query(node, |admin| query(admin, NodeId(node), share));
+            if let Err(error) = &result
+                && !error.code().is_some_and(is_denial)
+            {
+                self.warn(format!("Broker {node}: {error}"));
+            }
+            (node, result)
+        })
+    }
+
+    /// The same without the brokers that have failed.
     pub fn query_each<W: Sync, T: Send>(
         &self,
         shares: &SortedMap<i32, W>,
         query: impl Fn(&mut AdminClient, NodeId, &W) -> Result<T> + Sync,
     ) -> BTreeMap<i32, T> {
-        let results = Mutex::new(BTreeMap::new());
-        let nodes: Vec<i32> = shares.keys().copied().collect();
-        in_parallel(&nodes, &|node| match self
-            .query(node, |admin| query(admin, NodeId(node), &shares[&node]))
-        {
-            Ok(result) => drop(lock(&results).insert(node, result)),
-            Err(error) if error.code().is_some_and(is_denial) => {}
-            Err(error) => self.warn(format!("Broker {node}: {error}")),
-        });
-        std::mem::take(&mut *lock(&results))
+        successes(self.try_each(shares, query))
     }
 
     /// The same on every broker.
@@ -292,16 +340,12 @@ impl<'a> View<'a> {
     }
 }
 
-fn in_parallel(nodes: &[i32], work: &(dyn Fn(i32) + Sync)) {
-    thread::scope(|scope| {
-        for (index, &node) in nodes.iter().enumerate() {
-            let builder = thread::Builder::new().name("console-query".into());
-            let is_last = index + 1 == nodes.len();
-            if is_last || builder.spawn_scoped(scope, move || work(node)).is_err() {
-                work(node);
-            }
-        }
-    });
+/// The values of the brokers that have not failed.
+pub fn successes<T>(results: impl IntoIterator<Item = (i32, Result<T>)>) -> BTreeMap<i32, T> {
+    let results = results.into_iter();
+    results
+        .filter_map(|(node, result)| Some((node, result.ok()?)))
+        .collect()
 }
 
 /// Turns an error code into an error of the operation, such as "list the groups".

@@ -1,11 +1,11 @@
 //! Topics: their partitions, offsets, sizes and settings.
 
 use super::View;
-use millstream::types::{NodeId, Timestamp};
+use millstream::types::Timestamp;
 use millstream_client::Result;
 use millstream_client::internal::{
-    At, ConfigDetails, ConfigProperty, LogDir, PartitionState, Parts, To, TopicState, Visibility,
-    group_by, resource,
+    At, ConfigDetails, ConfigProperty, OffsetLookup, PartitionState, Parts, To, TopicState,
+    Visibility, resource,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -80,15 +80,14 @@ pub struct Setting {
 
 impl View<'_> {
     pub fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
-        let NodeId(leader) = self.topics.get(topic)?.get(partition)?.leader?;
-        Some(leader)
+        self.snapshot.leader(topic, partition)
     }
 
     /// Every partition of these topics.
     pub fn partitions_of<'n>(&self, names: &[&'n str]) -> Vec<(&'n str, i32)> {
         let mut partitions = Vec::new();
         for name in names {
-            if let Some(topic) = self.topics.get(*name) {
+            if let Some(topic) = self.snapshot.topics.get(*name) {
                 partitions.extend(topic.indexes().map(|index| (*name, index)));
             }
         }
@@ -104,21 +103,22 @@ impl View<'_> {
             Place::LastTiered => At::LatestTiered,
             Place::Time(ms) => At::Time(Timestamp(ms.max(0))),
         };
-        let visibility = Visibility::of_consumer(place == Place::LastStable);
+        let lookup = OffsetLookup {
+            visibility: Visibility::of_consumer(place == Place::LastStable),
+            partitions_per_request: PARTITIONS_PER_REQUEST,
+            remote_timeout_ms: 0,
+        };
         let mut partitions = partitions.to_vec();
         partitions.sort_unstable();
         partitions.dedup();
-        let shares =
-            group_by(partitions.into_iter().filter_map(|(topic, index)| {
-                Some((self.leader(topic, index)?, (topic, index, at)))
-            }));
-        let found = self.query_each(&shares, |admin, node, share| {
-            let requests = share.chunks(PARTITIONS_PER_REQUEST);
-            let found = requests.map(|it| admin.list_offsets(To::Node(node), it, visibility, 0));
-            found.collect::<Result<Vec<_>>>()
-        });
+        let wanted = partitions
+            .into_iter()
+            .map(|(topic, index)| (topic, index, at));
+        let found = self
+            .snapshot
+            .leader_offsets(&mut &self.pool, lookup, wanted);
         let mut offsets = PerPartition::default();
-        for ((topic, index), found) in found.into_values().flatten().flatten() {
+        for ((topic, index), found) in found.into_iter().flat_map(|(_, it)| it).flatten() {
             if let Some(found) = found.ok() {
                 offsets.insert(&topic, index, found.offset.map_or(-1, |offset| offset.0));
             }
@@ -126,79 +126,53 @@ impl View<'_> {
         offsets
     }
 
-    /// The log directories by broker, with the replicas of these topics or of all. It needs Describe on the cluster.
-    pub fn log_dirs(&self, names: Option<&[&str]>) -> BTreeMap<i32, Vec<LogDir>> {
+    /// Loads every broker's log directories, with the replicas of these topics or of all. It needs Describe on the
+    /// cluster.
+    pub fn load_log_dirs(&mut self, names: Option<&[&str]>) {
         let indexes = |name: &&str| {
-            let topic = self.topics.get(*name).into_iter();
+            let topic = self.snapshot.topics.get(*name).into_iter();
             (
                 name.to_string(),
                 topic.flat_map(TopicState::indexes).collect(),
             )
         };
         let parts: Option<Parts> = names.map(|names| names.iter().map(indexes).collect());
-        self.query_all(|admin, node| {
-            let dirs = admin.describe_log_dirs(To::Node(node), parts.as_ref())?;
-            dirs.check("describe the log directories")
-        })
+        let brokers = self.pool.brokers.keys().map(|node| (*node, parts.as_ref()));
+        self.snapshot.load_log_dirs(&mut &self.pool, brokers);
     }
 
     /// The size of each partition on its leader.
-    pub fn sizes(&self, names: Option<&[&str]>) -> PerPartition {
+    pub fn sizes(&mut self, names: Option<&[&str]>) -> PerPartition {
+        self.load_log_dirs(names);
         let mut sizes = PerPartition::default();
-        for (node, dirs) in self.log_dirs(names) {
-            for (topic, partition, bytes) in dirs.iter().flat_map(LogDir::sizes) {
-                if self.leader(topic, partition) == Some(node) {
-                    sizes.insert(topic, partition, bytes);
-                }
-            }
+        for (topic, partition, bytes) in self.snapshot.leader_sizes() {
+            sizes.insert(topic, partition, bytes);
         }
         sizes
     }
 
-    /// The settings of topics: those in `keys`, or all with their documentation.
-    pub fn settings(
-        &self,
-        names: &[&str],
-        keys: Option<&[&str]>,
-    ) -> Result<BTreeMap<String, Result<Vec<Setting>>>> {
+    /// All settings of a topic, with their documentation.
+    pub fn settings(&self, topic: &str) -> Result<Vec<Setting>> {
         let details = ConfigDetails {
             synonyms: false,
-            documentation: keys.is_none(),
+            documentation: true,
         };
-        let results = self.client.query_own(|admin| {
-            admin.describe_configs(To::Any, resource::TOPIC, names, keys, details)
+        let mut described = self.client.query_own(|admin| {
+            admin.describe_configs(To::Any, resource::TOPIC, &[topic], None, details)
         })?;
-        let results = results.into_iter().map(|(name, result)| {
-            let setting = |config: ConfigProperty| Setting {
-                name: config.name.into_owned(),
-                value: config.value.map(Into::into),
-                source: match config.config_source {
-                    1 => "topic",
-                    2 | 4 => "broker",
-                    3 => "cluster",
-                    _ => "default",
-                },
-                documentation: config.documentation.map(Into::into),
-            };
-            let configs = result.check("describe the settings");
-            (
-                name,
-                configs.map(|it| it.into_iter().map(setting).collect()),
-            )
-        });
-        Ok(results.collect())
+        let setting = |config: ConfigProperty| Setting {
+            name: config.name.into_owned(),
+            value: config.value.map(Into::into),
+            source: match config.config_source {
+                1 => "topic",
+                2 | 4 => "broker",
+                3 => "cluster",
+                _ => "default",
+            },
+            documentation: config.documentation.map(Into::into),
+        };
+        let (_, configs) = described.pop().unwrap_or_default();
+        let configs = configs.check("describe the settings")?;
+        Ok(configs.into_iter().map(setting).collect())
     }
-}
-
-/// The value of one setting among the results of [`View::settings`].
-pub fn setting<'a>(
-    settings: &'a BTreeMap<String, Result<Vec<Setting>>>,
-    topic: &str,
-    name: &str,
-) -> Option<&'a str> {
-    let mut settings = settings.get(topic)?.as_ref().ok()?.iter();
-    settings
-        .find(|setting| setting.name == name)?
-        .value
-        .as_deref()
 }
