@@ -168,18 +168,10 @@ impl Health {
 }
 
 impl AdminClient {
-    /// The health of a broker that serves diagnostics; `None` from an earlier release.
-    ///
-    /// # Errors
-    /// The request has failed, or needs Describe on the cluster.
-    pub fn health(&mut self, to: To) -> Result<Option<Health>> {
-        Ok(self.extended_diagnostics(to)?.health)
-    }
-
     /// The extended diagnostics of a broker that serves them.
     ///
     /// # Errors
-    /// As for [`AdminClient::health`].
+    /// The request has failed, or needs Describe on the cluster.
     pub fn extended_diagnostics(&mut self, to: To) -> Result<ExtendedDiagnostics> {
         self.with_connection(to, |connection| {
             connection.describe_diagnostics(HEALTH_SECTION, None)

@@ -11,7 +11,7 @@ use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, Health, Outcome, To, client_of};
+use millstream_client::internal::{AdminClient, Health, Outcome, Snapshot, Source, To, client_of};
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
@@ -72,19 +72,19 @@ pub(crate) fn observe(
 impl Collector<'_> {
     fn run(&mut self, options: &Options) -> Result<()> {
         self.find_brokers()?;
-        self.list_topics()?;
+        let mut snapshot = self.list_topics()?;
         let first = self.first_diagnostics();
-        self.describe_configs();
-        self.first_remote_health(first.keys().copied());
-        self.read_marks();
+        self.describe_configs(&mut snapshot);
+        self.first_remote_health(&mut snapshot, first.keys().copied());
+        self.read_marks(&mut snapshot);
         self.list_groups();
         self.describe_groups(0);
         self.describe_share_groups(0);
-        let stable_offsets = self.stable_offsets();
-        self.sample(options.interval);
+        let stable_offsets = self.stable_offsets(&snapshot);
+        self.sample(&snapshot, options.interval);
         self.describe_groups(1);
         self.describe_share_groups(1);
-        self.last_diagnostics(first, options);
+        self.last_diagnostics(&mut snapshot, first, options);
         self.read_share_windows();
         self.seen.now_ms = self
             .seen
@@ -92,9 +92,9 @@ impl Collector<'_> {
             .map(|diagnostics| diagnostics.now_ms)
             .max()
             .unwrap_or_else(wall_ms);
-        self.measure_retention();
-        self.measure_sizes();
-        self.find_blockers(&stable_offsets);
+        self.measure_retention(&snapshot);
+        self.measure_sizes(&mut snapshot);
+        self.find_blockers(&snapshot, &stable_offsets);
         if let Err(error) = self.confirm_replicas() {
             self.skip(&[Check::UnavailableReplicas], error.to_string());
         }
@@ -189,12 +189,12 @@ impl Collector<'_> {
     }
 
     /// `nodes` are the brokers that serve diagnostics.
-    fn first_remote_health(&mut self, nodes: impl Iterator<Item = i32>) {
+    fn first_remote_health(&mut self, snapshot: &mut Snapshot, nodes: impl Iterator<Item = i32>) {
         if !self.seen.has_tiered_topics() {
             return;
         }
         for node in nodes {
-            let remote = self.health(node).map(|health| health.remote);
+            let remote = self.health(snapshot, node).map(|health| health.remote);
             self.seen.brokers.entry(node).or_default().first_remote = remote;
         }
         let unknown = self
@@ -210,7 +210,12 @@ impl Collector<'_> {
         }
     }
 
-    fn last_diagnostics(&mut self, mut first: BTreeMap<i32, Diagnostics>, options: &Options) {
+    fn last_diagnostics(
+        &mut self,
+        snapshot: &mut Snapshot,
+        mut first: BTreeMap<i32, Diagnostics>,
+        options: &Options,
+    ) {
         let mut sections = Sections::PARTITIONS | Sections::REBALANCES | Sections::CLIENTS;
         if self.seen.has_tiered_topics() {
             sections = sections | Sections::LOG_DIRS;
@@ -227,7 +232,7 @@ impl Collector<'_> {
                     reason,
                 );
             }
-            let health = last.and_then(|_| self.health(node));
+            let health = last.and_then(|_| self.health(snapshot, node));
             let broker = self.seen.brokers.entry(node).or_default();
             broker.health = health.unwrap_or_default();
             broker.page_cache_bytes = options
@@ -237,15 +242,18 @@ impl Collector<'_> {
         }
     }
 
-    fn health(&mut self, node: i32) -> Option<Health> {
-        let (client, to) = self.client(Some(node));
-        client.health(to).unwrap_or_else(|error| {
-            self.skip(
-                &[Check::UnavailableReplicas],
-                format!("broker {node}: {error}"),
-            );
-            None
-        })
+    fn health(&mut self, snapshot: &mut Snapshot, node: i32) -> Option<Health> {
+        snapshot.load_diagnostics(self, [node]);
+        match snapshot.diagnostics.get(&node)? {
+            Ok(diagnostics) => diagnostics.health.clone(),
+            Err(error) => {
+                self.skip(
+                    &[Check::UnavailableReplicas],
+                    format!("broker {node}: {error}"),
+                );
+                None
+            }
+        }
     }
 
     fn diagnostics(&mut self, node: i32, sections: Sections) -> Option<Diagnostics> {
@@ -263,13 +271,13 @@ impl Collector<'_> {
     }
 
     /// Samples committed offsets and then high watermarks, so that no lag is negative.
-    fn sample(&mut self, interval: Duration) {
+    fn sample(&mut self, snapshot: &Snapshot, interval: Duration) {
         let step_ns = nanoseconds((interval / STEPS).max(STEP_MIN));
         let start_ns = now_ns();
         loop {
             let elapsed_ns = now_ns() - start_ns;
             self.sample_commits();
-            self.sample_ends();
+            self.sample_ends(snapshot);
             self.seen.samples.push(elapsed_ns as f64 / 1e9);
             if elapsed_ns >= nanoseconds(interval) {
                 break;
@@ -302,15 +310,36 @@ impl Collector<'_> {
             return None;
         }
         let (client, to) = self.client(node);
-        match (call(client, to), node) {
-            (Ok(value), _) => return Some(value),
-            (Err(error @ (Error::Network(_) | Error::Timeout { .. })), Some(node)) => {
+        let result = call(client, to);
+        result
+            .inspect_err(|error| self.fail(node, api, checks, error))
+            .ok()
+    }
+
+    /// Skips the `checks` for a failed call, and gives up on a broker that does not respond.
+    fn fail(&mut self, node: Option<i32>, api: ApiKey, checks: &[Check], error: &Error) {
+        match node.filter(|_| is_unresponsive(error)) {
+            Some(node) => {
                 self.lose(node, format!("broker {node}: {error}"));
                 self.skip(checks, format!("broker {node}: {error}"));
             }
-            (Err(error), _) => self.skip(checks, format!("{api}: {error}")),
+            None => self.skip(checks, format!("{api}: {error}")),
         }
-        None
+    }
+
+    /// The value of a part of the snapshot. If it is missing, the `checks` are skipped; after a refusal, for `subject`.
+    fn value_of<'p, T>(
+        &mut self,
+        part: &'p Result<T>,
+        (node, api): (Option<i32>, ApiKey),
+        checks: &[Check],
+        subject: std::fmt::Arguments<'_>,
+    ) -> Option<&'p T> {
+        let value = part.as_ref().inspect_err(|error| match error.code() {
+            Some(code) => self.skip(checks, format!("{subject}: {}", code.name())),
+            None => self.fail(node, api, checks, error),
+        });
+        value.ok()
     }
 
     /// Whether the outcome has no error. Otherwise the `checks` are skipped for `subject`.
@@ -335,4 +364,35 @@ impl Collector<'_> {
             }
         }
     }
+}
+
+impl Source for Collector<'_> {
+    fn query_any<T>(&mut self, query: impl Fn(&mut AdminClient) -> Result<T>) -> Result<T> {
+        query(client_of(self.admin))
+    }
+
+    /// Lost brokers are left out, and so are the remaining requests of one that does not respond.
+    fn query_brokers<W: Sync, T: Send>(
+        &mut self,
+        requests: Vec<(i32, W)>,
+        query: impl Fn(&mut AdminClient, To, &W) -> Result<T> + Sync,
+    ) -> Vec<(i32, Result<T>)> {
+        let (mut lost, mut results) = (self.lost.clone(), Vec::new());
+        for (node, request) in requests {
+            if lost.contains(&node) {
+                continue;
+            }
+            let (client, to) = self.client(Some(node));
+            let result = query(client, to, &request);
+            if result.as_ref().is_err_and(is_unresponsive) {
+                lost.push(node);
+            }
+            results.push((node, result));
+        }
+        results
+    }
+}
+
+fn is_unresponsive(error: &Error) -> bool {
+    matches!(error, Error::Network(_) | Error::Timeout { .. })
 }

@@ -4,7 +4,7 @@ use super::{BATCH, Collector, LAG_CHECKS};
 use crate::observation::{RETENTION_WARNING, TopicPartition};
 use crate::report::Check;
 use millstream_client::internal::Visibility::{HighWatermark, LastStable};
-use millstream_client::internal::{At, Visibility, group_by};
+use millstream_client::internal::{At, OffsetLookup, Snapshot, Visibility};
 use millstream_formats::types::Timestamp;
 use millstream_formats::wire::ApiKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 const TIMEOUT_MS: i32 = 10_000;
 
 impl Collector<'_> {
-    pub(super) fn sample_ends(&mut self) {
+    pub(super) fn sample_ends(&mut self, snapshot: &Snapshot) {
         let checks = [
             LAG_CHECKS,
             &[Check::HotPartition, Check::BlockingTransaction],
         ]
         .concat();
-        let ends = self.list_offsets(HighWatermark, &checks, |_, _| Some(At::Latest));
+        let ends = self.list_offsets(snapshot, HighWatermark, &checks, |_, _| Some(At::Latest));
         for ((topic, index), end) in ends {
             if let Some(partition) = self.seen.partition_mut(&topic, index) {
                 partition.ends.push(end.max(0));
@@ -27,13 +27,13 @@ impl Collector<'_> {
         }
     }
 
-    pub(super) fn stable_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
+    pub(super) fn stable_offsets(&mut self, snapshot: &Snapshot) -> BTreeMap<TopicPartition, i64> {
         let checks = &[Check::BlockingTransaction];
-        self.list_offsets(LastStable, checks, |_, _| Some(At::Latest))
+        self.list_offsets(snapshot, LastStable, checks, |_, _| Some(At::Latest))
     }
 
     /// Finds where the logs start that groups lag on, and which of their records expire soon.
-    pub(super) fn measure_retention(&mut self) {
+    pub(super) fn measure_retention(&mut self, snapshot: &Snapshot) {
         let seen = &self.seen;
         let commits = seen.groups.values().flat_map(|group| &group.commits);
         let lagging: BTreeSet<TopicPartition> = commits
@@ -56,10 +56,10 @@ impl Collector<'_> {
             .collect();
         let is_lagging = |topic: &str, index| lagging.contains(&(topic.to_owned(), index));
         let checks = &[Check::LagNearRetention, Check::LagBeyondPageCache];
-        let starts = self.list_offsets(HighWatermark, checks, |topic, index| {
+        let starts = self.list_offsets(snapshot, HighWatermark, checks, |topic, index| {
             is_lagging(topic, index).then_some(At::Earliest)
         });
-        let safe = self.list_offsets(HighWatermark, &checks[..1], |topic, index| {
+        let safe = self.list_offsets(snapshot, HighWatermark, &checks[..1], |topic, index| {
             cutoffs
                 .get(topic)
                 .copied()
@@ -79,36 +79,31 @@ impl Collector<'_> {
     /// The offsets of the partitions for which `at` returns a place; -1 where there is no such record.
     fn list_offsets(
         &mut self,
+        snapshot: &Snapshot,
         visibility: Visibility,
         checks: &[Check],
         at: impl Fn(&str, i32) -> Option<At>,
     ) -> BTreeMap<TopicPartition, i64> {
-        let wanted = self
-            .seen
-            .partitions()
-            .filter_map(|(topic, index, partition)| {
-                Some((
-                    partition.leader?,
-                    (topic.to_owned(), index, at(topic, index)?),
-                ))
-            });
+        let lookup = OffsetLookup {
+            visibility,
+            partitions_per_request: BATCH,
+            remote_timeout_ms: TIMEOUT_MS,
+        };
+        let wanted = snapshot.partitions().filter_map(|(topic, partition)| {
+            let (topic, index) = (topic.name.as_str(), partition.index);
+            Some((topic, index, at(topic, index)?))
+        });
         let mut offsets = BTreeMap::new();
-        for (leader, wanted) in group_by(wanted) {
-            for wanted in wanted.chunks(BATCH) {
-                let wanted = wanted
-                    .iter()
-                    .map(|(topic, index, at)| (&**topic, *index, *at));
-                let found = self.ask(Some(leader), ApiKey::LIST_OFFSETS, checks, |client, to| {
-                    client.list_offsets(to, &Vec::from_iter(wanted), visibility, TIMEOUT_MS)
-                });
-                for ((name, index), found) in found.unwrap_or_default() {
-                    if self.is_ok(
-                        &found,
-                        checks,
-                        format_args!("the offsets of {name}-{index}"),
-                    ) {
-                        offsets.insert((name, index), found.value.offset.map_or(-1, |it| it.0));
-                    }
+        for (leader, found) in snapshot.leader_offsets(self, lookup, wanted) {
+            let found = found
+                .inspect_err(|error| self.fail(Some(leader), ApiKey::LIST_OFFSETS, checks, error));
+            for ((name, index), found) in found.unwrap_or_default() {
+                if self.is_ok(
+                    &found,
+                    checks,
+                    format_args!("the offsets of {name}-{index}"),
+                ) {
+                    offsets.insert((name, index), found.value.offset.map_or(-1, |it| it.0));
                 }
             }
         }

@@ -4,9 +4,8 @@ use super::{BATCH, Collector};
 use crate::observation::{Disk, Marks, Partition, Topic};
 use crate::report::Check;
 use millstream_client::Result;
-use millstream_client::internal::{LogDir, TopicState, client_of, resource};
+use millstream_client::internal::{LogDir, Snapshot, TopicState};
 use millstream_formats::wire::ApiKey;
-use std::collections::BTreeMap;
 
 const SETTINGS: [&str; 10] = [
     "cleanup.policy",
@@ -21,112 +20,88 @@ const SETTINGS: [&str; 10] = [
     "segment.bytes",
 ];
 
-const MARKS: [&str; 2] = [
-    "millstream.maintenance.brokers",
-    "millstream.decommission.brokers",
-];
+/// DescribeConfigs at any broker.
+const ANY_CONFIGS: (Option<i32>, ApiKey) = (None, ApiKey::DESCRIBE_CONFIGS);
 
 impl Collector<'_> {
-    pub(super) fn list_topics(&mut self) -> Result<()> {
-        self.seen.topics = self.read_topics()?;
-        Ok(())
+    pub(super) fn list_topics(&mut self) -> Result<Snapshot> {
+        let snapshot = Snapshot::new(self, None, |_| true)?;
+        self.seen.topics = snapshot.topics.values().map(topic).collect();
+        Ok(snapshot)
     }
 
     /// Keeps only those problems of replicas that have lasted for the interval.
     pub(super) fn confirm_replicas(&mut self) -> Result<()> {
-        let current = self.read_topics()?;
+        let current = Snapshot::new(self, None, |_| true)?;
         self.seen
             .topics
-            .retain(|name, _| current.contains_key(name));
-        for (name, topic) in current {
-            for (index, now) in topic.partitions {
-                if let Some(partition) = self.seen.partition_mut(&name, index) {
-                    partition.is_offline &= now.is_offline;
-                    partition.has_moved =
-                        partition.leader != now.leader || partition.replicas != now.replicas;
-                    partition
-                        .out_of_sync
-                        .retain(|replica| now.out_of_sync.contains(replica));
-                }
+            .retain(|name, _| current.topics.contains_key(name));
+        for (topic, now) in current.partitions() {
+            if let Some(partition) = self.seen.partition_mut(&topic.name, now.index) {
+                partition.is_offline &= now.is_offline();
+                partition.has_moved = partition.leader != now.leader.map(|leader| leader.0)
+                    || partition.replicas != now.replicas;
+                partition
+                    .out_of_sync
+                    .retain(|replica| now.out_of_sync().any(|id| id == *replica));
             }
         }
         Ok(())
     }
 
-    fn read_topics(&mut self) -> Result<BTreeMap<String, Topic>> {
-        let topics = client_of(self.admin).topics(None, false)?;
-        Ok(topics.iter().map(topic).collect())
-    }
-
-    pub(super) fn describe_configs(&mut self) {
+    pub(super) fn describe_configs(&mut self, snapshot: &mut Snapshot) {
         let checks = &[Check::WeakReplication, Check::LagNearRetention];
-        let names: Vec<String> = self.seen.topics.keys().cloned().collect();
+        let names: Vec<String> = snapshot.topics.keys().cloned().collect();
         for names in names.chunks(BATCH) {
-            let described = self.ask(None, ApiKey::DESCRIBE_CONFIGS, checks, |client, to| {
-                client.config_values(to, resource::TOPIC, names, &SETTINGS)
-            });
-            for (name, values) in described.unwrap_or_default() {
-                if self.is_ok(&values, checks, format_args!("the settings of {name}"))
-                    && let Some(topic) = self.seen.topics.get_mut(&name)
-                {
-                    topic.configs.extend(values.value);
-                }
+            // The snapshot has the error for each topic.
+            let _ = snapshot.load_topic_configs(self, names, &SETTINGS);
+        }
+        for (name, values) in &snapshot.topic_configs {
+            let subject = format_args!("the settings of {name}");
+            if let Some(values) = self.value_of(values, ANY_CONFIGS, checks, subject)
+                && let Some(topic) = self.seen.topics.get_mut(name)
+            {
+                topic.configs.extend(values.clone());
             }
         }
     }
 
-    pub(super) fn read_marks(&mut self) {
+    pub(super) fn read_marks(&mut self, snapshot: &mut Snapshot) {
         // The rules that need them compare brokers.
         if self.seen.brokers.len() < 2 {
             return;
         }
-        let checks = &[Check::HotPartition];
-        let described = self.ask(None, ApiKey::DESCRIBE_CONFIGS, checks, |client, to| {
-            client.config_values(to, resource::BROKER, &[""], &MARKS)
+        let (marks, subject) = (
+            snapshot.load_marks(self),
+            format_args!("the settings of the cluster"),
+        );
+        let marks = self.value_of(marks, ANY_CONFIGS, &[Check::HotPartition], subject);
+        self.seen.marks = marks.map(|marks| Marks {
+            maintenance: marks.maintenance.clone(),
+            decommission: marks.decommission.clone(),
         });
-        for (_, values) in described.unwrap_or_default() {
-            if self.is_ok(&values, checks, format_args!("the settings of the cluster")) {
-                let [maintenance, decommission] = MARKS.map(|name| {
-                    let ids = values
-                        .value
-                        .get(name)
-                        .into_iter()
-                        .flat_map(|ids| ids.split(','));
-                    ids.filter_map(|id| id.trim().parse::<i32>().ok()).collect()
-                });
-                self.seen.marks = Some(Marks {
-                    maintenance,
-                    decommission,
-                });
-            }
-        }
     }
 
     /// The size of each partition on its leader, and of each log directory.
-    pub(super) fn measure_sizes(&mut self) {
+    pub(super) fn measure_sizes(&mut self, snapshot: &mut Snapshot) {
         let checks = &[
             Check::LagNearRetention,
             Check::LagBeyondPageCache,
             Check::HotPartition,
         ];
-        for node in self.reachable() {
-            let dirs = self.ask(
-                Some(node),
-                ApiKey::DESCRIBE_LOG_DIRS,
-                checks,
-                |client, to| client.describe_log_dirs(to, None),
-            );
-            let dirs = dirs.unwrap_or_default();
-            self.is_ok(&dirs, checks, format_args!("the sizes of logs"));
-            if let Some(broker) = self.seen.brokers.get_mut(&node) {
-                broker.disks = dirs.value.iter().filter_map(disk).collect();
+        let brokers = self.reachable().into_iter().map(|node| (node, None));
+        snapshot.load_log_dirs(self, brokers);
+        for (&node, dirs) in &snapshot.log_dirs {
+            let call = (Some(node), ApiKey::DESCRIBE_LOG_DIRS);
+            if let Some(dirs) = self.value_of(dirs, call, checks, format_args!("the sizes of logs"))
+                && let Some(broker) = self.seen.brokers.get_mut(&node)
+            {
+                broker.disks = dirs.iter().filter_map(disk).collect();
             }
-            for (topic, index, bytes) in dirs.value.iter().flat_map(LogDir::sizes) {
-                if let Some(partition) = self.seen.partition_mut(topic, index)
-                    && partition.leader == Some(node)
-                {
-                    partition.bytes = u64::try_from(bytes).ok();
-                }
+        }
+        for (topic, index, bytes) in snapshot.leader_sizes() {
+            if let Some(partition) = self.seen.partition_mut(topic, index) {
+                partition.bytes = u64::try_from(bytes).ok();
             }
         }
     }
@@ -134,13 +109,10 @@ impl Collector<'_> {
 
 pub(crate) fn topic(topic: &TopicState) -> (String, Topic) {
     let partitions = topic.partitions.iter().map(|partition| {
-        let replicas = partition.replicas.iter().copied();
         let state = Partition {
             leader: partition.leader.map(|leader| leader.0),
-            is_offline: partition.leader.is_none(),
-            out_of_sync: replicas
-                .filter(|replica| !partition.in_sync.contains(replica))
-                .collect(),
+            is_offline: partition.is_offline(),
+            out_of_sync: partition.out_of_sync().collect(),
             replicas: partition.replicas.clone(),
             ..Partition::default()
         };

@@ -3,7 +3,7 @@
 use super::{BATCH, Collector};
 use crate::observation::{Blocker, TopicPartition, Transaction};
 use crate::report::Check;
-use millstream_client::internal::{self, OPEN_STATES, TransactionFilter};
+use millstream_client::internal::{self, OPEN_STATES, Snapshot, TransactionFilter};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
 use std::collections::BTreeMap;
@@ -19,8 +19,12 @@ type Open = BTreeMap<i64, internal::Transaction>;
 
 impl Collector<'_> {
     /// `first` are the last stable offsets at the start of the interval.
-    pub(super) fn find_blockers(&mut self, first: &BTreeMap<TopicPartition, i64>) {
-        let mut stuck = self.stable_offsets();
+    pub(super) fn find_blockers(
+        &mut self,
+        snapshot: &Snapshot,
+        first: &BTreeMap<TopicPartition, i64>,
+    ) {
+        let mut stuck = self.stable_offsets(snapshot);
         stuck.retain(|id, offset| {
             let end = self
                 .seen
