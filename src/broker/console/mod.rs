@@ -13,7 +13,7 @@
 //! - `groups`: how far groups are behind
 //! - `retention`: when old segments go, when the disk is full
 //! - [`histograms`]: times as an HdrHistogram log, here and in the command line
-//! - `prometheus`: reports as text in Prometheus' format, under Kafka's names
+//! - `prometheus`: the tables of metrics, and their page in Prometheus' format
 //! - [`stats`]: reports as JSON, and back again in the command line
 //! - `window`: what came within the last minute, which quantiles are of
 //!
@@ -115,28 +115,10 @@ struct Memory {
 impl Console {
     fn answer(&self, path: &str) -> Option<Page> {
         match path {
-            "/metrics" => {
-                let (said, recent) = self.look();
-                let view = self.cluster_view();
-                let lags = self.lags(&said, view.as_ref());
-                let image = view.as_ref().map(|view| &*view.image);
-                let mut body = prometheus::text(&self.watched, &said, &recent, &lags, image);
-                if self.reports.is_some() {
-                    body += &prometheus::counters::text(&said);
-                }
-                if said.iter().all(|shard| shard.answers)
-                    && let Some(report) = self
-                        .cluster
-                        .as_ref()
-                        .and_then(|cluster| cluster.transactions())
-                {
-                    body += &prometheus::transactions::text(&report, (self.watched.wall)());
-                }
-                Some(Page {
-                    kind: "text/plain; version=0.0.4; charset=utf-8",
-                    body,
-                })
-            }
+            "/metrics" => Some(Page {
+                kind: "text/plain; version=0.0.4; charset=utf-8",
+                body: self.scrape().page(),
+            }),
             "/stats" => {
                 let (said, _) = self.look();
                 Some(Page {
@@ -183,6 +165,24 @@ impl Console {
                 ),
             }),
             _ => None,
+        }
+    }
+
+    fn scrape(&self) -> prometheus::Scrape {
+        let (said, recent) = self.look();
+        let view = self.cluster_view();
+        let have_all_responded = said.iter().all(|shard| shard.answers);
+        let cluster = self.cluster.as_ref().filter(|_| have_all_responded);
+        prometheus::Scrape {
+            watched: self.watched.clone(),
+            has_shard_reports: self.reports.is_some(),
+            recent,
+            lags: self.lags(&said, view.as_ref()),
+            log_dirs: retention::forecast(&self.watched, &said),
+            image: view.map(|view| view.image),
+            transactions: cluster.and_then(|cluster| cluster.transactions()),
+            now: (self.watched.wall)(),
+            said,
         }
     }
 

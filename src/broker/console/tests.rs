@@ -3,6 +3,7 @@
 use super::*;
 use crate::group::{Bookmark, Owner, Standing, StandingOffset, StandingPage, Told};
 use crate::limits;
+use crate::metrics::table::{Samples, Table, metric_table};
 use crate::metrics::{
     ClusterReport, FETCH_OF_FOLLOWER, FollowerReport, LogReport, Logs, MemberReport, Replicated,
     Requests, Traffic, Unsynced,
@@ -373,7 +374,8 @@ fn every_name_in_kafkas_vocabulary_is_one_of_kafkas() {
         .collect();
     assert!(ours.len() > 50, "{}", ours.len());
     assert!(ours.iter().any(|name| name.ends_with("avgidle_percent")));
-    for name in ours {
+    let rows = prometheus::manual::families().map(|family| family.name.to_owned());
+    for name in rows.filter(|name| name.starts_with("kafka_")).chain(ours) {
         let others = || OF_GROUPS.iter().chain(&SINCE_4_4).chain(&OF_FOLLOWERS);
         let others = || others().chain(&OF_THROTTLES);
         let is_known = theirs.contains(name.as_str()) || others().any(|it| *it == name);
@@ -411,6 +413,60 @@ fn a_shard_that_has_never_answered_is_left_out() {
     assert!(!text.contains("shard=\"0\""));
     assert!(text.contains("millstream_shard_up{shard=\"1\"} 1"));
     assert!(console.answer("/nothing").is_none());
+}
+
+#[test]
+fn rows_that_run_on_shards_add_up_by_their_labels() {
+    const METRICS: Table<u64, Samples> = metric_table! { index: u64 => Samples;
+        Test {
+            Counter summed_total "Summed." => 10 + index;
+            Gauge labelled {r#type} "Labelled." => [("both", 1), (["first", "second"][*index as usize], 5)];
+            Gauge on_one_shard "On one." => index.checked_sub(1)?;
+            Gauge on_no_shard "On none." => index.checked_sub(2)?;
+            Gauge empty {topic} "Empty." => None::<(&str, u64)>.iter().copied();
+        }
+    };
+    let shard = |index: u16| {
+        let mut report = ShardReport::from(report(index));
+        report.readings.read(METRICS, &index.into());
+        Some(report)
+    };
+    let console = Console {
+        reports: Some(Arc::new(move || vec![shard(0), shard(1)])),
+        ..console(watched())
+    };
+    let text = page(&console, "/metrics");
+    let expected = "\
+# HELP summed_total Summed.
+# TYPE summed_total counter
+summed_total 21
+# HELP labelled Labelled.
+# TYPE labelled gauge
+labelled{type=\"both\"} 2
+labelled{type=\"first\"} 5
+labelled{type=\"second\"} 5
+# HELP empty Empty.
+# TYPE empty gauge
+# HELP on_one_shard On one.
+# TYPE on_one_shard gauge
+on_one_shard 0
+";
+    assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn node_with_core_reports_only_omits_the_metrics_of_the_others() {
+    let complete = page(&console(watched()), "/metrics");
+    let text = Node::new(watched()).page("/metrics").unwrap().body;
+    assert!(text.contains("kafka_log_log_size{"));
+    for name in [
+        "millstream_share_lag_records",
+        "millstream_remote_copy_bytes_total",
+        "millstream_corrupt_ranges",
+        "millstream_partition_uncleanable",
+    ] {
+        assert!(complete.contains(name) && !text.contains(name), "{name}");
+    }
 }
 
 // -- groups

@@ -37,7 +37,7 @@ mod report;
 mod requests;
 mod shares;
 mod slow;
-
+pub(crate) mod table;
 mod transactions;
 
 pub(crate) use clients::{Activity, ClientKey, ClientTable, Rejoin};
@@ -51,9 +51,7 @@ pub use report::{
     ApiReport, ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport,
     QuarantineReport, Report, Row, Unsynced,
 };
-pub(crate) use report::{
-    JournalCounters, QuorumHealth, RemoteReadCounters, ShardMoveCounters, ShardReport,
-};
+pub(crate) use report::{JournalCounters, RemoteReadCounters, ShardMoveCounters, ShardReport};
 pub use requests::{
     Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests, ShardTraffic,
 };

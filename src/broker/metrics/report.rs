@@ -4,23 +4,24 @@ use super::histogram::{Histogram, Snapshot};
 use super::logs::{Replicated, Traffic};
 use super::remote_writes::RemoteWriteReport;
 use super::requests::{Authentications, Counters, ShardTraffic};
+use super::table::Readings;
 use crate::sorted::SortedMap;
 use crate::types::{InSyncChanges, LeaderEpoch, NodeId, Offset, Outlook, ShardId, TopicId};
 use millstream_client::internal::Health;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-/// All figures of one shard. New ones are added here.
+/// All metrics of one shard. A new counter needs no field here: a row of a [table](super::table) puts it in `readings`.
 #[derive(Clone, Debug)]
 pub(crate) struct ShardReport {
     pub(crate) core: Report,
+    pub(crate) readings: Readings,
     /// The outcomes of logins.
     pub(crate) authentications: Authentications,
     /// Its exchanges with other shards.
     pub(crate) shard_traffic: ShardTraffic,
     pub(crate) shard_moves: ShardMoveCounters,
     pub(crate) io_backend: Option<&'static str>,
-    pub(crate) journal: JournalCounters,
     pub(crate) shares: super::ShareReport,
     /// The topic and index of each partition whose compaction has failed or has had to skip a batch.
     pub(crate) uncleanable: Vec<(Arc<str>, i32)>,
@@ -28,38 +29,25 @@ pub(crate) struct ShardReport {
     pub(crate) quarantine: Option<QuarantineReport>,
     /// The counters of the controller, on the shard that runs it.
     pub(crate) controller: Option<ControllerCounters>,
-    /// The quorum as this node's voter sees it, on the shard that runs it.
-    pub(crate) quorum: Option<QuorumHealth>,
     pub(crate) health: Health,
-    pub(crate) scrubbed_bytes: u64,
-    /// Segments that could not be read to verify them.
-    pub(crate) scrub_errors: u64,
-    pub(crate) repairs: u64,
     pub(crate) remote_writes: RemoteWriteReport,
-    /// On a broker with tiered storage.
-    pub(crate) remote_reads: Option<RemoteReadCounters>,
 }
 
 impl From<Report> for ShardReport {
     fn from(core: Report) -> ShardReport {
         ShardReport {
             core,
+            readings: Readings::default(),
             authentications: Authentications::default(),
             shard_traffic: ShardTraffic::default(),
             shard_moves: ShardMoveCounters::default(),
             io_backend: None,
-            journal: JournalCounters::default(),
             shares: Default::default(),
             uncleanable: Vec::new(),
             quarantine: None,
             controller: None,
-            quorum: None,
             health: Health::default(),
-            scrubbed_bytes: 0,
-            scrub_errors: 0,
-            repairs: 0,
             remote_writes: RemoteWriteReport::default(),
-            remote_reads: None,
         }
     }
 }
@@ -94,14 +82,6 @@ pub(crate) struct JournalCounters {
     pub(crate) bytes: u64,
     /// Flushes that bypassed a journal because it was full or could not be written.
     pub(crate) overflows: u64,
-}
-
-/// One controller's view of the metadata quorum.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct QuorumHealth {
-    /// It leads or follows a leader, and can write its log.
-    pub(crate) is_up: bool,
-    pub(crate) voters: usize,
 }
 
 /// What has happened since the controller started.

@@ -1,74 +1,103 @@
-//! Share groups at `/metrics`, as the leader of their partitions sees them.
+//! Metrics of share groups, as the leader of their partitions sees them.
 
-use super::Text;
-use crate::metrics::{ShareCounters, ShareReport};
+use super::text::Text;
+use super::{Scrape, Table};
+use crate::metrics::ShareCounters;
+use crate::metrics::table::metric_table;
 use crate::sorted::SortedMap;
 use millstream_client::internal::SharePartitionWindow;
 
-/// The distinctive part of a name, its help text, and its value.
-type Counter = (&'static str, &'static str, fn(&ShareCounters) -> u64);
-
-/// The same with how the values of a topic's partitions combine.
-type Gauge = (
-    &'static str,
-    &'static str,
-    fn(&SharePartitionWindow) -> i64,
-    fn(i64, i64) -> i64,
-);
-
-#[rustfmt::skip]
-const COUNTERS: [Counter; 11] = [
-    ("records_acquired", "Deliveries of records to share groups.", |it| it.acquired),
-    ("records_redelivered", "Deliveries after the first.", |it| it.redelivered),
-    ("records_accepted", "Records that members accepted.", |it| it.accepted),
-    ("records_released", "Records that members released, or held when their session ended.", |it| it.released),
-    ("records_rejected", "Records that members rejected.", |it| it.rejected),
-    ("records_renewed", "Locks that members renewed.", |it| it.renewed),
-    ("records_expired", "Locks that expired.", |it| it.expired),
-    ("dead_letters", "Dead letters that are committed.", |it| it.dead_letters),
-    ("dead_letter_failures", "Failed attempts to write dead letters.", |it| it.dead_letter_failures),
-    ("state_writes", "Writes of delivery state to share coordinators.", |it| it.state_writes),
-    ("state_failures", "Failed reads and writes of delivery state.", |it| it.state_failures),
-];
-
-#[rustfmt::skip]
-const GAUGES: [Gauge; 8] = [
-    ("lag_records", "Records that the group has not finished.", |it| it.lag, i64::saturating_add),
-    ("in_flight_records", "Records that members hold.", |it| it.in_flight, i64::saturating_add),
-    ("delayed_records", "Records that wait for their redelivery.", |it| it.delayed, i64::saturating_add),
-    ("archiving_records", "Records that wait for their dead letters.", |it| it.dead_letters_pending, i64::saturating_add),
-    ("delivery_count_max", "The most attempts of an unfinished record.", |it| it.max_attempts.into(), i64::max),
-    ("oldest_record_seconds", "For how long one record has held a start offset.",
-        |it| it.oldest.as_ref().map_or(0, |oldest| (oldest.age_ms / 1000) as i64), i64::max),
-    ("blocked_partitions", "Partitions whose window is full while more records wait.",
-        |it| it.blocked.into(), i64::saturating_add),
-    ("dead_letter_failing_partitions", "Partitions whose dead letters cannot be written.",
-        |it| it.dead_letter_error.is_some().into(), i64::saturating_add),
-];
-
-pub(super) fn put(text: &mut Text, shards: &[&ShareReport]) {
-    let partitions = || shards.iter().flat_map(|shard| &shard.partitions);
-    text.gauge(
-        "millstream_share_sessions",
-        "Open share sessions.",
-        shards.iter().map(|shard| shard.sessions).max().unwrap_or(0),
-    );
-    for (name, help, value) in COUNTERS {
-        let sum: u64 = shards.iter().map(|shard| value(&shard.counters)).sum();
-        text.counter(&format!("millstream_share_{name}_total"), help, sum);
+pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
+    ShareGroups {
+        Gauge millstream_share_lag_records {group, topic}
+            "Records that the group has not finished." => per_topic(scrape, SUM, |it| it.lag)?;
     }
-    for (name, help, value, combine) in GAUGES {
-        let mut topics = SortedMap::<(&str, &str), i64>::new();
-        for partition in partitions() {
-            let combined = topics
-                .entry((&*partition.group, &*partition.topic))
-                .or_default();
-            *combined = combine(*combined, value(partition));
-        }
-        let name = format!("millstream_share_{name}");
-        text.family(&name, "gauge", help);
-        for ((group, topic), value) in topics {
-            text.sample(&name, &[("group", group), ("topic", topic)], value);
-        }
+    /// Records that members hold, that wait for redelivery, and that wait for their dead letters
+    ShareGroups {
+        Gauge millstream_share_in_flight_records {group, topic}
+            "Records that members hold." => per_topic(scrape, SUM, |it| it.in_flight)?;
+        Gauge millstream_share_delayed_records {group, topic}
+            "Records that wait for their redelivery." => per_topic(scrape, SUM, |it| it.delayed)?;
+        Gauge millstream_share_archiving_records {group, topic}
+            "Records that wait for their dead letters." => per_topic(scrape, SUM, |it| it.dead_letters_pending)?;
     }
+    ShareGroups {
+        Gauge millstream_share_delivery_count_max {group, topic}
+            "The most attempts of an unfinished record." => per_topic(scrape, MAX, |it| it.max_attempts.into())?;
+        Gauge millstream_share_oldest_record_seconds {group, topic}
+            "For how long one record has held a start offset."
+            => per_topic(scrape, MAX, |it| it.oldest.as_ref().map_or(0, |oldest| (oldest.age_ms / 1000) as i64))?;
+        Gauge millstream_share_blocked_partitions {group, topic}
+            "Partitions whose window is full while more records wait."
+            => per_topic(scrape, SUM, |it| it.blocked.into())?;
+    }
+    /// Above 0: dead letters cannot be written, and their records hold the window
+    ShareGroups {
+        Gauge millstream_share_dead_letter_failing_partitions {group, topic}
+            "Partitions whose dead letters cannot be written."
+            => per_topic(scrape, SUM, |it| it.dead_letter_error.is_some().into())?;
+    }
+    /// Deliveries, and those after a record's first
+    ShareGroups {
+        Counter millstream_share_records_acquired_total
+            "Deliveries of records to share groups." => total(scrape, |it| it.acquired)?;
+        Counter millstream_share_records_redelivered_total
+            "Deliveries after the first." => total(scrape, |it| it.redelivered)?;
+    }
+    /// Acknowledgements by type, and expired locks. The end of a session releases its records
+    ShareGroups {
+        Counter millstream_share_records_accepted_total
+            "Records that members accepted." => total(scrape, |it| it.accepted)?;
+        Counter millstream_share_records_released_total
+            "Records that members released, or held when their session ended." => total(scrape, |it| it.released)?;
+        Counter millstream_share_records_rejected_total
+            "Records that members rejected." => total(scrape, |it| it.rejected)?;
+        Counter millstream_share_records_renewed_total
+            "Locks that members renewed." => total(scrape, |it| it.renewed)?;
+        Counter millstream_share_records_expired_total
+            "Locks that expired." => total(scrape, |it| it.expired)?;
+    }
+    /// Committed dead letters, and failed attempts
+    ShareGroups {
+        Counter millstream_share_dead_letters_total
+            "Dead letters that are committed." => total(scrape, |it| it.dead_letters)?;
+        Counter millstream_share_dead_letter_failures_total
+            "Failed attempts to write dead letters." => total(scrape, |it| it.dead_letter_failures)?;
+    }
+    /// Writes to share coordinators, and failed reads and writes
+    ShareGroups {
+        Counter millstream_share_state_writes_total
+            "Writes of delivery state to share coordinators." => total(scrape, |it| it.state_writes)?;
+        Counter millstream_share_state_failures_total
+            "Failed reads and writes of delivery state." => total(scrape, |it| it.state_failures)?;
+    }
+    /// Open sessions, limited by `group.share.max.share.sessions`
+    ShareGroups {
+        Gauge millstream_share_sessions
+            "Open share sessions." => scrape.shard_reports()?.map(|it| it.shares.sessions).max()?;
+    }
+};
+
+/// How the values of a topic's partitions combine.
+type Combine = fn(i64, i64) -> i64;
+const SUM: Combine = i64::saturating_add;
+const MAX: Combine = i64::max;
+
+fn per_topic(
+    scrape: &Scrape,
+    combine: Combine,
+    value: fn(&SharePartitionWindow) -> i64,
+) -> Option<impl Iterator<Item = (&str, &str, i64)>> {
+    let mut topics: SortedMap<(&str, &str), i64> = SortedMap::new();
+    for window in scrape.shard_reports()?.flat_map(|it| &it.shares.partitions) {
+        let combined = topics.entry((&window.group, &window.topic)).or_default();
+        *combined = combine(*combined, value(window));
+    }
+    let topics = topics.into_iter();
+    Some(topics.map(|((group, topic), value)| (group, topic, value)))
+}
+
+fn total(scrape: &Scrape, value: fn(&ShareCounters) -> u64) -> Option<u64> {
+    let reports = scrape.shard_reports()?;
+    Some(reports.map(|it| value(&it.shares.counters)).sum())
 }

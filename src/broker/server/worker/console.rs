@@ -3,16 +3,70 @@
 use super::{Times, Worker};
 use crate::api::pending::Pending;
 use crate::mail::{Answer, Ask, InspectAsk, Inspected, Mail, Outbox, TimePart};
+use crate::metrics::table::{Readings, Samples, Table, metric_table};
 use crate::metrics::{LogReport, Replicated, Report, ShardReport, ShareReport, Traffic};
+use crate::shard::Shard;
 use crate::sorted::SortedMap;
 use crate::types::{Desk, InSyncChanges, Now, ReturnTo};
 use crossbeam_channel::Sender;
 
 impl Worker {
+    /// The metrics that are read from a worker. `/metrics` adds up the samples of all shards.
+    pub(crate) const METRICS: Table<Worker, Samples> = metric_table! { worker: Worker => Samples;
+        /// Logins
+        Connections {
+            Counter kafka_server_socket_server_metrics_successful_authentication_total {networkProcessor}
+                "Successful logins." => [(worker.shard.id(), worker.metrics.authentications.successful)];
+            Counter kafka_server_socket_server_metrics_failed_authentication_total {networkProcessor}
+                "Failed logins." => [(worker.shard.id(), worker.metrics.authentications.failed)];
+        }
+        /// Renewals of SASL sessions
+        Connections {
+            Counter kafka_server_socket_server_metrics_successful_reauthentication_total {networkProcessor}
+                "Renewed SASL sessions."
+                => [(worker.shard.id(), worker.metrics.authentications.successful_reauthentications)];
+            Counter kafka_server_socket_server_metrics_failed_reauthentication_total {networkProcessor}
+                "Failed renewals of SASL sessions."
+                => [(worker.shard.id(), worker.metrics.authentications.failed_reauthentications)];
+        }
+        Connections {
+            Gauge kafka_network_socketserver_expiredconnectionskilledcount
+                "Connections closed because their SASL session had expired." => worker.metrics.authentications.expired;
+        }
+
+        /// Messages to other shards, their batches, and connections taken over from other shards
+        Shards {
+            Counter millstream_shard_messages_total {shard}
+                "Messages sent to other shards." => [(worker.shard.id(), worker.metrics.shard_traffic.messages)];
+            Counter millstream_shard_batches_total {shard}
+                "Batches of messages sent to other shards."
+                => [(worker.shard.id(), worker.metrics.shard_traffic.batches)];
+            Counter millstream_connections_migrated_total {shard}
+                "Connections taken over from other shards."
+                => [(worker.shard.id(), worker.metrics.shard_traffic.connections_migrated)];
+        }
+        /// [Hot partitions](shards.md#hot-partitions) that a shard has taken over, and moves from it that were given up
+        Shards {
+            Counter millstream_shard_moves_total {shard}
+                "Partitions taken over from other shards."
+                => [(worker.shard.id(), worker.shard_moves.counters.arrived)];
+            Counter millstream_shard_moves_abandoned_total {shard}
+                "Moves of partitions to other shards that were given up."
+                => [(worker.shard.id(), worker.shard_moves.counters.abandoned)];
+        }
+    };
+
+    /// Those that are read from its shard.
+    pub(crate) const SHARD_METRICS: Table<Shard, Samples> = Shard::METRICS;
+
     /// All figures of the shard.
     pub(crate) fn shard_report(&mut self, now: Now) -> ShardReport {
         let core = self.report(now);
+        let mut readings = Readings::default();
+        readings.read(Worker::METRICS, self);
+        readings.read(Worker::SHARD_METRICS, &self.shard);
         ShardReport {
+            readings,
             authentications: self.metrics.authentications,
             shard_traffic: self.metrics.shard_traffic,
             shard_moves: self.shard_moves.counters,

@@ -4,9 +4,11 @@ use crate::controller::host::ControllerFigures;
 use crate::group::{Bookmark, StandingPage};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
 use crate::metadata::{NO_LEADER, OFFSETS_TOPIC_NAME};
+use crate::metrics::table::{Samples, Table, metric_table};
 use crate::metrics::{
     ClusterReport, ControllerCounters, LogReport, MemberReport, OpenTransaction,
-    PartitionTransactions, QuorumHealth, Report, Row, ShardReport, TransactionReport, Unsynced,
+    PartitionTransactions, RemoteReadCounters, Report, Row, ShardReport, TransactionReport,
+    Unsynced,
 };
 use crate::shard::Shard;
 use crate::shard::coordinators::{group_coordinator, transaction_coordinator};
@@ -16,6 +18,64 @@ use crate::types::{Now, PartitionIndex, ShardId};
 const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 
 impl Shard {
+    /// The metrics that are read from a shard's services. `/metrics` adds up the samples of all shards.
+    pub(crate) const METRICS: Table<Shard, Samples> = metric_table! { shard: Shard => Samples;
+        /// In a [quorum](quorum.md): 1 on a controller that knows the leader and can write its log, and the number of
+        /// voters. A single controller has neither
+        Controller {
+            Gauge millstream_quorum_up
+                "1 while this controller leads or follows a leader, and can write its log."
+                => shard.control.voter.as_ref()?.voter().is_up().into();
+            Gauge kafka_server_raft_metrics_number_of_voters
+                "Voters of the metadata quorum." => shard.control.voter.as_ref()?.voter().voters().count() as u64;
+        }
+
+        /// Bytes scrubbed, segments that could not be read for it, and repaired ranges
+        Disk {
+            Counter millstream_scrubbed_bytes_total
+                "Bytes of segments verified in the background." => shard.upkeep.scrubber.bytes;
+            Counter millstream_scrub_errors_total
+                "Segments that could not be read to verify them." => shard.upkeep.scrubber.errors;
+            Counter millstream_repairs_total
+                "Corrupt ranges copied from another replica." => shard.partitions.repairs().count;
+        }
+        /// Syncs and bytes of the [journal](durability.md#the-journal), and the flushes that used and bypassed it
+        Disk {
+            Counter millstream_journal_commits_total {shard}
+                "Syncs of journals." => [(shard.id(), shard.partitions.journal_counters().commits)];
+            Counter millstream_journal_bytes_total {shard}
+                "Bytes written to journals." => [(shard.id(), shard.partitions.journal_counters().bytes)];
+            Counter millstream_journal_flushes_total {shard}
+                "Flushes of partitions that went through a journal."
+                => [(shard.id(), shard.partitions.journal_counters().flushes)];
+            Counter millstream_journal_overflows_total {shard}
+                "Flushes that bypassed a journal because it was full or could not be written."
+                => [(shard.id(), shard.partitions.journal_counters().overflows)];
+        }
+
+        /// Downloads, on a broker with tiered storage
+        TieredStorage {
+            Counter millstream_remote_fetch_requests_total
+                "Downloads from tiered storage." => remote_reads(shard)?.fetch_requests;
+            Counter millstream_remote_fetch_bytes_total
+                "Bytes of records downloaded into the cache." => remote_reads(shard)?.fetch_bytes;
+            Counter millstream_remote_fetch_errors_total
+                "Downloads from tiered storage that have failed or were damaged." => remote_reads(shard)?.fetch_errors;
+        }
+        /// The cache of downloads. A miss is a chunk that a reader needed before read-ahead had asked for it
+        TieredStorage {
+            Counter millstream_remote_cache_hits_total
+                "Reads served from the cache of tiered storage." => remote_reads(shard)?.cache_hits;
+            Counter millstream_remote_cache_misses_total
+                "Chunks that a reader needed before read-ahead had asked for them."
+                => remote_reads(shard)?.cache_misses;
+            Gauge millstream_remote_cache_bytes
+                "Bytes of records in the cache of tiered storage." => remote_reads(shard)?.cache_bytes;
+            Gauge millstream_remote_index_cache_segments
+                "Remote segments whose indexes are in memory." => remote_reads(shard)?.cached_indexes;
+        }
+    };
+
     /// Has checks of record sets timed with that clock, which tells nanoseconds.
     pub fn measure_with(&mut self, clock: fn() -> u64) {
         self.partitions.metrics_mut().measure_with(clock);
@@ -60,21 +120,9 @@ impl Shard {
                 unclean_elections: controller.unclean_elections,
                 metadata_errors: controller.write_errors,
             }),
-            quorum: self.control.voter.as_ref().map(|host| QuorumHealth {
-                is_up: host.voter().is_up(),
-                voters: host.voter().voters().count(),
-            }),
             io_backend: self.partitions.env().config.host().io_backend,
-            journal: self.partitions.journal_counters(),
             health: self.health(),
             remote_writes: self.tiers.copier.report(&self.partitions),
-            scrubbed_bytes: self.upkeep.scrubber.bytes,
-            scrub_errors: self.upkeep.scrubber.errors,
-            repairs: self.partitions.repairs().count,
-            remote_reads: self
-                .config()
-                .has_tiered_storage()
-                .then(|| self.readers.remote_counters()),
             ..core.into()
         }
     }
@@ -263,4 +311,9 @@ impl Shard {
         }
         page
     }
+}
+
+fn remote_reads(shard: &Shard) -> Option<RemoteReadCounters> {
+    let has_tiers = shard.config().has_tiered_storage();
+    has_tiers.then(|| shard.readers.remote_counters())
 }

@@ -1,0 +1,82 @@
+//! Metrics of each shard's connections and load. Kafka's label for a shard is `networkProcessor`.
+
+use super::text::Text;
+use super::{Scrape, Table};
+use crate::metrics::table::metric_table;
+use crate::types::ShardId;
+
+pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
+    Connections {
+        Gauge kafka_server_socket_server_metrics_connection_count {listener, networkProcessor}
+            "Connections that are open." => connections(scrape);
+    }
+    /// Connections accepted and closed
+    Connections {
+        Counter kafka_server_socket_server_metrics_connection_creation_total {networkProcessor}
+            "Connections accepted." => scrape.per_shard(|it| it.counters.connections_opened);
+        Counter kafka_server_socket_server_metrics_connection_close_total {networkProcessor}
+            "Connections ended." => scrape.per_shard(|it| it.counters.connections_closed);
+    }
+    /// Bytes and requests received, and bytes and responses sent
+    Connections {
+        Counter kafka_server_socket_server_metrics_incoming_byte_total {networkProcessor}
+            "Bytes received." => scrape.per_shard(|it| it.counters.bytes_received);
+        Counter kafka_server_socket_server_metrics_request_total {networkProcessor}
+            "Requests received." => scrape.per_shard(|it| it.counters.frames);
+        Counter kafka_server_socket_server_metrics_outgoing_byte_total {networkProcessor}
+            "Bytes sent." => scrape.per_shard(|it| it.counters.bytes_sent + it.counters.bytes_sent_by_sendfile);
+        Counter kafka_server_socket_server_metrics_response_total {networkProcessor}
+            "Responses sent." => scrape.per_shard(|it| it.counters.replies);
+    }
+    /// Receives that returned data, and sends that found the socket full
+    Connections {
+        Counter millstream_receives_total {shard}
+            "Receives that brought something." => scrape.per_shard(|it| it.counters.receives);
+        Counter millstream_sends_blocked_total {shard}
+            "Sends that found no room in the socket." => scrape.per_shard(|it| it.counters.sends_blocked);
+    }
+    Connections {
+        Counter millstream_requests_parked_total {shard}
+            "Requests that waited for queued.max.request.bytes." => scrape.per_shard(|it| it.counters.frames_parked);
+    }
+
+    /// Whether the shard responded to this scrape in time, and its load
+    Shards {
+        Gauge millstream_shard_up {shard}
+            "Whether the shard answered this question in time."
+            => scrape.said.iter().map(|it| (it.report.core.shard, it.answers));
+        Counter millstream_shard_busy_seconds_total {shard}
+            "Time that the shard worked." => scrape.per_shard(|it| it.counters.worked_us as f64 / 1e6);
+    }
+    /// The idle ratio of the shards, from the second scrape on
+    Shards {
+        Gauge kafka_network_socketserver_networkprocessoravgidle_percent
+            "The share of their time that shards sleep or look for work." => 1.0 - scrape.recent.busy?;
+        Gauge kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent
+            "The share of their time that shards sleep or look for work." => 1.0 - scrape.recent.busy?;
+        Gauge kafka_server_kafkarequesthandlerpool_brokerrequesthandleravgidle_percent
+            "The share of their time that shards sleep or look for work." => 1.0 - scrape.recent.busy?;
+    }
+    /// Bytes of files that were sent by `sendfile`, through a pipe, and through memory
+    Shards {
+        Counter millstream_sendfile_bytes_total {shard}
+            "Bytes sent from files by the kernel." => scrape.per_shard(|it| it.counters.bytes_sent_by_sendfile);
+        Counter millstream_spliced_bytes_total {shard}
+            "Bytes of files sent through a pipe, not being in the page cache."
+            => scrape.per_shard(|it| it.counters.bytes_spliced);
+        Counter millstream_read_bytes_total {shard}
+            "Bytes of files read into memory to be sent." => scrape.per_shard(|it| it.counters.bytes_read);
+    }
+    /// Reads that missed the page cache
+    Shards {
+        Counter millstream_cold_ranges_total {shard}
+            "Stretches of files that were not in the page cache." => scrape.per_shard(|it| it.counters.cold_ranges);
+    }
+};
+
+fn connections(scrape: &Scrape) -> impl Iterator<Item = (&String, ShardId, u64)> {
+    scrape.reports().flat_map(|report| {
+        let listeners = scrape.watched.listeners.iter().zip(&report.connections);
+        listeners.map(|(listener, count)| (listener, report.shard, *count))
+    })
+}
