@@ -4,7 +4,8 @@ use crate::client::Connect;
 use crate::failure::Failure;
 use crate::output::{Out, plural, seconds};
 use clap::Args;
-use millstream_doctor::{Options, Report, Severity, examine};
+use millstream_doctor::internal::{Report, examine};
+use millstream_doctor::{Options, Severity};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ impl Doctor {
         if std::io::stderr().is_terminal() {
             eprintln!("watching the cluster for {} s", self.interval);
         }
-        let report = examine(&mut admin, &options)?;
+        let report = examine(&mut admin, None, &options)?;
         let mut out = Out::new(self.connect.json);
         if out.json {
             out.document(&serde_json::to_value(&report).map_err(|error| error.to_string())?)?;

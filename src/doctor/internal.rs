@@ -1,10 +1,34 @@
-//! What the console needs beyond the released API. It may change in any release.
+//! What the command line and the console need beyond the released API. It may change in any release.
+
+pub use crate::finding::{Finding, Report};
 
 use crate::collect::topics::{disk, topic};
 use crate::observation::{Broker, Marks, Observation};
-use crate::{Finding, rules};
+use crate::{Options, collect, rules};
+use millstream_client::admin::Admin;
 use millstream_client::internal::{LogDir, TopicState};
 use std::collections::BTreeMap;
+
+/// [`crate::examine`] or, with `local`, [`crate::examine_from_broker`], with the kind of each finding.
+///
+/// # Errors
+/// If no broker answers with the cluster's metadata.
+pub fn examine(
+    admin: &mut Admin,
+    local: Option<(i32, Admin)>,
+    options: &Options,
+) -> millstream_client::Result<Report> {
+    let (observation, skipped) = collect::observe(admin, local, options)?;
+    Ok(Report {
+        cluster_id: observation.cluster_id.clone(),
+        brokers: observation.brokers.len(),
+        topics: observation.topics.len(),
+        groups: observation.groups.len() + observation.share_groups.len(),
+        interval_ms: (observation.seconds() * 1e3) as u64,
+        findings: rules::findings(&observation),
+        skipped,
+    })
+}
 
 /// The findings about uneven leaders, replicas and disks at one moment. `log_dirs` has every live broker.
 pub fn imbalances(
@@ -12,7 +36,7 @@ pub fn imbalances(
     log_dirs: &BTreeMap<i32, Vec<LogDir>>,
     maintenance: &[i32],
     decommission: &[i32],
-) -> Vec<Finding> {
+) -> Vec<crate::Finding> {
     let brokers = log_dirs.iter().map(|(node, dirs)| {
         let broker = Broker {
             disks: dirs.iter().filter_map(disk).collect(),
@@ -20,7 +44,7 @@ pub fn imbalances(
         };
         (*node, broker)
     });
-    rules::imbalances(&Observation {
+    let findings = rules::imbalances(&Observation {
         brokers: brokers.collect(),
         topics: topics.values().map(topic).collect(),
         marks: Some(Marks {
@@ -28,5 +52,6 @@ pub fn imbalances(
             decommission: decommission.to_vec(),
         }),
         ..Observation::default()
-    })
+    });
+    findings.into_iter().map(Finding::released).collect()
 }

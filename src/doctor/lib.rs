@@ -5,6 +5,7 @@
 //! [`Report::skipped`], so that the absence of a finding means something.
 
 mod collect;
+mod finding;
 #[doc(hidden)]
 pub mod internal;
 mod observation;
@@ -40,7 +41,7 @@ impl Default for Options {
 /// # Errors
 /// If no broker answers with the cluster's metadata.
 pub fn examine(admin: &mut Admin, options: &Options) -> millstream_client::Result<Report> {
-    examine_with(admin, None, options)
+    internal::examine(admin, None, options).map(finding::Report::released)
 }
 
 /// [`examine`] on the machine of broker `node`, which is reached through `direct`. Its advertised address may be a port
@@ -54,22 +55,5 @@ pub fn examine_from_broker(
     direct: Admin,
     options: &Options,
 ) -> millstream_client::Result<Report> {
-    examine_with(admin, Some((node, direct)), options)
-}
-
-fn examine_with(
-    admin: &mut Admin,
-    local: Option<(i32, Admin)>,
-    options: &Options,
-) -> millstream_client::Result<Report> {
-    let (observation, skipped) = collect::observe(admin, local, options)?;
-    Ok(Report {
-        cluster_id: observation.cluster_id.clone(),
-        brokers: observation.brokers.len(),
-        topics: observation.topics.len(),
-        groups: observation.groups.len() + observation.share_groups.len(),
-        interval_ms: (observation.seconds() * 1e3) as u64,
-        findings: rules::findings(&observation),
-        skipped,
-    })
+    internal::examine(admin, Some((node, direct)), options).map(finding::Report::released)
 }

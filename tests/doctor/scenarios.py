@@ -39,6 +39,13 @@ EXPECTED = {
     ("advertised_address", "", "lost-producer"),
     ("blocking_transaction", "forgotten", "blocked-0"),
 }
+# The kinds of those findings.
+KINDS = {
+    "idle_consumers", "session_timeout", "max_poll_interval", "growing_lag", "lag_near_retention",
+    "lag_beyond_page_cache", "reads_from_disk", "hot_partition", "small_batches", "oversized_records",
+    "oversized_requests", "single_replica", "min_isr_too_low", "min_isr_too_high", "stranded_clients",
+    "blocking_transaction",
+}
 
 
 def doctor(address: str, *arguments: str) -> dict[str, Any]:
@@ -140,6 +147,7 @@ def make_mistakes(cluster: Cluster, running: Applications, misadvertised: str) -
 
 def find_mistakes(cluster: Cluster, running: Applications) -> None:
     missing, deadline = set(EXPECTED), time.monotonic() + DEADLINE_SECONDS
+    kinds = set()
     while missing:
         report = doctor(cluster.bootstrap, "--interval", "6", "--page-cache-mib", "1")
         running.check()
@@ -150,8 +158,10 @@ def find_mistakes(cluster: Cluster, running: Applications) -> None:
             found = {it for it in missing if it[:2] == (finding["check"], name) and it[2] in json.dumps(finding)}
             if found:
                 say(f"{finding['problem']} {finding['evidence']}")
+                kinds.add(finding["kind"])
             missing -= found
         assert not missing or time.monotonic() < deadline, (missing, report)
+    assert kinds == KINDS, kinds ^ KINDS
 
 
 def findings(work: Path) -> None:

@@ -4,7 +4,8 @@ use super::{Context, Failure, Output, Result, parse};
 use crate::lock;
 use axum::http::StatusCode;
 use millstream_client::clock::wall_ms;
-use millstream_doctor::{Check, Options, Report};
+use millstream_doctor::internal::{self, Report};
+use millstream_doctor::{Check, Options};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -33,12 +34,8 @@ pub fn examine(context: &Context, body: &[u8]) -> Result<Output> {
         let viewer = context.viewer.clone();
         let run = move || {
             let client = &viewer.client;
-            let report = millstream_doctor::examine_from_broker(
-                &mut client.admin(),
-                client.own_node(),
-                client.own_admin(),
-                &Options::default(),
-            );
+            let local = Some((client.own_node(), client.own_admin()));
+            let report = internal::examine(&mut client.admin(), local, &Options::default());
             *lock(&viewer.examination) = Examination {
                 is_running: false,
                 last: Some((wall_ms(), report)),

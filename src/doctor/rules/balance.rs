@@ -1,10 +1,10 @@
 //! Leaders, replicas and bytes that are spread unevenly.
 //!
-//! Each rule needs both a ratio and an amount, so that small and new clusters pass. `Check` is a released enum, so the
-//! findings belong to the one about uneven load.
+//! Each rule needs both a ratio and an amount, so that small and new clusters pass.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::{Disk, Observation, Partition};
-use crate::report::{Check, Finding};
 use crate::text::{count, size};
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ pub(super) fn skewed_leaders(seen: &Observation) -> Vec<Finding> {
         let (preferred, replicas) = (preferred[node], count(replicas[node], "replica"));
         format!("broker {node} has {replicas}, leads {leads} and is preferred for {preferred}")
     });
-    let finding = Finding::warning(Check::HotPartition, "cluster", &seen.cluster_id, problem);
+    let finding = Finding::new(Kind::SkewedLeaders, &seen.cluster_id, problem);
     let finding = finding.evidence(evidence);
     vec![match is_skewed(&preferred) {
         true => finding.fix(
@@ -85,7 +85,7 @@ pub(super) fn empty_brokers(seen: &Observation) -> Vec<Finding> {
         .filter(|(node, count)| **count == 0 && is_in_service(seen, **node));
     let findings = empty.map(|(node, _)| {
         let problem = format!("Broker {node} has no replicas.");
-        Finding::warning(Check::HotPartition, "broker", &node.to_string(), problem)
+        Finding::new(Kind::EmptyBroker, &node.to_string(), problem)
             .evidence([format!("the other brokers have {}", count(total, "replica"))])
             .fix(
                 format!(
@@ -122,17 +122,12 @@ pub(super) fn uneven_brokers(seen: &Observation) -> Vec<Finding> {
             "The disks of broker {} are much fuller than those of broker {}.",
             nodes[full], nodes[free]
         );
-        Finding::warning(
-            Check::HotPartition,
-            "broker",
-            &nodes[full].to_string(),
-            problem,
-        )
-        .evidence([full, free].map(|at| format!("broker {}: {}", nodes[at], usage(&disks[at]))))
-        .fix(
-            "`millstream cluster balance` plans moves by size and free space.",
-            &[],
-        )
+        Finding::new(Kind::UnevenBrokerDisks, &nodes[full].to_string(), problem)
+            .evidence([full, free].map(|at| format!("broker {}: {}", nodes[at], usage(&disks[at]))))
+            .fix(
+                "`millstream cluster balance` plans moves by size and free space.",
+                &[],
+            )
     });
     Vec::from_iter(findings)
 }
@@ -146,7 +141,7 @@ pub(super) fn uneven_directories(seen: &Observation) -> Vec<Finding> {
              `millstream cluster log-dirs --broker {node} --partitions` lists their sizes.",
             full.path, free.path
         );
-        let finding = Finding::warning(Check::HotPartition, "broker", &node.to_string(), problem);
+        let finding = Finding::new(Kind::UnevenLogDirs, &node.to_string(), problem);
         let evidence = [full, free].map(|disk| format!("{}: {}", disk.path, usage(disk)));
         Some(finding.evidence(evidence).fix(fix, &[]))
     });

@@ -1,7 +1,8 @@
 //! Clients that cannot reach an advertised address, or that read from disk.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::report::{Check, Finding};
 use crate::text::{age, client, count, list};
 use millstream_client::diagnostics::ClientActivity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +27,7 @@ pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
         let why = broker.unreachable.clone()?;
         let problem = format!("Broker {node} cannot be reached from here at its advertised address {}.", broker.address);
-        let finding = Finding::warning(Check::AdvertisedAddress, "broker", &node.to_string(), problem)
-            .critical_if(true)
+        let finding = Finding::new(Kind::UnreachableBroker, &node.to_string(), problem)
             .evidence([why])
             .fix(
                 "If the broker is running, set its advertised.listeners to an address by which clients reach it.",
@@ -102,8 +102,7 @@ pub(super) fn stranded(seen: &Observation) -> Vec<Finding> {
     }
     let findings = by_listener.into_iter().map(|(listener, evidence)| {
         let problem = format!("Clients of listener {listener} bootstrap, but never reach an advertised address.");
-        Finding::warning(Check::AdvertisedAddress, "cluster", &seen.cluster_id, problem)
-            .critical_if(true)
+        Finding::new(Kind::StrandedClients, &seen.cluster_id, problem)
             .evidence(evidence)
             .fix(
                 format!("Set {listener} in each broker's advertised.listeners to an address by which these clients reach it."),
@@ -142,7 +141,7 @@ pub(super) fn reading_from_disk(seen: &Observation) -> Vec<Finding> {
             members.any(|member| member.client_id == *id && member.client_host.trim_start_matches('/') == host.as_str())
         });
         let problem = format!("The fetches of {} are served from disk.", client(id, host));
-        Finding::warning(Check::LagBeyondPageCache, "client", id, problem)
+        Finding::new(Kind::ReadsFromDisk, id, problem)
             .evidence(evidence)
             .evidence(groups.map(|(group, _)| format!("it is a member of group {group}")))
             .fix(

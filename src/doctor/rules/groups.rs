@@ -1,8 +1,8 @@
 //! Idle members, and rebalances that timeouts cause.
 
-use super::RECENT_MS;
+use super::{Kind, RECENT_MS};
+use crate::finding::Finding;
 use crate::observation::{Membership, Observation};
-use crate::report::{Check, Finding};
 use crate::text::{age, client, count, list};
 use millstream_client::diagnostics::{Rebalance, RebalanceCause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub(super) fn idle_consumers(seen: &Observation) -> Vec<Finding> {
         let topics: BTreeSet<&String> = partitions.map(|(topic, _)| topic).collect();
         let idle = members.iter().filter(|member| member.assignment.is_empty());
         let problem = format!("Group {id} has more consumers than partitions.");
-        Finding::warning(Check::IdleConsumers, "group", id, problem)
+        Finding::new(Kind::IdleConsumers, id, problem)
             .evidence([format!(
                 "{} share {} of {}",
                 count(members.len(), "member"),
@@ -58,7 +58,7 @@ pub(super) fn session_timeouts(seen: &Observation) -> Vec<Finding> {
             _ => [("consumer", "session.timeout.ms"), ("consumer", "heartbeat.interval.ms")],
         };
         let problem = format!("Group {id} rebalances because its members miss their heartbeats.");
-        let finding = Finding::warning(Check::SessionTimeout, "group", id, problem)
+        let finding = Finding::new(Kind::SessionTimeout, id, problem)
             .evidence(timeouts.iter().map(|event| {
                 format!(
                     "{} ago, {} was silent for its session timeout of {} ms",
@@ -92,7 +92,7 @@ pub(super) fn poll_timeouts(seen: &Observation) -> Vec<Finding> {
             return None;
         }
         let problem = format!("Group {id} rebalances because its members call poll() too rarely.");
-        let finding = Finding::warning(Check::MaxPollInterval, "group", id, problem)
+        let finding = Finding::new(Kind::MaxPollInterval, id, problem)
             .evidence(timeouts.iter().map(|event| {
                 let what = match (is_certain(event), &event.reason) {
                     (true, Some(_)) => "reported that it exceeded",

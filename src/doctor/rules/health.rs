@@ -1,7 +1,8 @@
 //! What brokers report of their own disks, and of the controllers.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::report::{Check, Finding};
 use crate::text::count;
 use millstream_client::internal::Health;
 
@@ -18,8 +19,7 @@ pub(super) fn sick_brokers(seen: &Observation) -> Vec<Finding> {
 pub(super) fn no_active_controller(seen: &Observation) -> Vec<Finding> {
     let findings = seen.quorum_failure.iter().map(|failure| {
         let problem = "No active controller answers, so leaders cannot fail over and metadata cannot change.";
-        Finding::warning(Check::UnavailableReplicas, "cluster", &seen.cluster_id, problem.to_owned())
-            .critical_if(true)
+        Finding::new(Kind::NoActiveController, &seen.cluster_id, problem.to_owned())
             .evidence([failure.clone()])
             .fix(
                 "Start a majority of the controllers on their own disks. If those are lost, or the brokers log that they \
@@ -45,14 +45,7 @@ fn last_scrub(health: &Health, now_ms: i64) -> String {
 }
 
 fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
-    let finding = |problem: String| {
-        Finding::warning(
-            Check::UnavailableReplicas,
-            "broker",
-            &node.to_string(),
-            problem,
-        )
-    };
+    let finding = |kind, problem| Finding::new(kind, &node.to_string(), problem);
     let mut findings = Vec::new();
     let scrub = || last_scrub(health, now_ms);
     for (error_ms, direction) in [
@@ -63,10 +56,13 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             let evidence =
                 "it has jumped, or differs from the clocks of the other brokers".to_owned();
             findings.push(
-                finding(format!(
-                    "The clock of broker {node} is {} s {direction}.",
-                    error_ms / 1000
-                ))
+                finding(
+                    Kind::WrongClock,
+                    format!(
+                        "The clock of broker {node} is {} s {direction}.",
+                        error_ms / 1000
+                    ),
+                )
                 .evidence([evidence])
                 .fix(
                     "Correct the clock or, if it is right, restart the broker.",
@@ -88,8 +84,7 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             count(health.corrupt.len(), "range")
         );
         findings.push(
-            finding(problem)
-                .critical_if(true)
+            finding(Kind::CorruptRecords, problem)
                 .evidence(
                     [scrub()]
                         .into_iter()
@@ -114,7 +109,7 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             count(repairs.len(), "range")
         );
         findings.push(
-            finding(problem)
+            finding(Kind::RepairedRecords, problem)
                 .evidence([scrub()].into_iter().chain(repairs))
                 .fix(
                     "These ranges are intact again. Check the machine's disks and memory.",
@@ -133,7 +128,11 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
         );
         let fix =
             "Free space, or check the disk. The replicas return by themselves when it works again.";
-        findings.push(finding(problem).evidence(evidence).fix(fix, &[]));
+        findings.push(
+            finding(Kind::StalledOrFullDisk, problem)
+                .evidence(evidence)
+                .fix(fix, &[]),
+        );
     }
     findings
 }

@@ -3,8 +3,9 @@
 //! Lag by committed offsets is a sawtooth that rises between commits, so two readings say nothing about its trend. These
 //! rules compare it at commits, and count as unread only records that were written before the interval.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::{Group, Observation, Partition, RETENTION_WARNING, Topic};
-use crate::report::{Check, Finding};
 use crate::text::{count, duration, size};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,7 +90,7 @@ pub(super) fn growing(seen: &Observation) -> Vec<Finding> {
             .collect();
         let problem = format!("Group {id} is falling behind its producers.");
         (!evidence.is_empty()).then(|| {
-            Finding::warning(Check::GrowingLag, "group", id, problem)
+            Finding::new(Kind::GrowingLag, id, problem)
                 .evidence(evidence)
                 .fix(
                     "Make the consumers faster or add more, up to one per partition; beyond that, add partitions. If \
@@ -178,10 +179,10 @@ pub(super) fn near_retention(seen: &Observation) -> Vec<Finding> {
         }
         settings.sort_unstable();
         settings.dedup();
-        let problem = match (lost.len(), at_risk.len()) {
+        let (kind, problem) = match (lost.len(), at_risk.len()) {
             (0, 0) => return None,
-            (0, _) => format!("Retention will soon delete records that group {id} has not read."),
-            _ => format!("Retention has deleted records that group {id} had not read."),
+            (0, _) => (Kind::LagNearRetention, format!("Retention will soon delete records that group {id} has not read.")),
+            _ => (Kind::UnreadRecordsDeleted, format!("Retention has deleted records that group {id} had not read.")),
         };
         let is_active = !group.members().is_empty();
         let fix = if is_active {
@@ -190,7 +191,7 @@ pub(super) fn near_retention(seen: &Observation) -> Vec<Finding> {
             "The group has no members. Raise the topic's retention and start its consumers, or delete the group if it \
              is no longer used."
         };
-        let finding = Finding::warning(Check::LagNearRetention, "group", id, problem)
+        let finding = Finding::new(kind, id, problem)
             .critical_if(is_active && !lost.is_empty())
             .evidence(lost.into_iter().chain(at_risk))
             .fix(fix, &settings);
@@ -221,7 +222,7 @@ pub(super) fn beyond_page_cache(seen: &Observation) -> Vec<Finding> {
         let evidence: Vec<String> = evidence.collect();
         let problem = format!("The lag of group {id} is outgrowing the page cache.");
         (!evidence.is_empty()).then(|| {
-            Finding::warning(Check::LagBeyondPageCache, "group", id, problem)
+            Finding::new(Kind::LagBeyondPageCache, id, problem)
                 .evidence(evidence)
                 .fix(
                     "Add consumers before their reads go to the disk, give the brokers more memory, or compress the records.",

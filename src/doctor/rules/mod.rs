@@ -1,10 +1,12 @@
-//! The rules: pure functions from an observation to findings. docs/cli.md lists their thresholds.
+//! The rules, which are pure functions from an observation to findings, and the kinds of finding that they report.
 
 mod balance;
 mod clients;
 mod groups;
 mod health;
 mod lag;
+#[cfg(test)]
+mod manual;
 mod replication;
 mod shares;
 #[cfg(test)]
@@ -13,12 +15,113 @@ mod tiers;
 mod topics;
 mod transactions;
 
+use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::report::{Check, Finding, Setting, Severity};
-use crate::text::first_few;
+use crate::report::{Check, Severity};
+use serde::Serialize;
 
 /// Older events that brokers remember are not reported.
 const RECENT_MS: i64 = 15 * 60_000;
+
+/// A row has the kind, its name in JSON, the released check that includes it, its lowest severity, and the type of its
+/// resource. Its doc comment is its line in docs/troubleshooting.md, where `\*` marks the need for diagnostics.
+macro_rules! kinds {
+    ($($(#[doc = $when:literal])+ $kind:ident $name:literal $check:ident $severity:ident $resource:literal;)+) => {
+        /// What exactly a finding is about. It succeeds [`Check`], which is released and gains no variant.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+        pub(crate) enum Kind {
+            $(#[serde(rename = $name)] $kind,)+
+        }
+
+        impl Kind {
+            pub(crate) fn row(self) -> (Check, Severity, &'static str) {
+                match self {
+                    $(Kind::$kind => (Check::$check, Severity::$severity, $resource),)+
+                }
+            }
+        }
+
+        #[cfg(test)]
+        const DESCRIPTIONS: &[(&str, Check, &str)] = &[$(($name, Check::$check, concat!($($when),+))),+];
+    };
+}
+
+kinds! {
+    /// A stable group has more members than partitions
+    IdleConsumers "idle_consumers" IdleConsumers Warning "group";
+    /// Members have missed their session timeout twice\*
+    SessionTimeout "session_timeout" SessionTimeout Warning "group";
+    /// A member has exceeded `max.poll.interval.ms`, or members have twice left and rejoined without restarting\*
+    MaxPollInterval "max_poll_interval" MaxPollInterval Warning "group";
+    /// Lag exceeds 5 seconds and grows, or exceeds 2 minutes with no commit. Set `-i` above two commit intervals
+    GrowingLag "growing_lag" GrowingLag Warning "group";
+    /// One record has been the oldest of a share group's full [window](queues.md#delivery) for 10 seconds\*
+    BlockedShareWindow "blocked_share_window" GrowingLag Warning "group";
+    /// A share group's members [do not fetch](queues.md#operate-a-share-group) a partition with records\*
+    UnfetchedSharePartition "unfetched_share_partition" GrowingLag Warning "group";
+    /// [Dead letters](queues.md#dead-letters) cannot be written\*
+    FailingDeadLetters "failing_dead_letters" GrowingLag Warning "group";
+    /// Unread records have used four fifths of their retention
+    LagNearRetention "lag_near_retention" LagNearRetention Warning "group";
+    /// Retention has deleted records that a group had not read
+    UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
+    /// Unread records take half of a broker's memory\*
+    LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
+    /// Fetches without TLS miss the page cache\*
+    ReadsFromDisk "reads_from_disk" LagBeyondPageCache Warning "client";
+    /// A busy partition takes four times the average of the topic's others
+    HotPartition "hot_partition" HotPartition Warning "topic";
+    /// A broker's leaders are off the mean by half and by more than ten
+    SkewedLeaders "skewed_leaders" HotPartition Warning "cluster";
+    /// A broker is empty though its share is ten replicas
+    EmptyBroker "empty_broker" HotPartition Warning "broker";
+    /// Logs take a fifth more of one broker's disks than of another's
+    UnevenBrokerDisks "uneven_broker_disks" HotPartition Warning "broker";
+    /// Logs take a fifth more of one of a broker's disks than of another
+    UnevenLogDirs "uneven_log_dirs" HotPartition Warning "broker";
+    /// A partition takes 250 batches per second that average under two records and 1 KiB\*
+    SmallBatches "small_batches" SmallBatches Warning "topic";
+    /// A topic rejected records for their size\*
+    OversizedRecords "oversized_records" OversizedRecords Critical "topic";
+    /// A broker disconnected a client for the size of a request\*
+    OversizedRequests "oversized_requests" OversizedRecords Critical "client";
+    /// A topic has one replica, though the cluster has several brokers
+    SingleReplica "single_replica" WeakReplication Warning "cluster";
+    /// A replicated topic has `min.insync.replicas=1`, though the cluster has three brokers or more
+    MinIsrTooLow "min_isr_too_low" WeakReplication Warning "cluster";
+    /// A replicated topic needs all its replicas for `min.insync.replicas`
+    MinIsrTooHigh "min_isr_too_high" WeakReplication Warning "cluster";
+    /// Partitions stay without a leader
+    OfflinePartitions "offline_partitions" UnavailableReplicas Critical "cluster";
+    /// Partitions stay below `min.insync.replicas`
+    UnderMinIsr "under_min_isr" UnavailableReplicas Critical "cluster";
+    /// Other partitions stay under-replicated
+    UnderReplicated "under_replicated" UnavailableReplicas Warning "cluster";
+    /// No controller answers
+    NoActiveController "no_active_controller" UnavailableReplicas Critical "cluster";
+    /// A broker's [clock](recovery.md#a-clock-is-wrong) has jumped, or differs from the others'\*
+    WrongClock "wrong_clock" UnavailableReplicas Warning "broker";
+    /// A broker has [corrupt records](recovery.md#records-are-corrupt)\*
+    CorruptRecords "corrupt_records" UnavailableReplicas Critical "broker";
+    /// A broker has repaired corrupt records within a day\*
+    RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
+    /// A replica's disk is [stalled or full](recovery.md#a-disk-is-stalled-or-full)\*
+    StalledOrFullDisk "stalled_or_full_disk" UnavailableReplicas Warning "broker";
+    /// Transfers to or from [tiered storage](tiered-storage.md) fail\*
+    FailingRemoteStorage "failing_remote_storage" UnavailableReplicas Warning "broker";
+    /// Over two segments per partition wait for their upload, and the backlog does not shrink\*
+    UploadBacklog "upload_backlog" UnavailableReplicas Warning "broker";
+    /// An object in tiered storage is damaged or missing\*
+    DamagedRemoteObject "damaged_remote_object" UnavailableReplicas Critical "broker";
+    /// `doctor` cannot reach an advertised address
+    UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
+    /// Clients bootstrap, but never reach an advertised address\*
+    StrandedClients "stranded_clients" AdvertisedAddress Critical "cluster";
+    /// A transaction has blocked consumers for 30 seconds
+    BlockingTransaction "blocking_transaction" BlockingTransaction Warning "transaction";
+    /// No coordinator lists such a transaction
+    HangingTransaction "hanging_transaction" BlockingTransaction Critical "transaction";
+}
 
 const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     groups::idle_consumers,
@@ -63,43 +166,4 @@ pub(crate) fn imbalances(seen: &Observation) -> Vec<Finding> {
         balance::uneven_directories,
     ];
     rules.iter().flat_map(|rule| rule(seen)).collect()
-}
-
-impl Finding {
-    fn warning(check: Check, resource: &'static str, name: &str, problem: String) -> Finding {
-        Finding {
-            check,
-            severity: Severity::Warning,
-            resource,
-            name: name.to_owned(),
-            problem,
-            evidence: Vec::new(),
-            fix: String::new(),
-            settings: Vec::new(),
-        }
-    }
-
-    fn critical_if(mut self, is_critical: bool) -> Finding {
-        if is_critical {
-            self.severity = Severity::Critical;
-        }
-        self
-    }
-
-    /// Adds the first few of these facts.
-    fn evidence(mut self, facts: impl IntoIterator<Item = String>) -> Finding {
-        self.evidence.extend(first_few(facts.into_iter().collect()));
-        self
-    }
-
-    /// Sets the remedy, and the scopes and names of its settings.
-    fn fix(mut self, fix: impl Into<String>, settings: &[(&'static str, &'static str)]) -> Finding {
-        self.fix = fix.into();
-        self.settings.extend(
-            settings
-                .iter()
-                .map(|&(scope, name)| Setting { scope, name }),
-        );
-        self
-    }
 }

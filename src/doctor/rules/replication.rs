@@ -1,7 +1,8 @@
 //! Replication that does not protect against the loss of a broker.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::report::{Check, Finding};
 use crate::text::{count, list};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,19 +47,23 @@ pub(super) fn weak_settings(seen: &Observation) -> Vec<Finding> {
     }
     let findings = by_weakness.into_iter().map(|(weakness, evidence)| {
         let topics = count(evidence.len(), "topic");
-        let problem = match weakness {
-            Weakness::SingleReplica => format!("The loss of one broker loses the only replica of {topics}."),
-            Weakness::SingleAcknowledgement => {
-                format!("With acks=all, {topics} may acknowledge records that only one broker has.")
+        let (kind, problem) = match weakness {
+            Weakness::SingleReplica => {
+                (Kind::SingleReplica, format!("The loss of one broker loses the only replica of {topics}."))
             }
-            Weakness::NoSpareReplica => format!("The restart of one broker stops writes with acks=all to {topics}."),
+            Weakness::SingleAcknowledgement => {
+                (Kind::MinIsrTooLow, format!("With acks=all, {topics} may acknowledge records that only one broker has."))
+            }
+            Weakness::NoSpareReplica => {
+                (Kind::MinIsrTooHigh, format!("The restart of one broker stops writes with acks=all to {topics}."))
+            }
         };
         let fix = if brokers >= 3 {
             "Use replication factor 3 and min.insync.replicas=2. Existing topics get more replicas by a reassignment."
         } else {
             "With two brokers, use replication factor 2 and min.insync.replicas=1. A third broker allows 3 and 2."
         };
-        Finding::warning(Check::WeakReplication, "cluster", &seen.cluster_id, problem)
+        Finding::new(kind, &seen.cluster_id, problem)
             .evidence(evidence)
             .fix(fix, &[("topic", "min.insync.replicas"), ("broker", "default.replication.factor")])
     });
@@ -90,18 +95,17 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
         }
     }
     let kinds = [
-        (offline, "offline", true),
-        (read_only, "below min.insync.replicas", true),
-        (degraded, "under-replicated", false),
+        (offline, "offline", Kind::OfflinePartitions),
+        (read_only, "below min.insync.replicas", Kind::UnderMinIsr),
+        (degraded, "under-replicated", Kind::UnderReplicated),
     ];
     let findings = kinds
         .into_iter()
         .filter(|(evidence, ..)| !evidence.is_empty());
-    let findings = findings.map(|(evidence, state, is_critical)| {
+    let findings = findings.map(|(evidence, state, kind)| {
         let verb = if evidence.len() == 1 { "is" } else { "are" };
         let problem = format!("{} {verb} {state}.", count(evidence.len(), "partition"));
-        Finding::warning(Check::UnavailableReplicas, "cluster", &seen.cluster_id, problem)
-            .critical_if(is_critical)
+        Finding::new(kind, &seen.cluster_id, problem)
             .evidence(evidence)
             .fix(
                 match state {

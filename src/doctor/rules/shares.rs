@@ -1,8 +1,9 @@
 //! Share groups: a record that blocks its window, dead letters that cannot be written, and partitions whose members
 //! do not fetch.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::{Observation, ShareGroup, TopicPartition};
-use crate::report::{Check, Finding};
 use crate::text::{client, count, duration, list};
 use millstream_client::internal::{
     OldestShareRecord, SHARE_WINDOWS_MAX, SharePartitionWindow, group_by,
@@ -33,7 +34,7 @@ pub(super) fn blocked_windows(seen: &Observation) -> Vec<Finding> {
     let findings = group_by(blocked).into_iter().map(|(group, evidence)| {
         let partitions = count(evidence.len(), "partition");
         let problem = format!("One unfinished record blocks the window in {partitions} of share group {group}.");
-        Finding::warning(Check::GrowingLag, "group", group, problem).evidence(evidence).fix(
+        Finding::new(Kind::BlockedShareWindow, group, problem).evidence(evidence).fix(
             "Have its consumer accept or reject the record, or stop that consumer. A longer window, a shorter lock or \
              shorter pauses between deliveries let more records pass.",
             &[
@@ -71,7 +72,7 @@ pub(super) fn failing_dead_letters(seen: &Observation) -> Vec<Finding> {
             format!("{}-{}, {pending} waiting: {error}", window.topic, window.partition)
         });
         let problem = format!("The dead letters of share group {group} cannot be written.");
-        Finding::warning(Check::GrowingLag, "group", group, problem)
+        Finding::new(Kind::FailingDeadLetters, group, problem)
             .critical_if(windows.iter().any(|window| window.blocked))
             .evidence(evidence)
             .fix(
@@ -132,7 +133,7 @@ pub(super) fn unfetched_partitions(seen: &Observation) -> Vec<Finding> {
         }
         let partitions = count(evidence.len(), "partition");
         let problem = format!("No member fetches {partitions} of share group {name}.");
-        Some(Finding::warning(Check::GrowingLag, "group", name, problem).evidence(evidence).fix(
+        Some(Finding::new(Kind::UnfetchedSharePartition, name, problem).evidence(evidence).fix(
             "Restart or stop these members: they keep their partitions while they send heartbeats. With more members \
              than partitions, each partition has several.",
             &[],
@@ -193,7 +194,7 @@ fn activity(
 mod tests {
     use super::*;
     use crate::observation::{Broker, Member, Partition, Topic};
-    use crate::report::Severity;
+    use crate::report::{Check, Severity};
     use millstream_client::internal::ShareOffset;
     use millstream_formats::types::Offset;
 
@@ -344,6 +345,7 @@ mod tests {
             let findings = observe(blocked, 60_000, Some("dlq.jobs does not exist"));
             let found: Vec<_> = findings.iter().map(|it| (it.check, it.severity)).collect();
             assert_eq!(found, [(Check::GrowingLag, severity)]);
+            assert_eq!(findings[0].kind, Kind::FailingDeadLetters);
         }
     }
 }

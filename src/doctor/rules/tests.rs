@@ -1,6 +1,6 @@
 //! Each rule on both sides of its threshold, starting from a healthy cluster.
 
-use super::findings;
+use super::{Kind, findings};
 use crate::observation::{
     Blocker, Broker, Disk, Group, Marks, Member, Membership, Observation, Partition, Topic,
     Transaction,
@@ -10,6 +10,7 @@ use crate::report::Severity;
 use millstream_client::diagnostics::{
     ClientActivity, Diagnostics, Oversized, PartitionLoad, Rebalance, RebalanceCause,
 };
+use millstream_client::internal::{OffsetRange, SickReplica};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const NONE: [Check; 0] = [];
@@ -97,6 +98,10 @@ fn fired(change: impl FnOnce(&mut Observation)) -> Vec<Check> {
 }
 
 impl Observation {
+    fn broker(&mut self) -> &mut Broker {
+        self.brokers.get_mut(&1).unwrap()
+    }
+
     fn group(&mut self) -> &mut Group {
         self.groups.get_mut("billing").unwrap()
     }
@@ -124,6 +129,46 @@ impl Observation {
 fn healthy_and_empty_clusters_have_no_findings() {
     assert_eq!(fired(|_| {}), NONE);
     assert_eq!(fired(|seen| *seen = Observation::default()), NONE);
+}
+
+#[test]
+fn kind_tells_apart_the_findings_of_one_check() {
+    use Severity::{Critical, Warning};
+    let only = |change: fn(&mut Observation)| {
+        let mut seen = healthy();
+        change(&mut seen);
+        let [finding] = <[_; 1]>::try_from(findings(&seen)).unwrap();
+        assert_eq!(finding.check, UnavailableReplicas);
+        (finding.kind, finding.severity, finding.resource)
+    };
+    assert_eq!(
+        only(|seen| seen.first().out_of_sync = vec![3]),
+        (Kind::UnderReplicated, Warning, "cluster")
+    );
+    assert_eq!(
+        only(|seen| seen.first().out_of_sync = vec![2, 3]),
+        (Kind::UnderMinIsr, Critical, "cluster")
+    );
+    assert_eq!(
+        only(|seen| seen.first().is_offline = true),
+        (Kind::OfflinePartitions, Critical, "cluster")
+    );
+    assert_eq!(
+        only(|seen| seen.quorum_failure = Some("timed out".into())),
+        (Kind::NoActiveController, Critical, "cluster")
+    );
+    assert_eq!(
+        only(|seen| seen.broker().health.clock_ahead_ms = 90_000),
+        (Kind::WrongClock, Warning, "broker")
+    );
+    assert_eq!(
+        only(|seen| seen.broker().health.corrupt = vec![OffsetRange::default()]),
+        (Kind::CorruptRecords, Critical, "broker")
+    );
+    assert_eq!(
+        only(|seen| seen.broker().health.sick = vec![SickReplica::default()]),
+        (Kind::StalledOrFullDisk, Warning, "broker")
+    );
 }
 
 #[test]

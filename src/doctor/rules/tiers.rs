@@ -1,7 +1,8 @@
 //! Tiered storage: a store that fails, damaged objects, uploads that fall behind, and the disks that fill meanwhile.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::{Broker, Observation};
-use crate::report::{Check, Finding};
 use crate::text::{count, duration, size};
 use millstream_client::internal::{DamagedSegment, RemoteHealth};
 use std::collections::BTreeMap;
@@ -52,15 +53,9 @@ fn damaged_objects(node: i32, broker: &Broker) -> Vec<Finding> {
         let evidence = segments
             .iter()
             .map(|it| format!("offsets {} to {}: {}", it.first, it.last, it.cause));
-        Finding::warning(
-            Check::UnavailableReplicas,
-            "broker",
-            &node.to_string(),
-            problem,
-        )
-        .critical_if(true)
-        .evidence(evidence)
-        .fix(remedy(segments), &[])
+        Finding::new(Kind::DamagedRemoteObject, &node.to_string(), problem)
+            .evidence(evidence)
+            .fix(remedy(segments), &[])
     });
     findings.collect()
 }
@@ -126,7 +121,7 @@ fn failing_store(node: i32, broker: &Broker) -> Option<Finding> {
     }
     let problem = format!("Remote storage fails on broker {node}.");
     (!evidence.is_empty()).then(|| {
-        Finding::warning(Check::UnavailableReplicas, "broker", &node.to_string(), problem)
+        Finding::new(Kind::FailingRemoteStorage, &node.to_string(), problem)
             .critical_if(failed_reads > 0)
             .evidence(evidence)
             .fix(
@@ -171,7 +166,7 @@ fn growing_backlog(seen: &Observation, node: i32, broker: &Broker) -> Option<Fin
     let evidence: Vec<String> = evidence.collect();
     let problem = format!("Uploads from broker {node} do not keep up.");
     (!evidence.is_empty()).then(|| {
-        Finding::warning(Check::UnavailableReplicas, "broker", &node.to_string(), problem).evidence(evidence).fix(
+        Finding::new(Kind::UploadBacklog, &node.to_string(), problem).evidence(evidence).fix(
             "Check that the store responds and is fast enough. Then raise the copy quota, if one is set, or the copier's threads. \
              An open transaction also holds uploads back: see `millstream txns describe --all-topics`.",
             &[("broker", "remote.log.manager.copy.max.bytes.per.second"), ("broker", "remote.log.manager.copier.thread.pool.size")],
@@ -252,6 +247,7 @@ mod tests {
         let findings = remote_storage(&seen);
         assert_eq!(findings.len(), 1);
         let finding = &findings[0];
+        assert_eq!(finding.kind, Kind::DamagedRemoteObject);
         assert_eq!(finding.severity, Severity::Critical);
         assert_eq!(finding.evidence[0], "offsets 5 to 9: a batch fails its CRC");
         for part in [

@@ -1,8 +1,8 @@
 //! How producers use topics: skew, batch sizes and size limits.
 
-use super::RECENT_MS;
+use super::{Kind, RECENT_MS};
+use crate::finding::Finding;
 use crate::observation::{Observation, Topic};
-use crate::report::{Check, Finding};
 use crate::text::{age, count, duration, size};
 use millstream_client::diagnostics::{Oversized, PartitionLoad};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(super) fn hot_partitions(seen: &Observation) -> Vec<Finding> {
         hottest(topic, last / 2, last).filter(|(later, ..)| *later == index)?;
         let (_, records, others) = hottest(topic, 0, last)?;
         let problem = format!("Partition {name}-{index} takes far more records than the others of its topic.");
-        let finding = Finding::warning(Check::HotPartition, "topic", name, problem)
+        let finding = Finding::new(Kind::HotPartition, name, problem)
             .evidence([format!(
                 "it took {:.0} records/s for {}, {:.0} % of a topic with {}",
                 records as f64 / seen.seconds(),
@@ -102,7 +102,7 @@ pub(super) fn small_batches(seen: &Observation) -> Vec<Finding> {
     }
     let findings = by_topic.into_iter().map(|(topic, evidence)| {
         let problem = format!("The producers of {topic} send tiny batches at a high rate.");
-        Finding::warning(Check::SmallBatches, "topic", topic, problem)
+        Finding::new(Kind::SmallBatches, topic, problem)
             .evidence(evidence)
             .fix(
                 "Set linger.ms to 5 or more, keep batch.size well above the record size, and do not flush or wait after \
@@ -132,9 +132,9 @@ pub(super) fn oversized_records(seen: &Observation) -> Vec<Finding> {
     let findings = by_limit
         .into_iter()
         .map(|((limit, topic, client_id), entries)| {
-            let (resource, name, noun, problem) = match topic {
+            let (kind, name, noun, problem) = match topic {
                 Some(name) => (
-                    "topic",
+                    Kind::OversizedRecords,
                     name.as_str(),
                     "batch",
                     format!("Topic {name} rejects records that exceed {limit}."),
@@ -142,7 +142,7 @@ pub(super) fn oversized_records(seen: &Observation) -> Vec<Finding> {
                 None => {
                     let name = client_id.as_deref().unwrap_or_default();
                     (
-                        "client",
+                        Kind::OversizedRequests,
                         name,
                         "request",
                         format!("Client {name:?} is disconnected for exceeding {limit}."),
@@ -176,8 +176,7 @@ pub(super) fn oversized_records(seen: &Observation) -> Vec<Finding> {
                 "Raise {limit} to at least {}, or send smaller records.",
                 largest.unwrap_or(0)
             );
-            Finding::warning(Check::OversizedRecords, resource, name, problem)
-                .critical_if(true)
+            Finding::new(kind, name, problem)
                 .evidence(evidence)
                 .fix(fix, settings)
         });

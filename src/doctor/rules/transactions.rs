@@ -1,7 +1,8 @@
 //! Transactions that hold back `read_committed` consumers.
 
+use super::Kind;
+use crate::finding::Finding;
 use crate::observation::{Blocker, Observation};
-use crate::report::{Check, Finding};
 use crate::text::{age, count, duration};
 use std::collections::BTreeMap;
 
@@ -28,14 +29,13 @@ pub(super) fn blocking(seen: &Observation) -> Vec<Finding> {
         });
         let Some(open) = &blockers[0].transaction else {
             let problem = format!("A transaction of producer {producer_id} hangs, and holds back read_committed consumers.");
-            return Finding::warning(Check::BlockingTransaction, "transaction", &producer_id.to_string(), problem)
-                .critical_if(true)
+            return Finding::new(Kind::HangingTransaction, &producer_id.to_string(), problem)
                 .evidence(["no coordinator lists it among the transactions that this user may describe".to_owned()])
                 .evidence(partitions)
                 .fix("Inspect it with `millstream txns describe`, and end it with `millstream txns abort`.", &[]);
         };
         let problem = format!("Transaction {} holds back read_committed consumers.", open.id);
-        Finding::warning(Check::BlockingTransaction, "transaction", &open.id, problem)
+        Finding::new(Kind::BlockingTransaction, &open.id, problem)
             .evidence([format!(
                 "it has been open for {}, and times out after {}",
                 age(open.started_ms, seen.now_ms),

@@ -1,0 +1,33 @@
+//! The list of findings in docs/troubleshooting.md is made from the rows: a change of one without the other fails.
+//! `BLESS=1 cargo unit manual_lists` writes it.
+
+use super::DESCRIPTIONS;
+use crate::report::Check;
+use std::collections::BTreeSet;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md");
+const BEGIN: &str = "<!-- findings -->\n";
+const END: &str = "<!-- end of findings -->\n";
+
+#[test]
+fn manual_lists_every_kind_of_finding() {
+    let mut table = String::from("| Check | Kind | Reported when |\n|---|---|---|\n");
+    for (name, check, description) in DESCRIPTIONS {
+        table += &format!("| `{}` | `{name}` |{description} |\n", check.name());
+    }
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (before, rest) = page.split_once(BEGIN).expect("the mark before the table");
+    let (listed, after) = rest.split_once(END).expect("the mark after the table");
+    if std::env::var_os("BLESS").is_some() {
+        return std::fs::write(PAGE, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();
+    }
+    assert_eq!(listed, table, "BLESS=1 writes it");
+}
+
+#[test]
+fn kinds_have_distinct_names_and_cover_every_check() {
+    let names = BTreeSet::from_iter(DESCRIPTIONS.iter().map(|(name, ..)| name));
+    assert_eq!(names.len(), DESCRIPTIONS.len());
+    let checks = BTreeSet::from_iter(DESCRIPTIONS.iter().map(|(_, check, _)| check));
+    assert_eq!(checks, BTreeSet::from_iter(Check::ALL));
+}
