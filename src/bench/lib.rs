@@ -4,7 +4,7 @@
 //! settings, workload   flags, OpenMessaging Benchmark files and client properties -> one Plan
 //! temporary, cluster   the broker and the topics of a run, and their removal
 //! host                 this machine's memory and disks
-//! generator            threads that drive producers and consumers with epoll
+//! generator            threads that drive producers and consumers with epoll, by records or by whole requests
 //! runner, search       warm-up, measurement and drain; the search for the highest rate
 //! report               text, JSON, HdrHistogram log and HTML
 //! ```
@@ -54,12 +54,18 @@ pub type Properties = BTreeMap<String, String>;
 /// Takes the names of the properties that the run applies, and warns of the others in `--command-config`.
 type ReportApplied<'a> = &'a dyn Fn(&[String]);
 
-/// What the command line needs beyond the released API. It is unstable: any release may change it.
+/// What the command line and `perf` need beyond the released API. It is unstable: any release may change it.
 #[doc(hidden)]
 pub mod internal {
     use super::{Environment, Options, ReportApplied, Result, StageProbe};
 
-    pub use super::units::parse_size;
+    pub use super::generator::requests;
+    pub use super::report::HistogramLog;
+    pub use super::report::chart::{Axis, Chart, Scale, Series, svg_document};
+    pub use super::report::html::percentile_label;
+    pub use super::sample::{Latencies, Metric};
+    pub use super::settings::{acks, codec};
+    pub use super::units::{bytes, count, micros, parse_size, seconds, short};
 
     /// Like [`Options::run`], but leaves the warning about unused properties to the caller.
     pub fn run(

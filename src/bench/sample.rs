@@ -10,30 +10,44 @@ const SIGNIFICANT_DIGITS: u8 = 3;
 /// What a histogram measures.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Metric {
+pub enum Metric {
+    /// From the due time to the acknowledgement.
     Produce,
+    /// From the due time to the arrival at a consumer.
     EndToEnd,
+    /// From a transaction's last record to the response to EndTxn.
     Commit,
+    /// From the due time of a fetch to the end of its response.
     Fetch,
+    /// How late the generator acted on its own timers.
     GeneratorDelay,
+    /// Like `Produce`, from the time at which the request was sent.
+    ProduceService,
+    /// Like `Fetch`, from the time at which the request was sent.
+    FetchService,
 }
 
 impl Metric {
-    pub(crate) const ALL: [Metric; 5] = [
+    pub(crate) const ALL: [Metric; 7] = [
         Metric::Produce,
         Metric::EndToEnd,
         Metric::Commit,
         Metric::Fetch,
         Metric::GeneratorDelay,
+        Metric::ProduceService,
+        Metric::FetchService,
     ];
 
-    pub(crate) fn name(self) -> &'static str {
+    /// Its name in reports and histogram logs.
+    pub fn name(self) -> &'static str {
         match self {
             Metric::Produce => "produce",
             Metric::EndToEnd => "end-to-end",
             Metric::Commit => "commit",
             Metric::Fetch => "fetch",
             Metric::GeneratorDelay => "generator-delay",
+            Metric::ProduceService => "produce-service",
+            Metric::FetchService => "fetch-service",
         }
     }
 
@@ -44,22 +58,37 @@ impl Metric {
             Metric::Commit => "from a transaction's last record to the response to EndTxn",
             Metric::Fetch => "from a fetch request to the end of its response",
             Metric::GeneratorDelay => "how late the generator acted on its own timers",
+            Metric::ProduceService | Metric::FetchService => {
+                "from sending a request to the end of its response"
+            }
         }
     }
 }
 
-/// Histograms in microseconds, by metric.
+/// Histograms by metric, in units of `UNIT_NS`: microseconds by default.
 #[derive(Default)]
-pub(crate) struct Latencies([Option<Histogram<u64>>; Metric::ALL.len()]);
+pub struct Latencies<const UNIT_NS: u64 = 1000>([Option<Histogram<u64>>; Metric::ALL.len()]);
 
 impl Latencies {
-    pub(crate) fn record(&mut self, metric: Metric, elapsed_ns: u64) {
+    pub(crate) fn quantile_us(&self, metric: Metric, quantile: f64) -> Option<u64> {
+        Some(self.get(metric)?.value_at_quantile(quantile))
+    }
+}
+
+impl<const UNIT_NS: u64> Latencies<UNIT_NS> {
+    /// Records one latency.
+    pub fn record(&mut self, metric: Metric, elapsed_ns: u64) {
+        self.record_n(metric, elapsed_ns, 1);
+    }
+
+    pub(crate) fn record_n(&mut self, metric: Metric, elapsed_ns: u64, count: u64) {
         self.histogram(metric)
-            .record(elapsed_ns / 1000)
+            .record_n(elapsed_ns / UNIT_NS, count)
             .expect("the histogram resizes");
     }
 
-    pub(crate) fn add(&mut self, other: &Latencies) {
+    /// Merges the histograms of another thread or interval.
+    pub fn add(&mut self, other: &Self) {
         for (metric, histogram) in other.iter() {
             self.histogram(metric)
                 .add(histogram)
@@ -74,12 +103,9 @@ impl Latencies {
             .filter_map(|(metric, histogram)| Some((metric, histogram.as_ref()?)))
     }
 
-    pub(crate) fn quantile_us(&self, metric: Metric, quantile: f64) -> Option<u64> {
-        Some(
-            self.0[metric as usize]
-                .as_ref()?
-                .value_at_quantile(quantile),
-        )
+    /// `None` if nothing was recorded.
+    pub fn get(&self, metric: Metric) -> Option<&Histogram<u64>> {
+        self.0[metric as usize].as_ref()
     }
 
     fn histogram(&mut self, metric: Metric) -> &mut Histogram<u64> {

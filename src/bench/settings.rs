@@ -410,7 +410,8 @@ fn within(range: RangeInclusive<u64>) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(range)
 }
 
-fn codec() -> impl TypedValueParser<Value = Codec> {
+/// Parses the name of a codec.
+pub fn codec() -> impl TypedValueParser<Value = Codec> {
     let codecs = || (0..).map_while(Codec::from_id);
     PossibleValuesParser::new(codecs().map(Codec::name)).try_map(move |name| {
         codecs()
@@ -428,7 +429,8 @@ fn rate(text: &str) -> Result<Rate, &'static str> {
         .ok_or("expected records per second from 0.1 to 1000M, or `unlimited`")
 }
 
-fn acks(text: &str) -> Result<i16, &'static str> {
+/// Parses a value of `acks`.
+pub fn acks(text: &str) -> Result<i16, &'static str> {
     match text {
         "all" | "-1" => Ok(-1),
         "0" => Ok(0),

@@ -59,7 +59,7 @@ pub(crate) fn parse_rate(text: &str) -> Option<f64> {
 }
 
 /// A whole number with thousands separators.
-pub(crate) fn count(value: f64) -> String {
+pub fn count(value: f64) -> String {
     let mut text = (value.round() as u64).to_string();
     for at in (1..text.len()).rev().skip(2).step_by(3) {
         text.insert(at, ',');
@@ -91,11 +91,13 @@ fn with_unit(mut value: f64, mut units: &[&str]) -> String {
     format!("{digits}{}", units[0])
 }
 
-pub(crate) fn micros(value: f64) -> String {
+/// Formats a time given in microseconds.
+pub fn micros(value: f64) -> String {
     with_unit(value, &[" µs", " ms", " s"])
 }
 
-pub(crate) fn bytes(value: f64) -> String {
+/// Formats a size in decimal units.
+pub fn bytes(value: f64) -> String {
     with_unit(value, &[" B", " kB", " MB", " GB"])
 }
 
@@ -103,11 +105,13 @@ pub(crate) fn bytes_per_second(value: f64) -> String {
     bytes(value) + "/s"
 }
 
-pub(crate) fn short(value: f64) -> String {
+/// Formats a number, such as `1.5k`.
+pub fn short(value: f64) -> String {
     with_unit(value, &["", "k", "M", "G"])
 }
 
-pub(crate) fn seconds(value: f64) -> String {
+/// Formats a time given in seconds.
+pub fn seconds(value: f64) -> String {
     with_unit(value, &[" s"])
 }
 

@@ -1,6 +1,7 @@
 //! A producer or consumer of the generator, and the recording of its results.
 
 use super::reader::Reader;
+use super::requests::{Requester, Slice};
 use super::source::Source;
 use crate::ledger::Ledger;
 use crate::payload::Stamp;
@@ -15,7 +16,9 @@ use millstream_formats::batch::Record;
 pub(super) enum Role {
     Producer(Box<Source>),
     Consumer(Reader),
-    /// A producer after a fatal error.
+    /// A producer or consumer of whole requests.
+    Requester(Box<Requester>),
+    /// A client other than a consumer, after a fatal error.
     Failed,
 }
 
@@ -36,6 +39,8 @@ pub(super) struct Recorder {
     /// Operations that began earlier belong to another phase, and their latency is not recorded.
     pub(super) since_ns: u64,
     pub(super) sample: Sample,
+    /// The results of requesters.
+    pub(super) slices: Vec<Slice>,
     pub(super) acknowledged: u64,
     pub(super) consumed: u64,
     pub(super) skipped: u64,
@@ -64,6 +69,7 @@ impl Client {
                     .min(source.deadline(now_ns)))
             }
             Role::Consumer(consumer) => consumer.poll(now_ns, transport),
+            Role::Requester(requester) => requester.poll(now_ns, transport, &mut recorder.slices),
             Role::Failed => Ok(NEVER),
         }
     }
@@ -94,6 +100,10 @@ impl Client {
             (Role::Consumer(consumer), event) => {
                 consumer.handle_event(now_ns, peer, event, &mut listener)
             }
+            (Role::Requester(requester), Event::Response(response)) => {
+                requester.handle_response(now_ns, response, &mut listener.recorder.slices)
+            }
+            (Role::Requester(_), Event::Disconnected(error)) => Err(error),
             (Role::Failed, _) | (_, Event::Ready) => Ok(()),
         }
     }
@@ -102,7 +112,7 @@ impl Client {
         match &mut self.role {
             Role::Producer(source) => source.producer.handle_metadata(metadata),
             Role::Consumer(consumer) => consumer.handle_metadata(metadata),
-            Role::Failed => {}
+            Role::Requester(_) | Role::Failed => {}
         }
     }
 
@@ -110,7 +120,7 @@ impl Client {
         match &mut self.role {
             Role::Producer(source) => source.producer.take_retries(),
             Role::Consumer(consumer) => consumer.take_retries(),
-            Role::Failed => Retries::default(),
+            Role::Requester(_) | Role::Failed => Retries::default(),
         }
     }
 

@@ -3,7 +3,10 @@
 
 mod build;
 mod client;
+mod direct;
+mod driver;
 mod reader;
+pub mod requests;
 mod source;
 mod worker;
 
@@ -14,6 +17,7 @@ use crate::sample::Sample;
 use crate::settings::{Mode, Rate};
 use crate::workload::Plan;
 use client::{Client, Recorder};
+use driver::Driver;
 use millstream_client::admin::Admin;
 use millstream_client::clock::{SECOND_NS, now_ns};
 use millstream_client::reactor::{Reactor, Waker};
@@ -116,29 +120,43 @@ pub(crate) struct Generator {
 }
 
 impl Generator {
+    fn new(producers: usize) -> Generator {
+        Generator {
+            workers: Workers::default(),
+            threads: Vec::new(),
+            shared: Arc::default(),
+            producers,
+            sampled_ns: now_ns(),
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        driver: Driver,
+        waker: Waker,
+        clients: Vec<Client>,
+        recorder: Recorder,
+    ) -> Result<()> {
+        let worker = Worker::new(driver, clients, recorder, self.shared.clone());
+        let (sender, tasks) = channel();
+        let thread = thread::Builder::new().name(format!("generator-{}", self.threads.len()));
+        self.threads.push(thread.spawn(move || worker.run(&tasks))?);
+        self.workers.0.push((sender, Arc::new(waker)));
+        Ok(())
+    }
+
     /// Starts the threads. The clients connect, but nothing is produced before [`Generator::produce`].
     pub(crate) fn start(plan: &Plan, cluster: &Cluster) -> Result<Generator> {
         let settings = &plan.settings;
         let mut clients = build::producers(plan, cluster)?;
-        let mut generator = Generator {
-            workers: Workers::default(),
-            threads: Vec::new(),
-            shared: Arc::default(),
-            producers: clients.len(),
-            sampled_ns: now_ns(),
-        };
+        let mut generator = Generator::new(clients.len());
         clients.extend(build::consumers(settings, cluster)?);
-        let threads = settings.threads.min(clients.len());
-        let mut by_thread: Vec<Vec<Client>> = (0..threads).map(|_| Vec::new()).collect();
-        for (index, client) in clients.into_iter().enumerate() {
-            by_thread[index % threads].push(client);
-        }
         // A hung connection is replaced well before the run gives up on the cluster.
         let config = Config {
             timeout: plan.client.timeout / 2 + settings.fetch_max_wait,
             ..plan.client.clone()
         };
-        for (index, clients) in by_thread.into_iter().enumerate() {
+        for clients in distribute(clients, settings.threads) {
             let (mut reactor, waker) = Reactor::new(config.clone())?;
             reactor.handle_metadata(&cluster.metadata);
             let recorder = Recorder {
@@ -146,14 +164,7 @@ impl Generator {
                 is_consume_mode: settings.mode == Mode::Consume,
                 ..Recorder::default()
             };
-            let worker = Worker::new(reactor, clients, recorder, generator.shared.clone());
-            let (sender, tasks) = channel();
-            generator.threads.push(
-                thread::Builder::new()
-                    .name(format!("generator-{index}"))
-                    .spawn(move || worker.run(&tasks))?,
-            );
-            generator.workers.0.push((sender, Arc::new(waker)));
+            generator.spawn(Driver::Cluster(Box::new(reactor)), waker, clients, recorder)?;
         }
         let brokers = cluster
             .metadata
@@ -362,6 +373,16 @@ impl Drop for Generator {
             let _ = thread.join();
         }
     }
+}
+
+/// Assigns clients round-robin to at most this many threads.
+fn distribute<T>(clients: Vec<T>, threads: usize) -> Vec<Vec<T>> {
+    let threads = threads.min(clients.len());
+    let mut by_thread: Vec<Vec<T>> = (0..threads).map(|_| Vec::new()).collect();
+    for (index, client) in clients.into_iter().enumerate() {
+        by_thread[index % threads].push(client);
+    }
+    by_thread
 }
 
 fn refresh_metadata(mut admin: Admin, topics: &[String], workers: &Workers, shared: &Shared) {

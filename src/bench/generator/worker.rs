@@ -2,12 +2,13 @@
 //! closures.
 
 use super::client::{Client, Recorder, Role};
+use super::driver::Driver;
 use super::reader::Reader;
+use super::requests::{Requester, Slice};
 use super::source::Source;
 use super::{Shared, Status};
 use crate::sample::{Metric, Sample};
 use millstream_client::clock::{now_ns, thread_time};
-use millstream_client::reactor::Reactor;
 use millstream_client::{Metadata, NEVER};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,7 +23,7 @@ const IMMEDIATELY: u64 = 0;
 pub(super) struct Worker {
     pub(super) clients: Vec<Client>,
     pub(super) recorder: Recorder,
-    reactor: Reactor,
+    driver: Driver,
     /// By client.
     deadlines: Vec<u64>,
     sampled_cpu: Duration,
@@ -32,7 +33,7 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(
-        reactor: Reactor,
+        driver: Driver,
         clients: Vec<Client>,
         recorder: Recorder,
         shared: Arc<Shared>,
@@ -41,7 +42,7 @@ impl Worker {
             deadlines: vec![IMMEDIATELY; clients.len()],
             clients,
             recorder,
-            reactor,
+            driver,
             sampled_cpu: Duration::ZERO,
             idle_ns: 0,
             shared,
@@ -54,12 +55,11 @@ impl Worker {
                 task(&mut self);
             }
             let deadline_ns = self.poll_clients();
-            let sleep_ns = now_ns();
-            if let Err(error) = self.reactor.wait(deadline_ns) {
-                return self.shared.fail(&error);
+            match self.driver.wait(deadline_ns) {
+                Ok(idle_ns) => self.idle_ns += idle_ns,
+                Err(error) => return self.shared.fail(&error),
             }
-            self.idle_ns += now_ns().min(deadline_ns).saturating_sub(sleep_ns);
-            self.reactor.dispatch(|index, peer, event| {
+            self.driver.dispatch(|index, peer, event| {
                 let client = &mut self.clients[index];
                 let now_ns = now_ns();
                 if self.deadlines[index] > now_ns {
@@ -87,11 +87,9 @@ impl Worker {
                         .latencies
                         .record(Metric::GeneratorDelay, now - *deadline);
                 }
-                let polled = client.poll(
-                    now,
-                    &mut self.reactor.transport(index, now),
-                    &mut self.recorder,
-                );
+                let polled = self.driver.poll(index, now, |transport| {
+                    client.poll(now, transport, &mut self.recorder)
+                });
                 *deadline = match polled {
                     Ok(next) if next <= now => IMMEDIATELY,
                     Ok(next) => next,
@@ -101,7 +99,6 @@ impl Worker {
                         NEVER
                     }
                 };
-                self.reactor.flush();
                 let retries = client.take_retries();
                 self.recorder.sample.retries += retries.count;
                 self.shared.note_retries(retries);
@@ -113,7 +110,7 @@ impl Worker {
     }
 
     pub(super) fn handle_metadata(&mut self, metadata: &Metadata) {
-        self.reactor.handle_metadata(metadata);
+        self.driver.handle_metadata(metadata);
         self.clients
             .iter_mut()
             .for_each(|client| client.handle_metadata(metadata));
@@ -141,6 +138,17 @@ impl Worker {
             })
     }
 
+    /// The requesters, and the slices in which they record.
+    pub(super) fn requesters(&mut self) -> (impl Iterator<Item = &mut Requester>, &mut Vec<Slice>) {
+        self.deadlines.fill(IMMEDIATELY);
+        let clients = self.clients.iter_mut();
+        let requesters = clients.filter_map(|client| match &mut client.role {
+            Role::Requester(requester) => Some(&mut **requester),
+            _ => None,
+        });
+        (requesters, &mut self.recorder.slices)
+    }
+
     /// The results and the nanoseconds without work since the last call.
     pub(super) fn take_sample(&mut self) -> (Sample, u64) {
         let before = std::mem::replace(&mut self.sampled_cpu, thread_time());
@@ -162,7 +170,7 @@ impl Worker {
             acknowledged,
             consumed,
             skipped,
-            is_sending: !self.reactor.is_flushed(),
+            is_sending: !self.driver.is_flushed(),
             ..Status::default()
         };
         let now_ns = now_ns();
@@ -178,6 +186,10 @@ impl Worker {
                     status.is_starting |= !consumer.is_ready();
                     status.is_lagging |= !consumer.is_caught_up();
                     status.has_members |= consumer.is_member();
+                }
+                Role::Requester(requester) => {
+                    status.is_starting |= !requester.is_connected;
+                    status.is_sending |= !requester.is_idle();
                 }
                 Role::Failed => {}
             }

@@ -1,8 +1,9 @@
-//! Line charts as inline SVG. Colours come from the page's style sheet, and values show as native tooltips.
+//! Line charts as SVG, for a page or as a file. Colours come from the style sheet, and values show as native tooltips.
 
 use super::html::escape;
 
 const HEIGHT: f64 = 270.0;
+const WIDE: f64 = 1080.0;
 const LEFT: f64 = 58.0;
 const RIGHT: f64 = 28.0;
 const TOP: f64 = 20.0;
@@ -10,10 +11,16 @@ const BOTTOM: f64 = HEIGHT - 26.0;
 /// A longer series is reduced to the extremes of this many buckets, which keeps its spikes.
 const BUCKETS_MAX: usize = 300;
 
+/// The legend of an SVG file is a grid below the title.
+const LEGEND_COLUMNS: usize = 4;
+const LINE_HEIGHT: f64 = 20.0;
+
+/// How values map to positions.
 #[derive(Clone, Copy)]
-pub(super) enum Scale {
+pub enum Scale {
     /// From zero.
     Linear,
+    /// From 1 at the least.
     Logarithmic,
     /// Percentiles, with equal distances between 90, 99, 99.9 and so on.
     Nines,
@@ -73,45 +80,104 @@ impl Scale {
 }
 
 /// A scale, and the format of its values.
-pub(super) type Axis = (Scale, fn(f64) -> String);
+pub type Axis = (Scale, fn(f64) -> String);
 
-pub(super) struct Series {
-    pub(super) label: String,
-    pub(super) colour: usize,
+/// One line of a chart.
+pub struct Series {
+    /// Its name in the legend.
+    pub label: String,
+    /// A colour of the style sheet, below 8.
+    pub colour: usize,
     /// A class of the style sheet: empty, `dashed` or `faint`.
-    pub(super) stroke: &'static str,
-    pub(super) points: Vec<(f64, f64)>,
+    pub stroke: &'static str,
+    /// Pairs of x and y.
+    pub points: Vec<(f64, f64)>,
 }
 
 /// A labelled, shaded range of the x axis.
-pub(super) struct Band {
+pub struct Band {
     pub(super) label: &'static str,
     pub(super) from: f64,
     pub(super) to: f64,
 }
 
-pub(super) struct Chart<'a> {
-    pub(super) title: &'a str,
-    pub(super) is_wide: bool,
-    pub(super) x: Axis,
-    pub(super) y: Axis,
-    pub(super) bands: &'a [Band],
-    pub(super) series: Vec<Series>,
+/// Lines over two axes.
+pub struct Chart<'a> {
+    /// Its heading.
+    pub title: &'a str,
+    /// Whether it takes the whole width of a page, or half.
+    pub is_wide: bool,
+    /// The horizontal axis.
+    pub x: Axis,
+    /// The vertical axis.
+    pub y: Axis,
+    /// Drawn behind the lines.
+    pub bands: &'a [Band],
+    /// Those without points are left out.
+    pub series: Vec<Series>,
+}
+
+/// An SVG file with these charts below one another, each with its title and legend.
+pub fn svg_document<'a>(charts: impl IntoIterator<Item = Chart<'a>>) -> String {
+    let (mut body, mut top) = (String::new(), 0.0);
+    for mut chart in charts {
+        let Some(plot) = chart.plot() else { continue };
+        top += 1.5 * LINE_HEIGHT;
+        body += &format!(
+            "<text x='{LEFT}' y='{top}' style='font-size:15px;fill:var(--text)'>{}</text>",
+            escape(chart.title)
+        );
+        for row in chart.series.chunks(LEGEND_COLUMNS) {
+            top += LINE_HEIGHT;
+            for (column, series) in row.iter().enumerate() {
+                let left = LEFT + (WIDE - LEFT) * column as f64 / LEGEND_COLUMNS as f64;
+                let (colour, stroke, label) = (series.colour, series.stroke, escape(&series.label));
+                body += &format!(
+                    "<g class='c{colour} {stroke}' transform='translate({left} {top})'><polyline points='0,-4 20,-4'/></g>\
+                     <text x='{left}' y='{top}' dx='26'>{label}</text>"
+                );
+            }
+        }
+        body += &format!("<g transform='translate(0 {top})'>{plot}</g>\n");
+        top += HEIGHT;
+    }
+    format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDE} {top}' font-family='sans-serif'><style>{}</style>\
+         <rect width='100%' height='100%' style='fill:var(--card)'/>\n{body}</svg>\n",
+        include_str!("style.css")
+    )
 }
 
 impl Chart<'_> {
     /// A `<figure>`, or nothing if there are no points.
     pub(super) fn render(mut self) -> String {
+        let Some(svg) = self.plot() else {
+            return String::new();
+        };
+        let mut legend = String::new();
+        for series in &self.series {
+            let (colour, stroke, label) = (series.colour, series.stroke, escape(&series.label));
+            legend += &format!("<span><i class='c{colour} {stroke}'></i>{label}</span>");
+        }
+        let class = if self.is_wide { "wide" } else { "half" };
+        let (title, width) = (escape(self.title), self.width());
+        format!(
+            "<figure class='card {class}'><figcaption><h3>{title}</h3>{legend}</figcaption>\
+             <svg viewBox='0 0 {width} {HEIGHT}' role='img' aria-label='{title}'>{svg}</svg></figure>\n"
+        )
+    }
+
+    fn width(&self) -> f64 {
+        if self.is_wide { WIDE } else { 516.0 }
+    }
+
+    /// Drops the series without points, and draws the axes and the other series, if there are any.
+    fn plot(&mut self) -> Option<String> {
         self.series.retain(|series| !series.points.is_empty());
         if self.series.is_empty() {
-            return String::new();
+            return None;
         }
-        let (width, class) = if self.is_wide {
-            (1080.0, "wide")
-        } else {
-            (516.0, "half")
-        };
-        let right = width - RIGHT;
+        let right = self.width() - RIGHT;
         let ((x_scale, x_label), (y_scale, y_label)) = (self.x, self.y);
         let points = || self.series.iter().flat_map(|series| &series.points);
         let mut x_ticks = x_scale.ticks(points().map(|point| point.0));
@@ -121,7 +187,7 @@ impl Chart<'_> {
         if self.is_wide && matches!(x_scale, Scale::Nines) {
             x_ticks.push(50.0);
         }
-        let (mut svg, mut legend) = (String::new(), String::new());
+        let mut svg = String::new();
         for Band { label, from, to } in self.bands {
             let (start, length) = (x(*from), (x(*to) - x(*from) - 1.0).max(1.0));
             svg += &format!(
@@ -157,7 +223,6 @@ impl Chart<'_> {
                 .map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1)))
                 .collect();
             let dots = if points.len() < 4 { "dots" } else { "" };
-            legend += &format!("<span><i class='c{colour} {stroke}'></i>{label}</span>");
             svg += &format!(
                 "<g class='c{colour} {stroke} {dots}'><polyline points='{}'/>",
                 line.join(" ")
@@ -173,11 +238,7 @@ impl Chart<'_> {
             }
             svg += "</g>";
         }
-        let title = escape(self.title);
-        format!(
-            "<figure class='card {class}'><figcaption><h3>{title}</h3>{legend}</figcaption>\
-             <svg viewBox='0 0 {width} {HEIGHT}' role='img' aria-label='{title}'>{svg}</svg></figure>\n"
-        )
+        Some(svg)
     }
 }
 

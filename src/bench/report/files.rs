@@ -1,7 +1,7 @@
 //! The files that a run writes, and `bench compare`, which reads them.
 
 use super::{FORMAT, Report, html, tables, text};
-use crate::sample::Sample;
+use crate::sample::{Latencies, Sample};
 use crate::workload::read_file;
 use crate::{Environment, Result, progress};
 use hdrhistogram::serialization::V2DeflateSerializer;
@@ -16,33 +16,59 @@ const REPORT_BYTES_MAX: u64 = 1 << 30;
 
 /// An HdrHistogram interval log with a tag for each metric.
 #[derive(Default)]
-pub(crate) struct HistogramLog {
+pub struct HistogramLog {
     bytes: Vec<u8>,
     elapsed: Duration,
 }
 
 impl HistogramLog {
+    /// A log whose intervals count from `start`, in seconds since 1970.
+    pub fn new(comment: &str, start: f64) -> HistogramLog {
+        let header = format!(
+            "#{comment}\n\
+             #[StartTime: {start:.3} (seconds since epoch)]\n#[BaseTime: {start:.3} (seconds since epoch)]\n"
+        );
+        HistogramLog {
+            bytes: header.into_bytes(),
+            elapsed: Duration::ZERO,
+        }
+    }
+
+    /// The text of the log.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Appends a sample that has just ended.
     pub(crate) fn append(&mut self, sample: &Sample) -> Result<()> {
         if self.bytes.is_empty() {
-            let start = wall_ms() as f64 / 1e3 - sample.seconds;
-            let header = format!(
-                "#millstream bench: values are in microseconds, Interval_Max in milliseconds\n\
-                 #[StartTime: {start:.3} (seconds since epoch)]\n#[BaseTime: {start:.3} (seconds since epoch)]\n"
+            *self = HistogramLog::new(
+                "millstream bench: values are in microseconds, Interval_Max in milliseconds",
+                wall_ms() as f64 / 1e3 - sample.seconds,
             );
-            self.bytes = header.into_bytes();
         }
         let length = Duration::from_secs_f64(sample.seconds);
+        self.write(&sample.latencies, self.elapsed, length)?;
+        self.elapsed += length;
+        Ok(())
+    }
+
+    /// Writes the histograms of one interval.
+    pub fn write<const UNIT_NS: u64>(
+        &mut self,
+        latencies: &Latencies<UNIT_NS>,
+        start: Duration,
+        length: Duration,
+    ) -> Result<()> {
         let mut serializer = V2DeflateSerializer::new();
         let mut writer = IntervalLogWriterBuilder::new()
             .with_max_value_divisor(1e3)
             .begin_log_with(&mut self.bytes, &mut serializer)?;
-        for (metric, histogram) in sample.latencies.iter() {
+        for (metric, histogram) in latencies.iter() {
             writer
-                .write_histogram(histogram, self.elapsed, length, Tag::new(metric.name()))
+                .write_histogram(histogram, start, length, Tag::new(metric.name()))
                 .map_err(|error| format!("failed to encode a histogram: {error}"))?;
         }
-        self.elapsed += length;
         Ok(())
     }
 }

@@ -179,7 +179,8 @@ fn tiles(run: &Report) -> String {
     html + "</div>\n"
 }
 
-fn percentile_label(percentile: f64) -> String {
+/// The name of a percentile, such as `p99.9`.
+pub fn percentile_label(percentile: f64) -> String {
     let decimals = (1.5 - (100.0 - percentile).max(1e-10).log10()).max(1.0) as usize;
     match format!("{percentile:.decimals$}")
         .trim_end_matches('0')

@@ -1,15 +1,16 @@
 //! The result of a run. Its JSON form is complete: text and HTML are rendered from the same data, for one run or
 //! for several.
 
-mod chart;
+pub(crate) mod chart;
 mod files;
-mod html;
+pub(crate) mod html;
 mod sustained;
 mod tables;
 mod text;
 mod warnings;
 
-pub(crate) use files::{HistogramLog, Outputs, compare, stem};
+pub use files::HistogramLog;
+pub(crate) use files::{Outputs, compare, stem};
 pub(crate) use sustained::DiskLoad;
 pub(crate) use text::settings;
 
