@@ -1,137 +1,154 @@
-//! Topic setup for a load, through the client package, and the exchange of prebuilt frames.
+//! The requests around a load: topics, offsets, and batches that are produced beforehand.
 
-use crate::wire::{CLIENT, TOPIC};
-use millstream_client::admin::{self, NewTopic, OffsetSpec};
-use millstream_client::{ClientSecurity, Config, PartitionMetadata};
+use crate::Result;
+use crate::process::{TIMEOUT, wait_for};
+use bytes::Bytes;
+use millstream_bench::internal::requests::{
+    PRODUCE_VERSION, TOPIC, check_produced, produce_request,
+};
+use millstream_client::admin::{self, NewTopic, OffsetSpec, creation_steps};
+use millstream_client::{ClientSecurity, Config, PartitionMetadata, Response};
+use millstream_formats::wire::{ApiKey, Records, encode_request};
 use std::collections::BTreeSet;
-use std::io::{Error, Read, Result, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
 
-/// How long a topic may need until its partitions are led.
-const LED_WITHIN: Duration = Duration::from_secs(120);
-/// How long an answer may take: Kafka takes its time over thousands of partitions.
-const ANSWER_WITHIN: Duration = Duration::from_secs(300);
+const CLIENT_ID: &str = "perf";
+const POLL_MS: u64 = 20;
+/// Bounds the Produce requests that [`Admin::produce`] has in flight.
+const PIPELINED_BYTES: usize = 1 << 20;
+const PIPELINED_REQUESTS: usize = 256;
+/// A Produce response for one partition is far smaller.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Blocking connections to one broker.
+pub fn client_config() -> Config {
+    Config {
+        client_id: CLIENT_ID.into(),
+        timeout: TIMEOUT,
+        security: ClientSecurity::default(),
+    }
+}
+
+/// A client of one broker, whatever the cluster advertises. It connects on demand.
 pub struct Admin {
-    client: admin::Admin,
-    /// For [`Admin::exchange`]. It has no handshake, which would add to the start times that are measured.
-    stream: TcpStream,
+    pub client: admin::Admin,
+    address: SocketAddr,
 }
 
 impl Admin {
-    /// Connects.
-    pub fn connect(address: SocketAddr) -> Result<Admin> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_WITHIN))?;
-        let config = Config {
-            client_id: CLIENT.to_owned(),
-            timeout: ANSWER_WITHIN,
-            security: ClientSecurity::default(),
-        };
-        Ok(Admin {
-            client: admin::Admin::pinned(config, address.to_string()),
-            stream,
-        })
+    pub fn new(address: SocketAddr) -> Admin {
+        let client = admin::Admin::pinned(client_config(), address.to_string());
+        Admin { client, address }
     }
 
-    /// Creates a topic, in several steps if need be, and waits until its partitions are led.
-    pub fn create(&mut self, name: &str, partitions: i32, config: &[(&str, &str)]) -> Result<()> {
-        let configs: Vec<_> = config
-            .iter()
-            .map(|&(key, value)| (key.to_owned(), value.to_owned()))
-            .collect();
-        let (first, steps) = admin::creation_steps(partitions);
+    /// Creates a topic and waits for its leaders.
+    pub fn create(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        configs: &[(String, String)],
+    ) -> Result<()> {
+        let (first, mut steps) = creation_steps(partitions);
         self.client.create_topic(&NewTopic {
             name,
             partitions: first,
             replication_factor: 1,
-            configs: &configs,
+            configs,
         })?;
-        for count in steps {
-            self.client.grow_topic(name, count)?;
-        }
-        self.wait_until_led(name, partitions)?;
-        // Kafka's metadata knows the leader before the leader does.
+        steps.try_for_each(|count| self.client.grow_topic(name, count))?;
+        self.wait_for_leader(name, partitions)?;
+        // Kafka's metadata names a leader before that broker serves the partition.
         if name == TOPIC {
             self.ends(partitions)?;
         }
         Ok(())
     }
 
-    /// Deletes a topic, if it is there, and waits until it is gone.
+    /// Deletes a topic if it exists, and waits until it is gone.
     pub fn delete(&mut self, name: &str) -> Result<()> {
         self.client.delete_topic(name)?;
-        wait_for(&format!("the deletion of topic {name}"), || {
-            Ok(self.describe(name)?.is_empty().then_some(()))
+        wait_for(&format!("the deletion of topic {name}"), POLL_MS, || {
+            Ok(self.partitions(name)?.is_empty().then_some(()))
         })
     }
 
-    /// Waits until every partition has a leader, which must be a single broker.
-    pub fn wait_until_led(&mut self, name: &str, partitions: i32) -> Result<()> {
-        let leaders: BTreeSet<i32> = wait_for(&format!("the leaders of topic {name}"), || {
-            let described = self.describe(name)?;
-            let leaders: Option<_> = described.iter().map(|partition| partition.leader).collect();
-            Ok(leaders.filter(|_| described.len() == partitions as usize))
-        })?;
+    /// Waits until every partition has a leader, and fails unless that is one broker.
+    pub fn wait_for_leader(&mut self, name: &str, count: i32) -> Result<()> {
+        let leaders: BTreeSet<i32> =
+            wait_for(&format!("the leaders of topic {name}"), POLL_MS, || {
+                let partitions = self.partitions(name)?;
+                let leaders: Option<_> = partitions
+                    .iter()
+                    .map(|partition| partition.leader)
+                    .collect();
+                Ok(leaders.filter(|_| partitions.len() == count as usize))
+            })?;
         match leaders.len() {
             1 => Ok(()),
-            count => Err(Error::other(format!(
-                "topic {name} is led by {count} brokers; the load speaks to one: give it a topic whose partitions are on that one"
-            ))),
+            count => Err(format!(
+                "topic {name} has {count} leaders, but a load connects to one broker"
+            )
+            .into()),
         }
     }
 
-    /// Partitions of a topic, 0 if there is none.
-    pub fn partitions(&mut self, name: &str) -> Result<i32> {
-        Ok(self.describe(name)?.len() as i32)
+    /// Empty if the topic does not exist.
+    pub fn partitions(&mut self, name: &str) -> Result<Vec<PartitionMetadata>> {
+        let topic = self.client.metadata(&[name])?.topics.remove(name);
+        Ok(topic.unwrap_or_default().partitions)
     }
 
-    fn describe(&mut self, name: &str) -> Result<Vec<PartitionMetadata>> {
-        Ok(self
-            .client
-            .metadata(&[name])?
-            .topics
-            .remove(name)
-            .unwrap_or_default()
-            .partitions)
-    }
-
-    /// The end of each of the first `partitions` partitions of the measured topic.
-    pub fn ends(&mut self, partitions: i32) -> Result<Vec<i64>> {
-        wait_for(&format!("the offsets of topic {TOPIC}"), || {
-            match self.client.list_offsets(TOPIC, OffsetSpec::Latest) {
-                Ok(ends) => Ok(ends.get(..partitions as usize).map(<[i64]>::to_vec)),
+    /// The end offsets of the first `count` partitions of [`TOPIC`].
+    pub fn ends(&mut self, count: i32) -> Result<Vec<i64>> {
+        wait_for(
+            &format!("the offsets of topic {TOPIC}"),
+            POLL_MS,
+            || match self.client.list_offsets(TOPIC, OffsetSpec::Latest) {
+                Ok(ends) => Ok(ends.get(..count as usize).map(<[i64]>::to_vec)),
                 Err(error) if error.code().is_some() && error.is_retriable() => Ok(None),
                 Err(error) => Err(error.into()),
+            },
+        )
+    }
+
+    /// Produces each batch to its partition, in pipelined requests. The connection is new and skips ApiVersions,
+    /// which would add to a measured startup time.
+    pub fn produce(
+        &self,
+        acks: i16,
+        batches: impl IntoIterator<Item = (i32, Bytes)>,
+    ) -> Result<()> {
+        let mut stream = TcpStream::connect(self.address)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        let mut batches = batches.into_iter().peekable();
+        while batches.peek().is_some() {
+            let (mut frames, mut count) = (Vec::new(), 0);
+            while frames.len() < PIPELINED_BYTES
+                && count < PIPELINED_REQUESTS
+                && let Some((partition, batch)) = batches.next()
+            {
+                let request =
+                    produce_request(acks, [(partition, Records::Bytes(batch[..].into()))]);
+                frames.extend_from_slice(
+                    &encode_request(PRODUCE_VERSION, 0, Some(CLIENT_ID), &request)?.bytes,
+                );
+                count += 1;
             }
-        })
-    }
-
-    /// Whole requests, and as many answers without their lengths.
-    pub fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
-        self.stream.write_all(requests)?;
-        (0..count)
-            .map(|_| {
-                let mut length = [0; 4];
-                self.stream.read_exact(&mut length)?;
-                let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-                self.stream.read_exact(&mut answer)?;
-                Ok(answer)
-            })
-            .collect()
-    }
-}
-
-fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    let began = Instant::now();
-    while began.elapsed() < LED_WITHIN {
-        if let Some(result) = poll()? {
-            return Ok(result);
+            stream.write_all(&frames)?;
+            for _ in 0..count {
+                let mut size = [0; 4];
+                stream.read_exact(&mut size)?;
+                let mut frame =
+                    vec![0; (u32::from_be_bytes(size) as usize).min(RESPONSE_BYTES_MAX)];
+                stream.read_exact(&mut frame)?;
+                check_produced(Response {
+                    api: ApiKey::PRODUCE,
+                    version: PRODUCE_VERSION,
+                    frame: &frame,
+                })?;
+            }
         }
-        std::thread::sleep(Duration::from_millis(20));
+        Ok(())
     }
-    Err(Error::other(format!("timed out waiting for {what}")))
 }

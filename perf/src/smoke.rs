@@ -1,444 +1,344 @@
-//! `run smoke`: that what is measured is right, and that the measuring is. Nothing is timed.
+//! `run smoke` checks the broker's results and the measuring itself, and reports no figures.
 //!
-//! - What is produced comes back byte by byte, in every codec and in sizes from a record to a mebibyte.
-//! - Every shape of the goals runs on its limit and on Millstream; the records in the log are as many as
-//!   were acknowledged (the contest checks that in every run), tail consumers get each of them once and
-//!   in order, and batches that come back have the CRC that they say.
-//! - Histograms hold as many times as requests were counted.
-//! - A broker that goes on from run to run is warmed once for each load, and is the same process.
-//! - A server that stops for a while shows in the open loop's latency, with every request that was due
-//!   meanwhile, and not in the service time of as many.
+//! Besides the checks here, every run fails unless the logs have exactly the acknowledged records, consumers see no
+//! gap in the offsets, and fetched batches have the right CRC.
 
+use crate::Result;
 use crate::admin::Admin;
-use crate::batch::{self, CRC_START, Codec, HEADER_BYTES, LENGTH_AT, Record, RecordSet};
-use crate::client::{Arrivals, Measure};
-use crate::contest::{
-    Broker, Case, CaseResult, Contest, Kept, Measured, Quantity, Setup, Stall, System, Work,
-    fresh_directory,
+use crate::bare::Kind;
+use crate::case::{Case, Stall};
+use crate::cleanup::Directory;
+use crate::contest::{Contest, Setup, System};
+use crate::report::overview;
+use crate::results::{CaseResult, Quantity, Run};
+use crate::scenarios::{self, reading, records, tailed};
+use crate::servers::Server;
+use millstream_bench::internal::Metric;
+use millstream_bench::internal::requests::{
+    Batches, Corpus, FETCH_VERSION, Pace, Producers, Readers, Set, Slice, Spread, TOPIC, Until,
+    Way, fetch_request,
 };
-use crate::corpus::{Corpus, Source};
-use crate::limits::Kind;
-use crate::load::{Load, Pace, Producers, Readers, Set, Spread, Until, Way};
-use crate::report;
-use crate::scenario;
-use crate::system::{self, Millstream};
-use crate::wire::{self, FETCHED_AT, Fetch, TOPIC};
-use std::io::{Error, Result};
+use millstream_bench::schedule::Arrivals;
+use millstream_client::clock::wall_ms;
+use millstream_formats::batch::{Codec, Header, LEADER_EPOCH, LENGTH, MAGIC, verify};
+use millstream_formats::wire::{FetchResponse, Records};
 
 const SECONDS: f64 = 0.2;
-/// Bytes of a log or a load.
+/// Of a log or a load.
 const BYTES_MAX: u64 = 16 << 20;
 const PARTITIONS: i32 = 4;
 
-/// Everything.
-///
-/// # Errors
-/// The first thing that is not as it must be.
-pub fn run(setup: Setup, millstream: &Millstream) -> Result<()> {
-    same_bytes(&setup, millstream)?;
-    let setup = Setup {
-        is_warmed: false,
-        warmed_s_max: SECONDS,
-        ..setup
-    };
-    let ours = System::Millstream("millstream".to_owned(), millstream.clone());
+pub fn run(mut setup: Setup, millstream: Server) -> Result<()> {
+    (setup.warms_machine, setup.warm_up_max_s) = (false, SECONDS);
+    batches_return_unchanged(&setup, &millstream)?;
+    let systems = vec![
+        System::restarted("limit", Server::Bare, &setup),
+        System::restarted("millstream", millstream.clone(), &setup),
+    ];
     let mut contest = Contest {
         setup,
-        systems: vec![System::Limit, ours],
+        systems,
         rounds: 1,
     };
-    let goals = scenario::all().remove(0);
-    let cases = goals
-        .cases
+    let goals = scenarios::goals()
         .into_iter()
-        .filter_map(shortened)
-        .chain(kinds()?);
-    for case in cases {
-        let result = contest.run(&case);
-        if let Some(failure) = result.failures.first() {
-            return Err(Error::other(failure.clone()));
-        }
-        for runs in &result.systems {
-            for run in &runs.runs {
-                add_up(&case, run).map_err(|why| {
-                    Error::other(format!("{} on {}: {why}", case.name, runs.system))
-                })?;
-            }
-        }
-        say(&case.name);
+        .filter(|case| case.load().is_some());
+    for case in goals
+        .chain(other_loads())
+        .map(shortened)
+        .chain([cold_backlog()])
+    {
+        check_runs(&mut contest, &case, |run| counts_agree(&case, run))?;
+        println!("ok  {}", case.name);
     }
-    stalled(&mut contest)?;
-    starts(&mut contest)?;
-    compared(contest.setup, millstream)
+    check_runs(&mut contest, &stall(), stall_shows_in_latency)?;
+    println!(
+        "ok  a stall shows in the latency of what was due, and in the service time of what was sent"
+    );
+    check_runs(&mut contest, &scenarios::startup("start", 5, 0), |run| {
+        let times =
+            [Quantity::CleanStartS, Quantity::KilledStartS].map(|time| run.numbers.get(&time));
+        require(
+            times.iter().all(|time| *time > Some(&0.0)),
+            "a start was not timed",
+        )
+    })?;
+    println!("ok  start, clean and after kill -9");
+    comparison_warms_once_per_load(contest.setup, millstream)
 }
 
-fn say(what: &str) {
-    println!("ok  {what}");
+fn require(condition: bool, failure: impl Into<String>) -> Result<()> {
+    if condition {
+        Ok(())
+    } else {
+        Err(failure.into().into())
+    }
 }
 
-/// Sets go in and the same sets come out.
-fn same_bytes(setup: &Setup, millstream: &Millstream) -> Result<()> {
-    let directory = fresh_directory(&setup.directory)?;
-    let running = system::millstream(millstream, &[], &[setup.server_core], directory.path())?;
-    let mut admin = Admin::connect(running.address)?;
-    admin.create(TOPIC, PARTITIONS, &[])?;
-    let mut sets = Vec::new();
-    for codec in [
-        Codec::None,
-        Codec::Gzip,
-        Codec::Snappy,
-        Codec::Lz4,
-        Codec::Zstd,
-    ] {
-        for corpus in [Corpus::Compressible, Corpus::Random] {
-            let mut source = Source::new(corpus, 7);
-            let values: Vec<_> = (0..50).map(|at| source.take(at * 40)).collect();
-            let records = values.iter().map(|value| Record {
-                key: Some(b"key"),
-                value,
-            });
-            sets.push(RecordSet::new(records, codec));
-        }
+fn run_all(contest: &mut Contest, cases: &[Case]) -> Result<Vec<CaseResult>> {
+    let results = contest.run(cases);
+    match results.iter().find_map(|result| result.failures.first()) {
+        Some(failure) => Err(failure.as_str().into()),
+        None => Ok(results),
     }
-    for bytes in [80, 1 << 10, 16 << 10, 64 << 10, 1 << 20] {
-        let mut source = Source::new(Corpus::Random, 8);
-        sets.push(RecordSet::of_size(
-            bytes,
-            |count| source.take(count),
-            Codec::None,
-        ));
+}
+
+fn check_runs(
+    contest: &mut Contest,
+    case: &Case,
+    check: impl Fn(&Run) -> Result<()>,
+) -> Result<()> {
+    let systems = run_all(contest, std::slice::from_ref(case))?
+        .remove(0)
+        .systems;
+    require(!systems.is_empty(), format!("no system ran {}", case.name))?;
+    for runs in systems {
+        check(&runs.runs[0])
+            .map_err(|error| format!("{} on {}: {error}", case.name, runs.system))?;
     }
-    let mut ends = vec![0; PARTITIONS as usize];
-    for (at, set) in sets.iter().enumerate() {
-        let partition = at as i32 % PARTITIONS;
-        let mut stamped = set.bytes.clone();
-        set.stamp(
-            &mut stamped[..set.stamped_bytes()],
-            1,
-            crate::clock::wall_ms(),
-        );
-        let mut request = wire::produce_head(-1, 1);
-        wire::put_produce_partition(&mut request, partition, stamped.len());
-        request.extend(&stamped);
-        let total = request.len();
-        wire::set_length(&mut request, total);
-        let produced = wire::produced(&admin.exchange(&request, 1)?[0], 0);
-        if produced != Some(0) {
-            return Err(Error::other(format!("set {at} was refused: {produced:?}")));
-        }
-        let end = &mut ends[partition as usize];
-        let fetch = Fetch {
-            max_wait_ms: 500,
-            max_bytes: 4 << 20,
-            partition_bytes: 4 << 20,
-            session: 0,
-            epoch: -1,
-        };
-        request.clear();
-        wire::put_fetch(&mut request, 0, fetch, [(partition, *end)].into_iter());
-        let answer = &admin.exchange(&request, 1)?[0];
-        let got = answer.get(FETCHED_AT - 4..).unwrap_or_default();
-        if !is_same(got, &stamped, *end) {
-            return Err(Error::other(format!(
-                "set {at} of {} bytes came back as {} others",
-                stamped.len(),
-                got.len()
-            )));
-        }
-        *end += i64::from(set.records);
-    }
-    if admin.ends(PARTITIONS)? != ends {
-        return Err(Error::other("the partitions do not end where they should"));
-    }
-    say(&format!("{} sets came back as they went in", sets.len()));
     Ok(())
 }
 
-/// All but base offset and leader epoch, which are the broker's.
-fn is_same(got: &[u8], sent: &[u8], offset: i64) -> bool {
-    got.len() == sent.len()
-        && got.len() >= HEADER_BYTES
-        && got[..LENGTH_AT] == offset.to_be_bytes()
-        && got[LENGTH_AT..LENGTH_AT + 4] == sent[LENGTH_AT..LENGTH_AT + 4]
-        && got[CRC_START - 5..] == sent[CRC_START - 5..]
-        && batch::is_intact(got)
+/// In every codec, and in sizes from one record to 1 MiB.
+fn batches_return_unchanged(setup: &Setup, millstream: &Server) -> Result<()> {
+    let directory = Directory::new(&setup.directory)?;
+    let broker = millstream.start(None, &[setup.server_core], &directory.0)?;
+    let mut admin = Admin::new(broker.address);
+    admin.create(TOPIC, PARTITIONS, &[])?;
+    let mut batches = Vec::new();
+    for codec in (0..).map_while(Codec::from_id) {
+        for corpus in [Corpus::Compressible, Corpus::Random] {
+            batches.push(
+                Batches::new(corpus).build(codec, (0..50).map(|index| (Some("key"), index * 40))),
+            );
+        }
+    }
+    for size in [80, 1 << 10, 16 << 10, 64 << 10, 1 << 20] {
+        batches.push(Batches::new(Corpus::Random).of_set(Set::Bytes(size), Codec::None)?);
+    }
+    let mut ends = [0; PARTITIONS as usize];
+    for (batch, partition) in batches.iter().zip((0..PARTITIONS).cycle()) {
+        let (sent, end) = (batch.stamped(1, wall_ms()), &mut ends[partition as usize]);
+        admin.produce(-1, [(partition, sent.clone())])?;
+        let reply = admin.client.call(
+            None,
+            &fetch_request(4 << 20, [(partition, *end)]),
+            FETCH_VERSION,
+        )?;
+        let response: FetchResponse = reply.body()?;
+        let first = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .next();
+        let fetched = match first.map(|partition| &partition.records) {
+            Some(Records::Range { start, length }) => {
+                &reply.response().frame[*start..start + length]
+            }
+            _ => &[],
+        };
+        // The base offset and the leader epoch are the broker's.
+        let is_same = |header: &Header| {
+            header.base_offset.0 == *end
+                && fetched[LENGTH..LEADER_EPOCH] == sent[LENGTH..LEADER_EPOCH]
+                && fetched[MAGIC..] == sent[MAGIC..]
+        };
+        let Some(header) = verify(fetched).ok().filter(is_same) else {
+            return Err(format!(
+                "a batch of {} bytes came back as {} others",
+                sent.len(),
+                fetched.len()
+            )
+            .into());
+        };
+        *end = header.next_offset().0;
+    }
+    require(
+        admin.ends(PARTITIONS)? == ends,
+        "the partitions do not end where they should",
+    )?;
+    println!("ok  {} sets came back as they went in", batches.len());
+    Ok(())
 }
 
-/// A shape of the goals, short enough; `None` if it is no load.
-fn shortened(mut case: Case) -> Option<Case> {
-    let load = case.load_mut()?;
-    load.warm_up = Until {
-        seconds: SECONDS / 4.0,
-        bytes: Some(BYTES_MAX / 4),
-    };
-    load.measure = Until {
-        seconds: SECONDS,
-        bytes: Some(BYTES_MAX),
-    };
-    load.verify = true;
+fn shortened(mut case: Case) -> Case {
     if let Some(fill) = &mut case.fill {
         fill.batches = fill.batches.min(BYTES_MAX / fill.batch_bytes as u64);
     }
-    Some(case)
+    case.with_load(|load| {
+        load.warm_up = Until {
+            seconds: SECONDS / 4.0,
+            bytes: Some(BYTES_MAX / 4),
+        };
+        load.measure = Until {
+            seconds: SECONDS,
+            bytes: Some(BYTES_MAX),
+        };
+        load.verify = true;
+    })
 }
 
-/// What the shapes of the goals do not have: keys, acks, codecs, tail consumers, backlogs.
-fn kinds() -> Result<Vec<Case>> {
-    let set = Set::Records {
-        count: 20,
-        value_bytes: 100,
-    };
-    let tailed = |producers: Producers| {
-        let mut load = Load::producing(
+fn constant(per_s: f64) -> Pace {
+    let arrivals = Arrivals::Constant;
+    Pace::Open { per_s, arrivals }
+}
+
+/// The features that no case of the goals has.
+fn other_loads() -> [Case; 8] {
+    let producing = |name| {
+        Case::producing(
+            name,
+            name,
             PARTITIONS,
-            Producers {
-                is_stamped: true,
-                ..producers
-            },
-        );
-        load.tails = 3;
-        load
+            Producers::closed(6, records(20, 100)),
+        )
+        .with_producers(|producers| producers.in_flight = 3)
     };
-    let closed = || Producers {
-        in_flight: 3,
-        ..Producers::closed(6, set)
+    let consumed = |name| tailed(producing(name), 3);
+    let compressed = |codec: Codec| {
+        consumed(codec.name()).with_producers(|producers| {
+            (producers.codec, producers.corpus) = (codec, Corpus::Compressible)
+        })
     };
-    let codec = |codec| Producers {
-        codec,
-        corpus: Corpus::Compressible,
-        ..closed()
-    };
-    let open = Pace::Open {
-        per_s: 2_000.0,
-        arrivals: Arrivals::Constant,
-    };
-    let mut loads = vec![
-        (
-            "acks=0",
-            Load::producing(
-                PARTITIONS,
-                Producers {
-                    acks: 0,
-                    ..closed()
-                },
-            ),
-        ),
-        (
-            "acks=all, tail consumers",
-            tailed(Producers {
-                acks: -1,
-                ..closed()
-            }),
-        ),
-        (
-            "keys",
-            tailed(Producers {
-                spread: Spread::Keys(100),
-                ..closed()
-            }),
-        ),
-        (
-            "open loop",
-            tailed(Producers {
-                pace: open,
-                ..closed()
-            }),
-        ),
-        ("zstd", tailed(codec(Codec::Zstd))),
-        ("gzip", tailed(codec(Codec::Gzip))),
-    ];
-    let mut fanned = tailed(closed());
-    fanned.is_fanned_out = true;
-    loads.push(("fanned out", fanned));
-    let mut threads = tailed(closed());
-    threads.threads = 2;
-    loads.push(("two client threads", threads));
-    let cases = loads
-        .into_iter()
-        .map(|(name, load)| Case::new(name, name, load));
-    let mut cases: Vec<Case> = cases.filter_map(shortened).collect();
-    let drain = Readers {
-        connections: 3,
-        fetch_bytes: 300_000,
-        way: Way::Drain,
-        pace: Pace::Closed,
-        after_s: 0.0,
-    };
-    let mut load = Load::reading(PARTITIONS, drain);
-    load.warm_up.seconds = 0.0;
-    load.measure.seconds = 10.0;
-    load.verify = true;
-    let mut cold = Case::new("cold backlog", "", load).fill(64 << 10, BYTES_MAX / 8);
-    cold.is_cold = true;
-    cases.push(cold);
-    Ok(cases)
+    [
+        producing("acks=0").with_producers(|producers| producers.acks = 0),
+        consumed("acks=all, tail consumers").with_producers(|producers| producers.acks = -1),
+        consumed("keys").with_producers(|producers| producers.spread = Spread::Keys(100)),
+        consumed("open loop").with_producers(|producers| producers.pace = constant(2000.0)),
+        compressed(Codec::Zstd),
+        compressed(Codec::Gzip),
+        consumed("fanned out").with_load(|load| load.is_fanned_out = true),
+        consumed("two client threads").with_load(|load| load.threads = 2),
+    ]
 }
 
-/// Numbers that must agree do.
-fn add_up(case: &Case, run: &Measured) -> std::result::Result<(), String> {
-    let (Some(outcome), Some(load)) = (&run.outcome, case.load()) else {
-        return Err("no load ran".to_owned());
-    };
-    let sums = outcome.figures.sums();
-    let (requests, measure, may_differ) = match (&load.readers, &load.producers) {
-        (Some(readers), _) => (sums.fetches, Measure::Fetch, readers.connections),
-        (None, Some(it)) => (
-            sums.produced,
-            Measure::Produce,
-            it.connections * it.in_flight,
+fn cold_backlog() -> Case {
+    reading(
+        "cold backlog",
+        "",
+        PARTITIONS,
+        Readers::closed(3, 300_000, Way::Drain),
+    )
+    .with_load(|load| (load.warm_up.seconds, load.measure.seconds, load.verify) = (0.0, 10.0, true))
+    .with(|case| case.is_cold = true)
+    .fill(64 << 10, BYTES_MAX / 8, 0)
+}
+
+/// The histograms have a latency for each request, and nothing was lost.
+fn counts_agree(case: &Case, run: &Run) -> Result<()> {
+    let (outcome, load) = run.outcome.as_ref().zip(case.load()).ok_or("no load ran")?;
+    let (pace, in_flight, has_responses) = match (&load.readers, &load.producers) {
+        (Some(readers), _) => (readers.pace, readers.connections, true),
+        (_, Some(producers)) => (
+            producers.pace,
+            producers.connections * producers.in_flight,
+            producers.acks != 0,
         ),
-        (None, None) => return Err("a load without anybody".to_owned()),
+        (None, None) => return Err("the load has no clients".into()),
     };
-    let total = outcome.figures.total(measure).map_or(0, |it| it.len());
-    let by_slice: u64 = outcome
-        .figures
-        .by_slice(measure)
-        .map(|(_, it)| it.len())
-        .sum();
-    let pace = match (&load.readers, &load.producers) {
-        (Some(readers), _) => readers.pace,
-        (None, producers) => producers.as_ref().map_or(Pace::Closed, |it| it.pace),
+    let (requests, bytes) = case.requests(&outcome.total);
+    let timed = |slice: &Slice| {
+        slice
+            .latencies
+            .get(case.metrics().0)
+            .map_or(0, |all| all.len())
     };
-    let is_answered = load.producers.as_ref().is_none_or(|it| it.acks != 0);
-    let is_off = match pace {
-        // What nobody answers has no times.
-        _ if !is_answered => total > 0,
-        // Those under way when the measuring began or ended count in one place and not in the other.
-        Pace::Closed => total.abs_diff(requests) > 2 * may_differ as u64,
-        // All that were due count, answered or not: six standard deviations of a Poisson process.
+    let (total, by_slice) = (
+        timed(&outcome.total),
+        outcome.slices.iter().map(timed).sum::<u64>(),
+    );
+    let is_plausible = match pace {
+        _ if !has_responses => total == 0,
+        // A request in flight at the start or at the end counts on one side only.
+        Pace::Closed => total.abs_diff(requests) <= 2 * in_flight as u64,
+        // Six standard deviations of a Poisson process.
         Pace::Open { per_s, .. } => {
             let due = per_s * outcome.seconds;
-            (total as f64 - due).abs() > 6.0 * due.sqrt() + 2.0
+            (total as f64 - due).abs() <= 6.0 * due.sqrt() + 2.0
         }
     };
-    if requests == 0 || total != by_slice || is_off {
-        return Err(format!(
-            "{requests} requests, {total} times, {by_slice} by slice"
-        ));
+    let counts = format!("{requests} requests, {total} latencies, {by_slice} by slice");
+    require(requests > 0 && total == by_slice && is_plausible, counts)?;
+    for lost in [Quantity::Unanswered, Quantity::NotTailed] {
+        require(
+            run.numbers.get(&lost) <= Some(&0.0),
+            format!("{lost:?} is above 0"),
+        )?;
     }
-    for trouble in [Quantity::Unanswered, Quantity::NotTailed] {
-        if run.numbers.get(&trouble).is_some_and(|it| *it > 0.0) {
-            return Err(format!("{trouble:?}"));
-        }
-    }
-    if load.tails > 0 && outcome.figures.total(Measure::EndToEnd).is_none() {
-        return Err("no record's way from end to end was timed".to_owned());
-    }
-    if let Some(Way::Drain) = load.readers.as_ref().map(|it| it.way) {
-        let fill = case.fill.expect("a backlog is filled");
-        let there = fill.batch_bytes as u64 * fill.batches * load.partitions as u64;
-        if sums.fetched_bytes < there {
-            return Err(format!(
-                "{} of {there} bytes were drained",
-                sums.fetched_bytes
-            ));
-        }
-    }
-    Ok(())
+    let has_end_to_end = outcome.total.latencies.get(Metric::EndToEnd).is_some();
+    require(
+        load.tails == 0 || has_end_to_end,
+        "no end-to-end latency was recorded",
+    )?;
+    let drains = load
+        .readers
+        .as_ref()
+        .is_some_and(|readers| readers.way == Way::Drain);
+    let filled = case.filled_bytes();
+    require(
+        !drains || bytes >= filled,
+        format!("{bytes} of {filled} bytes were drained"),
+    )
 }
 
-/// What is due while the server stands still counts from when it was due.
-fn stalled(contest: &mut Contest) -> Result<()> {
-    const PER_S: f64 = 1_000.0;
-    let pace = Pace::Open {
-        per_s: PER_S,
-        arrivals: Arrivals::Constant,
-    };
-    let set = Set::Records {
-        count: 1,
-        value_bytes: 100,
-    };
-    let producers = Producers {
-        pace,
-        in_flight: 2,
-        ..Producers::closed(2, set)
-    };
-    let mut load = Load::producing(1, producers);
-    load.warm_up.seconds = 0.1;
-    load.measure.seconds = 1.0;
-    load.spin_us = None;
-    let mut case = Case::new("stall", "", load).limit(Kind::Append);
-    case.stall = Some(Stall { at_s: 0.3, ms: 400 });
-    let result = contest.run(&case);
-    if let Some(failure) = result.failures.first() {
-        return Err(Error::other(failure.clone()));
-    }
-    for runs in &result.systems {
-        let outcome = runs.runs[0].outcome.as_ref();
-        let figures = &outcome.ok_or_else(|| Error::other("no load ran"))?.figures;
-        let of = |measure| {
-            figures
-                .total(measure)
-                .ok_or_else(|| Error::other("nothing timed"))
-        };
-        let (latency, service) = (of(Measure::Produce)?, of(Measure::ProduceService)?);
-        let ms = |ns: u64| ns / 1_000_000;
-        // Of 1,000 requests 400 are due during the stall; half of those wait 200 ms or more. Only the four
-        // that may be under way are served for as long.
-        let waited = ms(latency.value_at_quantile(0.82));
-        let (served, slowest) = (ms(service.value_at_quantile(0.82)), ms(service.max()));
-        if latency.len() < PER_S as u64 - 2 || waited < 180 || served > waited / 2 || slowest < 300
-        {
-            return Err(Error::other(format!(
-                "{}: a stall of 400 ms, and of {} requests the slowest fifth waited {waited} ms, was served for {served} ms, the slowest {slowest} ms",
-                runs.system,
-                latency.len()
-            )));
-        }
-    }
-    say("a stall shows in the latency of what was due, and in the service time of what was sent");
-    Ok(())
+fn stall() -> Case {
+    Case::producing("stall", "", 1, Producers::closed(2, records(1, 100)))
+        .with_producers(|producers| (producers.pace, producers.in_flight) = (constant(1000.0), 2))
+        .with_load(|load| {
+            (load.warm_up.seconds, load.measure.seconds, load.spin_us) = (0.1, 1.0, None)
+        })
+        .with(|case| case.stall = Some(Stall { at_s: 0.3, ms: 400 }))
+        .limit(Kind::Append, 0)
 }
 
-fn starts(contest: &mut Contest) -> Result<()> {
-    let mut case = scenario::all().remove(0).cases.remove(0);
-    case.name = "start".to_owned();
-    case.limit = None;
-    case.work = Work::Starts { partitions: 5 };
-    let result = contest.run(&case);
-    if let Some(failure) = result.failures.first() {
-        return Err(Error::other(failure.clone()));
-    }
-    let is_timed = |quantity| {
-        result
-            .spread("millstream", quantity)
-            .is_some_and(|it| it.median > 0.0)
-    };
-    if !is_timed(Quantity::CleanStartS) || !is_timed(Quantity::KilledStartS) {
-        return Err(Error::other("a start was not timed"));
-    }
-    say("start, clean and after kill -9");
-    Ok(())
+/// Of 1,000 requests, 400 are due during the stall, and half of those wait 200 ms or more. Only the four in flight
+/// have such a service time.
+fn stall_shows_in_latency(run: &Run) -> Result<()> {
+    let latencies = &run.outcome.as_ref().ok_or("no load ran")?.total.latencies;
+    let both = latencies
+        .get(Metric::Produce)
+        .zip(latencies.get(Metric::ProduceService));
+    let (latency, service) = both.ok_or("no latency was recorded")?;
+    let [waited, served, slowest] = [
+        latency.value_at_quantile(0.82),
+        service.value_at_quantile(0.82),
+        service.max(),
+    ]
+    .map(|ns| ns / 1_000_000);
+    let count = latency.len();
+    require(
+        count >= 998 && waited >= 180 && served <= waited / 2 && slowest >= 300,
+        format!(
+            "{count} requests; p82 of latency {waited} ms, of service time {served} ms, its maximum {slowest} ms"
+        ),
+    )
 }
 
-/// What `perf compare` does, with Millstream alone.
-fn compared(setup: Setup, millstream: &Millstream) -> Result<()> {
-    let broker = Broker::Millstream(millstream.clone(), setup.cores.clone());
-    let name = "millstream".to_owned();
+/// `perf compare` with Millstream alone. A second warm-up would mean that its process was replaced.
+fn comparison_warms_once_per_load(setup: Setup, millstream: Server) -> Result<()> {
+    let systems = vec![System::long_running(
+        "millstream",
+        millstream,
+        &setup.cores,
+        0.0,
+    )];
     let mut contest = Contest {
         setup,
-        systems: vec![System::Kept(Box::new(Kept::new(&name, broker)))],
+        systems,
         rounds: 2,
     };
-    let cases = scenario::compare::scenario().cases;
-    let loads = cases.iter().filter(|it| it.load().is_some()).count();
-    let cases: Vec<Case> = cases
-        .into_iter()
-        .map(|case| shortened(case.clone()).unwrap_or(case))
-        .collect();
-    let results = contest.run_in_turn(&cases);
-    if let Some(failure) = results.iter().flat_map(|it| &it.failures).next() {
-        return Err(Error::other(failure.clone()));
-    }
-    let results: Vec<&CaseResult> = results.iter().collect();
-    let table = report::comparison(&results, &[(name.clone(), name)]).markdown();
-    let is_filled = !table.lines().any(|line| line.ends_with("- |"));
-    let warmings = contest.warmings().count();
-    if !is_filled || warmings != loads {
-        return Err(Error::other(format!(
-            "{loads} loads, {warmings} times warmed, and this table:\n{table}"
-        )));
-    }
-    say("a broker that goes on is warmed once for each load of the comparison");
+    let cases = Vec::from_iter(scenarios::compare().cases.into_iter().map(shortened));
+    let results = run_all(&mut contest, &cases)?;
+    let table = overview::comparison(&results, &[("millstream".into(), "millstream".into())]);
+    let (loads, warmings) = (
+        cases.iter().filter_map(Case::load).count(),
+        contest.warmings().len(),
+    );
+    let is_filled = !table.is_empty() && !table.lines().any(|line| line.ends_with("- |"));
+    require(
+        is_filled && warmings == loads,
+        format!("{loads} loads, {warmings} warm-ups, and this table:\n{table}"),
+    )?;
+    println!("ok  a broker that goes on is warmed once for each load of the comparison");
     Ok(())
 }

@@ -1,218 +1,186 @@
-//! `perf load`: the load generator by itself, against any broker.
+//! `perf load`: one load against any broker.
 
-use super::run::{Spin, spin};
-use super::{Place, resolve};
+use super::{Place, Spin, resolve, spin};
 use crate::admin::Admin;
-use crate::batch::Codec;
-use crate::client::Arrivals;
-use crate::contest::{Case, CaseResult, Runs, Work, on_address};
-use crate::corpus::Corpus;
-use crate::load::{Load, Pace, Producers, Readers, Set, Spread, Until, Way};
-use crate::report;
-use crate::wire::TOPIC;
-use clap::{Args, ValueEnum};
-use std::io::{Error, Result};
+use crate::case::{Case, Work};
+use crate::report::{raw, tables};
+use crate::results::{CaseResult, Runs};
+use crate::scenarios::records;
+use crate::servers::Server;
+use crate::{Result, measure};
+use millstream_bench::internal::requests::{
+    Corpus, Load, Pace, Producers, Readers, Set, Spread, TOPIC, Until, Way,
+};
+use millstream_bench::internal::{acks, codec};
+use millstream_bench::schedule::Arrivals;
+use millstream_formats::batch::Codec;
+use nix::unistd::Pid;
 use std::path::PathBuf;
 
-#[derive(Args)]
+#[derive(clap::Args)]
 pub struct Arguments {
-    /// The broker that leads all partitions of the topic `perf`, which is made if it is not there
+    /// The broker that leads all partitions of the topic `perf`, which is created if it is missing
     broker: String,
-    /// Producers' connections
+    /// Producer connections
     #[arg(long, short = 'c', default_value_t = 1)]
     connections: usize,
-    /// Requests that each of them may have under way
+    /// Requests in flight on each
     #[arg(long, default_value_t = 1)]
     in_flight: usize,
     /// Partitions of the topic
-    #[arg(long, short = 'p', default_value_t = 1)]
+    #[arg(long, short = 'p', default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
-    /// Bytes of a record's value
+    /// The size of a record's value
     #[arg(long, default_value_t = 1024)]
     record_bytes: usize,
-    /// Records of a request
+    /// Records per request
     #[arg(long, default_value_t = 1)]
     records: usize,
-    /// One record in a set of exactly so many bytes instead
+    /// Sends one record in a batch of exactly this size instead
     #[arg(long, conflicts_with_all = ["records", "record_bytes", "keys"])]
     set_bytes: Option<usize>,
-    /// Records have one of so many keys, which say their partitions
+    /// The number of distinct keys, which choose the partitions
     #[arg(long)]
     keys: Option<u64>,
-    /// Which acknowledgement producers wait for
-    #[arg(long, value_enum, default_value = "1")]
-    acks: Acks,
+    /// acks: 0, 1 or all
+    #[arg(long, value_parser = acks, default_value = "1")]
+    acks: i16,
     /// Compression
-    #[arg(long, value_enum, default_value = "none")]
+    #[arg(long, value_parser = codec(), default_value = "none")]
     codec: Codec,
-    /// What values consist of
+    /// The contents of values
     #[arg(long, value_enum, default_value = "random")]
     corpus: Corpus,
-    /// Requests a second, all producers together: the open loop. Without it, an answer makes room for
-    /// the next request: the closed loop
+    /// Requests per second of all producers together [default: a closed loop]
     #[arg(long)]
     rate: Option<f64>,
-    /// How the requests of an open loop are spread
+    /// How the due times of --rate are spaced
     #[arg(long, value_enum, default_value = "poisson")]
     arrivals: Arrivals,
-    /// Consumers that wait for what is produced
+    /// Consumers at the end of the log
     #[arg(long, default_value_t = 0)]
     tails: usize,
     /// Each of them reads all partitions
     #[arg(long)]
     fan_out: bool,
-    /// Consumers of what is there already
+    /// Consumers of the existing records
     #[arg(long, default_value_t = 0)]
     backlogs: usize,
-    /// They read it around and around, not once
+    /// They wrap around at the end instead of stopping
     #[arg(long)]
     around: bool,
-    /// Most bytes of their fetches
+    /// Their max.partition.fetch.bytes
     #[arg(long, default_value_t = 1 << 20)]
     fetch_bytes: usize,
-    /// Seconds after which they begin
+    /// Seconds of the measurement after which they start
     #[arg(long, default_value_t = 0.0)]
     backlog_after: f64,
-    /// Seconds before the measuring
+    /// Seconds before the measurement
     #[arg(long, default_value_t = 2.0)]
     warm_up: f64,
-    /// Seconds of measuring
+    /// Seconds of the measurement
     #[arg(long, short = 's', default_value_t = 10.0)]
     seconds: f64,
-    /// Bytes after which the measuring ends before its time
+    /// Ends the measurement early after this many bytes
     #[arg(long)]
     bytes: Option<u64>,
-    /// How long a client's thread looks for work before it sleeps, us, or `ever`
+    /// Microseconds that the generator spins before it sleeps, or `ever`
     #[arg(long, value_parser = spin, default_value = "0")]
     spin_us: Spin,
-    /// A sleeping consumer is woken when so many bytes of a response are there (SO_RCVLOWAT)
+    /// The bytes of a large response that wake a sleeping consumer (SO_RCVLOWAT)
     #[arg(long, default_value_t = 256 << 10)]
     low_water: usize,
-    /// Client threads, one for each core from the client's on
+    /// Generator threads, one on each core from --client-core on
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Takes the CRC of every batch that comes back
+    /// Checks the CRC of every fetched batch
     #[arg(long)]
     verify: bool,
-    /// The broker's process, if it is on this machine: what it uses is shown
-    #[arg(long)]
-    pid: Option<u32>,
+    /// The broker's process on this machine, to report its usage
+    #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
+    pid: Option<i32>,
     /// Deletes the topic afterwards
     #[arg(long)]
     delete: bool,
-    /// Writes histograms and all numbers into this directory
+    /// Writes the histograms and all numbers into this directory
     #[arg(long)]
     out: Option<PathBuf>,
     #[command(flatten)]
     place: Place,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Acks {
-    #[value(name = "0")]
-    None,
-    #[value(name = "1")]
-    Leader,
-    #[value(name = "all", alias = "-1")]
-    All,
-}
-
-/// Runs the load once and shows what came of it.
-pub fn load(arguments: Arguments) -> Result<()> {
-    let mut setup = arguments.place.setup()?;
-    setup.is_talkative = true;
-    let address = resolve(&arguments.broker)?;
-    let load = arguments.load()?;
-    let mut admin = Admin::connect(address)?;
-    match admin.partitions(TOPIC)? {
-        0 => admin.create(TOPIC, load.partitions, &[])?,
-        there if there >= load.partitions => admin.wait_until_led(TOPIC, there)?,
-        there => {
-            return Err(Error::other(format!(
-                "the topic {TOPIC} has {there} partitions"
-            )));
-        }
-    }
-    let mut case = Case::new("load", &arguments.broker, load.clone());
-    case.work = Work::Load(load);
-    let measured = on_address(&setup, &case, address, arguments.pid)?;
-    if arguments.delete {
-        admin.delete(TOPIC)?;
-    }
-    let runs = Runs {
-        system: "broker".to_owned(),
-        runs: vec![measured],
-    };
-    let result = CaseResult {
-        case,
-        systems: vec![runs],
-        failures: Vec::new(),
-    };
-    println!("{}", report::case(&result));
-    for line in report::percentiles(&result) {
-        println!("{line}");
-    }
-    if let Some(directory) = &arguments.out {
-        report::write_raw(directory, &result)?;
-        println!("written to {}", directory.display());
-    }
-    Ok(())
-}
-
 impl Arguments {
-    fn load(&self) -> Result<Load> {
-        let set = match self.set_bytes {
-            Some(bytes) => Set::Bytes(bytes),
-            None => Set::Records {
-                count: self.records,
-                value_bytes: self.record_bytes,
-            },
-        };
-        let pace = match self.rate {
-            None => Pace::Closed,
-            Some(per_s) if per_s > 0.0 => Pace::Open {
-                per_s,
-                arrivals: self.arrivals,
-            },
-            Some(_) => return Err(Error::other("a rate is positive")),
-        };
-        if matches!(set, Set::Bytes(_)) && self.codec != Codec::None {
-            return Err(Error::other(
-                "a compressed set has the size it has: say --records",
-            ));
+    pub fn run(&self) -> Result<()> {
+        let (mut setup, load) = (self.place.setup()?, self.load()?);
+        setup.shows_progress = true;
+        let server = Server::External(resolve(&self.broker)?, self.pid.map(Pid::from_raw));
+        let broker = server.start(None, &[], &setup.directory)?;
+        let mut admin = Admin::new(broker.address);
+        match admin.partitions(TOPIC)?.len() as i32 {
+            0 => admin.create(TOPIC, load.partitions, &[])?,
+            count if count >= load.partitions => admin.wait_for_leader(TOPIC, count)?,
+            count => return Err(format!("the topic {TOPIC} has {count} partitions").into()),
         }
-        let producers = (self.connections > 0).then(|| Producers {
+        let case = Case::new("load", &self.broker, Work::Load(load.clone()));
+        let run = measure::observed(&setup, &case, &load, &broker, &admin.ends(load.partitions)?)?;
+        if self.delete {
+            admin.delete(TOPIC)?;
+        }
+        let runs = Runs {
+            system: "broker".into(),
+            runs: vec![run],
+        };
+        let percentiles = tables::percentiles(&runs);
+        let result = CaseResult {
+            case,
+            systems: vec![runs],
+            failures: Vec::new(),
+        };
+        print!("{}\n{percentiles}", tables::case(&result));
+        if let Some(directory) = &self.out {
+            raw::write(directory, &result)?;
+            println!("written to {}", directory.display());
+        }
+        Ok(())
+    }
+
+    fn load(&self) -> Result<Load> {
+        if self.set_bytes.is_some() && self.codec != Codec::None {
+            return Err(
+                "--set-bytes cannot fix the size of a compressed batch: use --records".into(),
+            );
+        }
+        let producers = Producers {
             connections: self.connections,
             in_flight: self.in_flight.max(1),
-            acks: match self.acks {
-                Acks::None => 0,
-                Acks::Leader => 1,
-                Acks::All => -1,
-            },
-            set,
+            acks: self.acks,
+            set: self
+                .set_bytes
+                .map_or(records(self.records, self.record_bytes), Set::Bytes),
             codec: self.codec,
             corpus: self.corpus,
             spread: self.keys.map_or(Spread::InTurn, Spread::Keys),
-            pace,
+            pace: match self.rate {
+                None => Pace::Closed,
+                Some(per_s) if per_s > 0.0 && per_s.is_finite() => Pace::Open {
+                    per_s,
+                    arrivals: self.arrivals,
+                },
+                Some(_) => return Err("--rate must be above 0".into()),
+            },
             is_stamped: self.tails > 0,
-        });
-        let readers = (self.backlogs > 0).then_some(Readers {
-            connections: self.backlogs,
-            fetch_bytes: self.fetch_bytes,
-            way: if self.around { Way::Around } else { Way::Drain },
-            pace: Pace::Closed,
+        };
+        let way = if self.around { Way::Around } else { Way::Drain };
+        let readers = Readers {
             after_s: self.backlog_after,
-        });
+            ..Readers::closed(self.backlogs, self.fetch_bytes, way)
+        };
         Ok(Load {
-            partitions: self.partitions,
-            producers,
+            producers: (self.connections > 0).then_some(producers),
             tails: self.tails,
             is_fanned_out: self.fan_out,
-            readers,
-            warm_up: Until {
-                seconds: self.warm_up,
-                bytes: None,
-            },
+            readers: (self.backlogs > 0).then_some(readers),
+            warm_up: Until::seconds(self.warm_up),
             measure: Until {
                 seconds: self.seconds,
                 bytes: self.bytes,
@@ -220,8 +188,8 @@ impl Arguments {
             spin_us: self.spin_us.0,
             low_water_bytes: self.low_water,
             threads: self.threads,
-            slice_ms: 1_000,
             verify: self.verify,
+            ..Load::new(self.partitions)
         })
     }
 }

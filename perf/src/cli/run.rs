@@ -1,283 +1,356 @@
-//! `perf run`.
+//! `perf run` and `perf compare`, which choose the systems and the cases of a contest.
 
-use super::named::{Named, keep_in};
-use super::{Place, root};
-use crate::contest::{Broker, Case, Contest, Kept, System, Warming};
-use crate::report::{self, Machine, Report};
-use crate::scenario::{self, Scenario};
-use crate::smoke;
-use crate::system::{Kafka, Millstream};
+use super::{Place, Spin, resolve, spin};
+use crate::case::Case;
+use crate::contest::{Contest, Setup, System};
+use crate::report::{Report, goals, overview, tables};
+use crate::scenarios::{self, Scenario};
+use crate::servers::{Kafka, Server};
+use crate::{Result, root, smoke};
 use clap::Args;
-use core_affinity::CoreId;
-use std::io::{Error, ErrorKind, Result, Write};
+use nix::unistd::Pid;
+use std::io::{ErrorKind, Write};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// How often each system runs.
-const ROUNDS: usize = 5;
-/// What `--quick` comes to.
-const QUICK_ROUNDS: usize = 2;
+/// The share of a case's duration that `--quick` measures.
 const QUICK_SHARE: f64 = 0.4;
 
 #[derive(Args)]
-pub struct Arguments {
-    /// Scenarios or cases (--list names them), `all`, or `smoke`
-    #[arg(required_unless_present = "list")]
-    names: Vec<String>,
-    /// Lists what there is
-    #[arg(long)]
-    list: bool,
-    /// Runs of each system under each case [default: 5, with --quick 2]
-    #[arg(long)]
-    rounds: Option<usize>,
-    /// Seconds that each run is measured, instead of what its case says
+struct Common {
+    /// Seconds of each measurement [default: those of the case]
     #[arg(long)]
     seconds: Option<f64>,
-    /// Fewer rounds and shorter runs: to see that everything works
-    #[arg(long)]
-    quick: bool,
-    /// Who takes part
-    #[arg(long, value_delimiter = ',', default_value = "limit,millstream,kafka")]
-    systems: Vec<String>,
-    /// Another broker that runs already, NAME=ADDRESS or, so that its memory and its processor time are
-    /// known, NAME=ADDRESS,PID
-    #[arg(long, value_name = "NAME=ADDRESS[,PID]")]
-    peer: Vec<Named>,
-    /// Most seconds for which Apache Kafka and other brokers are warmed before a case
+    /// A broker that is already running. With its PID, its memory and CPU time are measured
+    #[arg(long, value_name = "NAME=ADDRESS[,PID]", value_parser = peer)]
+    peer: Vec<(String, SocketAddr, Option<Pid>)>,
+    /// The longest warm-up of a long-running broker before a case, in seconds
     #[arg(long, default_value_t = 240.0)]
     warm: f64,
     /// Millstream's binary [default: target/dist/millstream]
     #[arg(long, env = "MILLSTREAM")]
     broker: Option<PathBuf>,
-    /// A second build, measured in the same rounds as `millstream-b`
-    #[arg(long)]
-    broker_b: Option<PathBuf>,
-    /// A property of Millstream, key=value
-    #[arg(long = "override", value_name = "KEY=VALUE")]
-    overrides: Vec<String>,
-    /// A property of the second Millstream (the same build, unless --broker-b names one)
-    #[arg(long = "override-b", value_name = "KEY=VALUE")]
-    overrides_b: Vec<String>,
-    /// Apache Kafka has the server's core and no other
-    #[arg(long)]
-    pin_kafka: bool,
-    /// Client threads, one for each core from the client's on
-    #[arg(long, default_value_t = 1)]
-    threads: usize,
-    /// How long the client looks for work before it sleeps, us, or `ever`; instead of what a case says
-    #[arg(long, value_parser = spin)]
-    client_spin_us: Option<Spin>,
     /// Keeps raw data, plots and a report in a new directory below this one [default: perf/runs]
     #[arg(long, num_args = 0..=1)]
     keep: Option<Option<PathBuf>>,
-    /// What the machine is called in that directory's name
+    /// The machine's name in the name of that directory
     #[arg(long)]
     machine: Option<String>,
     #[command(flatten)]
     place: Place,
 }
 
-/// A time to spin for, us; `None` for ever.
-#[derive(Clone, Copy)]
-pub struct Spin(pub Option<u64>);
-
-/// Reads one.
-pub fn spin(text: &str) -> std::result::Result<Spin, String> {
-    match text {
-        "ever" => Ok(Spin(None)),
-        _ => text
-            .parse()
-            .map(|us| Spin(Some(us)))
-            .map_err(|_| "a number of us, or `ever`".to_owned()),
-    }
+#[derive(Args)]
+pub struct Run {
+    /// Scenarios, cases, `all`, or `smoke`
+    #[arg(required_unless_present = "list")]
+    names: Vec<String>,
+    /// Lists the scenarios and their cases
+    #[arg(long)]
+    list: bool,
+    /// Runs of each system under each case [default: 5, with --quick 2]
+    #[arg(long)]
+    rounds: Option<usize>,
+    /// Fewer rounds and shorter runs
+    #[arg(long)]
+    quick: bool,
+    /// The systems to measure
+    #[arg(long, value_delimiter = ',', default_value = "limit,millstream,kafka")]
+    systems: Vec<String>,
+    /// A second build, measured in the same rounds as `millstream-b`
+    #[arg(long)]
+    broker_b: Option<PathBuf>,
+    /// A property of Millstream
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    overrides: Vec<String>,
+    /// A property of `millstream-b`, which is the same build unless --broker-b names another
+    #[arg(long = "override-b", value_name = "KEY=VALUE")]
+    overrides_b: Vec<String>,
+    /// Restricts Apache Kafka to the server's core
+    #[arg(long)]
+    pin_kafka: bool,
+    /// Generator threads, one on each core from --client-core on
+    #[arg(long, default_value_t = 1)]
+    threads: usize,
+    /// Microseconds that the generator spins before it sleeps, or `ever` [default: those of the case]
+    #[arg(long, value_parser = spin)]
+    client_spin_us: Option<Spin>,
+    #[command(flatten)]
+    common: Common,
 }
 
-fn list(scenarios: &[Scenario]) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    for it in scenarios {
-        writeln!(out, "{:<12} {}", it.name, it.title)?;
-        for case in &it.cases {
-            writeln!(out, "  {:<20} {}", case.name, case.title)?;
+#[derive(Args)]
+pub struct Compare {
+    /// Runs of each broker under each load
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Seconds for which the brokers on all cores are watched from their start, for the plot
+    #[arg(long, default_value_t = 130.0)]
+    watch: f64,
+    /// The brokers to measure; those that end in `-one` have only the server's core
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_parser = ["millstream", "kafka", "millstream-one", "kafka-one"],
+        default_value = "millstream,kafka,millstream-one,kafka-one"
+    )]
+    systems: Vec<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+fn peer(text: &str) -> Result<(String, SocketAddr, Option<Pid>)> {
+    let (name, rest) = text.split_once('=').unwrap_or(("peer", text));
+    let Some((address, pid)) = rest.split_once(',') else {
+        return Ok((name.into(), resolve(rest)?, None));
+    };
+    let number = pid.parse().ok().filter(|number| *number > 0);
+    let number = number.ok_or_else(|| format!("{pid} is no process id"))?;
+    Ok((name.into(), resolve(address)?, Some(Pid::from_raw(number))))
+}
+
+impl Common {
+    fn binary(&self) -> PathBuf {
+        self.broker
+            .clone()
+            .unwrap_or_else(|| root().join("target/dist/millstream"))
+    }
+
+    fn setup(&self) -> Result<Setup> {
+        let mut setup = self.place.setup()?;
+        if setup.client_cores[0] == setup.server_core {
+            return Err("the server and the generator need a core each".into());
         }
+        setup.warm_up_max_s = self.warm;
+        Ok(setup)
     }
-    Ok(())
-}
 
-/// Runs what was named.
-pub fn run(arguments: &Arguments) -> Result<()> {
-    let scenarios = scenario::all();
-    if arguments.list {
-        return match list(&scenarios) {
-            // The reader of our output has closed it.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            result => result,
+    /// Adds the external brokers, and creates the directory of `--keep`.
+    fn begin(
+        &self,
+        setup: Setup,
+        mut systems: Vec<System>,
+        rounds: usize,
+    ) -> Result<(Contest, Report)> {
+        for (name, address, pid) in &self.peer {
+            systems.push(System::long_running(
+                name,
+                Server::External(*address, *pid),
+                &[],
+                0.0,
+            ));
+        }
+        let contest = Contest {
+            setup,
+            systems,
+            rounds,
         };
+        let report = match self.keep.clone() {
+            Some(parent) => {
+                let parent = parent.unwrap_or_else(|| root().join("perf/runs"));
+                Report::kept(&parent, self.machine.as_deref(), &contest)?
+            }
+            None => Report::default(),
+        };
+        Ok((contest, report))
     }
-    let mut setup = arguments.place.setup()?;
-    setup.warmed_s_max = arguments.warm;
-    if arguments.names == ["smoke"] {
-        return smoke::run(setup, &arguments.first_millstream());
-    }
-    if setup.client_cores.first() == Some(&setup.server_core) {
-        return Err(Error::other(
-            "one core for the server and one for the client are needed",
-        ));
-    }
-    let chosen = choose(scenarios, arguments)?;
-    let systems = systems(arguments, &setup.cores, setup.server_core)?;
-    let usual = if arguments.quick {
-        QUICK_ROUNDS
-    } else {
-        ROUNDS
-    };
-    let rounds = arguments.rounds.unwrap_or(usual);
-    let mut contest = Contest {
-        setup,
-        systems,
-        rounds,
-    };
-    let mut report = match &arguments.keep {
-        Some(parent) => {
-            let kafka = contest.systems.iter().find_map(System::as_kafka);
-            let machine = Machine::this(&contest.setup, kafka);
-            let name = arguments.machine.as_deref();
-            Some(Report::new(&keep_in(parent), name, machine, &contest)?)
+}
+
+impl Run {
+    pub fn run(&self) -> Result<()> {
+        if self.list {
+            return list();
         }
-        None => None,
-    };
-    let mut kept = crate::report::Results::default();
-    for scenario in &chosen {
-        if let Some(report) = &mut report {
+        let millstream = Server::Millstream(self.common.binary(), self.overrides.clone());
+        if self.names == ["smoke"] {
+            return smoke::run(self.common.place.setup()?, millstream);
+        }
+        let (setup, scenarios) = (self.common.setup()?, self.scenarios()?);
+        let systems = self.systems(&setup, &millstream)?;
+        let rounds = self.rounds.unwrap_or(if self.quick { 2 } else { 5 });
+        let (mut contest, mut report) = self.common.begin(setup, systems, rounds)?;
+        for scenario in &scenarios {
             report.begin(scenario);
+            let together = if scenario.interleaves {
+                scenario.cases.len()
+            } else {
+                1
+            };
+            for result in scenario
+                .cases
+                .chunks(together)
+                .flat_map(|cases| contest.run(cases))
+            {
+                println!("{}", tables::titled(&result));
+                report.add(scenario, result)?;
+            }
+            report.end(scenario, &contest.warmings(), "")?;
         }
-        let together = match scenario.takes_turns {
-            true => scenario.cases.len(),
-            false => 1,
+        let finished = report.finish();
+        let verdicts = goals::judge(&report.results);
+        if !verdicts.is_empty() {
+            println!("\n{}", goals::table(&verdicts));
+        }
+        finished
+    }
+
+    /// The scenarios with only the named cases.
+    fn scenarios(&self) -> Result<Vec<Scenario>> {
+        let mut scenarios = scenarios::all();
+        for name in self.names.iter().filter(|name| *name != "all") {
+            let has_it = |scenario: &Scenario| {
+                scenario.name == name || scenario.cases.iter().any(|case| case.name == *name)
+            };
+            if !scenarios.iter().any(has_it) {
+                return Err(format!("no scenario or case {name}: see run --list").into());
+            }
+        }
+        let is_named = |name: &str| {
+            self.names
+                .iter()
+                .any(|named| named == name || named == "all")
         };
-        for cases in scenario.cases.chunks(together) {
-            for result in contest.run_in_turn(cases) {
-                let case = &result.case;
-                let table = report::case(&result);
-                println!("\n{}: {}\n\n{table}", case.name, case.title);
-                match &mut report {
-                    Some(report) => report.add(scenario, result)?,
-                    None => kept.add(result),
+        for scenario in &mut scenarios {
+            let cases = scenario.cases.drain(..);
+            let named = cases.filter(|case| is_named(scenario.name) || is_named(&case.name));
+            scenario.cases = named.map(|case| self.adapt(case)).collect();
+        }
+        scenarios.retain(|scenario| !scenario.cases.is_empty());
+        Ok(scenarios)
+    }
+
+    /// Applies the flags. What happens in the middle of a case stays in the middle of a shorter one.
+    fn adapt(&self, case: Case) -> Case {
+        let mut case = case.with_load(|load| {
+            if let Some(seconds) = self.common.seconds {
+                load.measure.seconds = seconds;
+            } else if self.quick {
+                load.measure.seconds *= QUICK_SHARE;
+                load.measure.bytes = load.measure.bytes.map(|bytes| bytes / 4);
+            }
+            if let Some(readers) = &mut load.readers {
+                readers.after_s = readers.after_s.min(load.measure.seconds / 3.0);
+            }
+            load.threads = self.threads;
+            load.spin_us = self.client_spin_us.map_or(load.spin_us, |spin| spin.0);
+        });
+        if let (Some(seconds), Some(stall)) = (
+            case.load().map(|load| load.measure.seconds),
+            &mut case.stall,
+        ) {
+            stall.at_s = stall.at_s.min(seconds / 2.0);
+        }
+        case
+    }
+
+    fn systems(&self, setup: &Setup, millstream: &Server) -> Result<Vec<System>> {
+        let kafka_cores = if self.pin_kafka {
+            &[setup.server_core]
+        } else {
+            &setup.cores[..]
+        };
+        let mut systems = Vec::new();
+        for name in &self.systems {
+            systems.push(match name.as_str() {
+                "limit" => System::restarted(name, Server::Bare, setup),
+                "millstream" => System::restarted(name, millstream.clone(), setup),
+                "kafka" => {
+                    System::long_running(name, Server::Kafka(Kafka::fetch()?), kafka_cores, 0.0)
                 }
-            }
+                _ => return Err(format!("no system {name}: limit, millstream, kafka").into()),
+            });
         }
-        if let Some(report) = &mut report {
-            report.end(scenario)?;
-            report.warmed("", &contest.warmings().collect::<Vec<&Warming>>())?;
+        if self.broker_b.is_some() || !self.overrides_b.is_empty() {
+            let binary = self
+                .broker_b
+                .clone()
+                .unwrap_or_else(|| self.common.binary());
+            let server = Server::Millstream(binary, self.overrides_b.clone());
+            systems.push(System::restarted("millstream-b", server, setup));
         }
-    }
-    let (verdicts, failures) = match &report {
-        Some(report) => {
-            println!("kept in {}", report.directory().display());
-            (report.results().verdicts(), report.results().failures())
-        }
-        None => (kept.verdicts(), kept.failures()),
-    };
-    if !verdicts.is_empty() {
-        println!("\n{}", report::goals(&verdicts));
-    }
-    match failures.len() {
-        0 => Ok(()),
-        count => Err(Error::other(format!(
-            "{count} runs failed, the first: {}",
-            failures[0]
-        ))),
+        Ok(systems)
     }
 }
 
-/// The cases that were named, in their scenarios, as long and as wide as was said.
-fn choose(scenarios: Vec<Scenario>, arguments: &Arguments) -> Result<Vec<Scenario>> {
-    let is_named = |name: &str| arguments.names.iter().any(|it| it == name);
-    for name in &arguments.names {
-        let mut known = scenarios.iter().flat_map(|it| {
-            std::iter::once(it.name).chain(it.cases.iter().map(|case| case.name.as_str()))
-        });
-        if name != "all" && !known.any(|it| it == name) {
-            return Err(Error::other(format!(
-                "no scenario or case {name}: see run --list"
-            )));
+fn list() -> Result<()> {
+    let mut text = String::new();
+    for scenario in scenarios::all() {
+        text += &format!("{:<12} {}\n", scenario.name, scenario.title);
+        text.extend(
+            scenario
+                .cases
+                .iter()
+                .map(|case| format!("  {:<20} {}\n", case.name, case.title)),
+        );
+    }
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+impl Compare {
+    pub fn run(&self) -> Result<()> {
+        let setup = self.common.setup()?;
+        let (mut systems, mut columns) = (Vec::new(), Vec::new());
+        for name in &self.systems {
+            let (product, server) = match name.starts_with("kafka") {
+                true => ("Apache Kafka", Server::Kafka(Kafka::fetch()?)),
+                false => (
+                    "Millstream",
+                    Server::Millstream(self.common.binary(), Vec::new()),
+                ),
+            };
+            let (cores, watched_s, unit) = match name.ends_with("-one") {
+                true => (&[setup.server_core][..], 0.0, "core"),
+                false => (&setup.cores[..], self.watch, "cores"),
+            };
+            columns.push((name.clone(), format!("{product}, {} {unit}", cores.len())));
+            systems.push(System::long_running(name, server, cores, watched_s));
         }
-    }
-    let mut chosen = scenarios;
-    for scenario in &mut chosen {
-        let is_whole = is_named("all") || is_named(scenario.name);
-        scenario
-            .cases
-            .retain(|case| is_whole || is_named(&case.name));
-        scenario
-            .cases
-            .iter_mut()
-            .for_each(|case| adapt(case, arguments));
-    }
-    chosen.retain(|it| !it.cases.is_empty());
-    Ok(chosen)
-}
-
-fn adapt(case: &mut Case, arguments: &Arguments) {
-    let Some(load) = case.load_mut() else {
-        return;
-    };
-    if let Some(seconds) = arguments.seconds {
-        load.measure.seconds = seconds;
-    } else if arguments.quick {
-        load.measure.seconds *= QUICK_SHARE;
-        load.measure.bytes = load.measure.bytes.map(|it| it / 4);
-    }
-    // What happens in the middle of a case happens in the middle of a shorter one.
-    let seconds = load.measure.seconds;
-    if let Some(readers) = &mut load.readers {
-        readers.after_s = readers.after_s.min(seconds / 3.0);
-    }
-    load.threads = arguments.threads;
-    if let Some(spin) = arguments.client_spin_us {
-        load.spin_us = spin.0;
-    }
-    if let Some(stall) = &mut case.stall {
-        stall.at_s = stall.at_s.min(seconds / 2.0);
-    }
-}
-
-impl Arguments {
-    fn first_millstream(&self) -> Millstream {
-        let binary = self.broker.clone();
-        Millstream {
-            binary: binary.unwrap_or_else(|| root().join("target/dist/millstream")),
-            overrides: self.overrides.clone(),
+        columns.extend(
+            self.common
+                .peer
+                .iter()
+                .map(|(name, ..)| (name.clone(), name.clone())),
+        );
+        let (mut contest, mut report) = self.common.begin(setup, systems, self.rounds)?;
+        let mut scenario = scenarios::compare();
+        if let Some(seconds) = self.common.seconds {
+            let timed = |case: Case| case.with_load(|load| load.measure.seconds = seconds);
+            scenario.cases = scenario.cases.into_iter().map(timed).collect();
         }
+        let results = contest.run(&scenario.cases);
+        let table = overview::comparison(&results, &columns);
+        report.preface = format!("## {}\n\n{table}\n", scenario.title);
+        report.begin(&scenario);
+        results
+            .into_iter()
+            .try_for_each(|result| report.add(&scenario, result))?;
+        let watched_load = format!("{}: requests/s", scenario.cases[0].title);
+        report.end(&scenario, &contest.warmings(), &watched_load)?;
+        println!("{}\n{table}", tables::warmings(&contest.warmings()));
+        report.finish()
     }
 }
 
-fn systems(arguments: &Arguments, all: &[CoreId], server_core: CoreId) -> Result<Vec<System>> {
-    let first = arguments.first_millstream();
-    let mut systems = Vec::new();
-    for name in &arguments.systems {
-        systems.push(match name.as_str() {
-            "limit" => System::Limit,
-            "millstream" => System::Millstream(name.clone(), first.clone()),
-            "kafka" => {
-                let cores = match arguments.pin_kafka {
-                    true => &[server_core],
-                    false => all,
-                };
-                let kafka = Kafka::fetch(&root(), cores)?;
-                System::Kept(Box::new(Kept::new(name, Broker::Kafka(kafka))))
-            }
-            other => {
-                let why = format!("no system {other}: limit, millstream, kafka");
-                return Err(Error::other(why));
-            }
-        });
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_needs_only_an_address() {
+        let address = crate::servers::loopback(9092);
+        assert_eq!(
+            peer("127.0.0.1:9092").unwrap(),
+            ("peer".into(), address, None)
+        );
+        let whole = ("other".into(), address, Some(Pid::from_raw(4711)));
+        assert_eq!(peer("other=127.0.0.1:9092,4711").unwrap(), whole);
+        assert_eq!(
+            peer("other=127.0.0.1:9092,x").unwrap_err().to_string(),
+            "x is no process id"
+        );
+        assert!(peer("other=nowhere").is_err());
     }
-    if arguments.broker_b.is_some() || !arguments.overrides_b.is_empty() {
-        let which = Millstream {
-            binary: arguments.broker_b.clone().unwrap_or(first.binary),
-            overrides: arguments.overrides_b.clone(),
-        };
-        systems.push(System::Millstream("millstream-b".to_owned(), which));
-    }
-    systems.extend(arguments.peer.iter().map(Named::system));
-    Ok(systems)
 }

@@ -1,39 +1,13 @@
-//! What the figures were measured on.
+//! The description of the machine in a report.
 
-use crate::contest::Setup;
-use crate::system::Kafka;
+use crate::contest::Contest;
+use crate::servers::{Server, list};
+use crate::usage::field;
 use serde::Serialize;
 use std::path::Path;
 use std::process::Command;
 
-/// A machine, as far as it matters.
-#[derive(Clone, Debug, Serialize)]
-pub struct Machine {
-    /// When, `2026-01-31 12:00`.
-    pub date: String,
-    /// The processor's name, and how many of it this process sees.
-    pub processor: String,
-    /// Whether a hypervisor says that it is there.
-    pub is_virtual: bool,
-    /// Memory.
-    pub memory: String,
-    /// Kernel.
-    pub kernel: String,
-    /// File system and device of the directory under test.
-    pub file_system: String,
-    /// Which cores the server and the client run on.
-    pub cores: String,
-    /// What is set of the kernel that matters here.
-    pub settings: Vec<(String, String)>,
-    /// The commit of this repository, and whether files differ from it.
-    pub commit: String,
-    /// How Apache Kafka runs, if it does.
-    pub kafka: Option<String>,
-    /// How perf was called.
-    pub command: String,
-}
-
-/// Settings of the kernel that move the figures.
+/// The kernel settings that affect the figures.
 const SETTINGS: [&str; 8] = [
     "/sys/kernel/mm/transparent_hugepage/enabled",
     "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor",
@@ -45,120 +19,149 @@ const SETTINGS: [&str; 8] = [
     "/proc/sys/net/ipv4/tcp_congestion_control",
 ];
 
+/// The contents of `machine.json`.
+#[derive(Default, Serialize)]
+pub struct Machine {
+    date: String,
+    processor: String,
+    is_virtual: bool,
+    memory: String,
+    kernel: String,
+    file_system: String,
+    cores: String,
+    settings: Vec<(&'static str, String)>,
+    commit: String,
+    kafka: Option<String>,
+    command: String,
+}
+
 impl Machine {
-    /// This one.
-    pub fn this(setup: &Setup, kafka: Option<&Kafka>) -> Machine {
-        let cpuinfo = text("/proc/cpuinfo");
-        let field = |name: &str| {
+    pub fn this(contest: &Contest) -> Machine {
+        let (setup, cpuinfo) = (&contest.setup, read("/proc/cpuinfo"));
+        let cpu = |name: &str| {
             let line = cpuinfo.lines().find(|line| line.starts_with(name));
             line.and_then(|line| line.split(": ").nth(1))
                 .unwrap_or_default()
-                .to_owned()
         };
-        let memory = text("/proc/meminfo");
-        let memory = memory
-            .lines()
-            .next()
-            .and_then(|line| line.split_whitespace().nth(1));
-        let kibibytes: u64 = memory.and_then(|it| it.parse().ok()).unwrap_or(0);
-        let settings = SETTINGS
-            .iter()
-            .map(|path| {
-                (
-                    (*path).to_owned(),
-                    text(path).split_whitespace().collect::<Vec<_>>().join(" "),
-                )
-            })
-            .filter(|(_, value)| !value.is_empty());
-        let clients: Vec<String> = setup
-            .client_cores
-            .iter()
-            .map(|it| it.id.to_string())
-            .collect();
+        let settings = SETTINGS.map(|path| {
+            (
+                path,
+                Vec::from_iter(read(path).split_whitespace()).join(" "),
+            )
+        });
+        let memory_kib = field(&read("/proc/meminfo"), "MemTotal:");
         Machine {
-            date: said("date", &["+%F %H:%M"]),
-            processor: format!("{} x {}", setup.cores.len(), field("model name")),
-            is_virtual: field("flags").split(' ').any(|it| it == "hypervisor"),
-            memory: format!("{:.0} GiB", kibibytes as f64 / (1 << 20) as f64),
-            kernel: said("uname", &["-sr"]),
+            date: output("date", &["+%F %H:%M"]),
+            processor: format!("{} x {}", setup.cores.len(), cpu("model name")),
+            is_virtual: cpu("flags").split(' ').any(|flag| flag == "hypervisor"),
+            memory: format!("{:.0} GiB", memory_kib as f64 / f64::from(1 << 20)),
+            kernel: output("uname", &["-sr"]),
             file_system: file_system(&setup.directory),
             cores: format!(
                 "server {}, client {}",
-                setup.server_core.id,
-                clients.join(" ")
+                setup.server_core,
+                list(&setup.client_cores, " ")
             ),
-            settings: settings.collect(),
-            commit: said("git", &["describe", "--always", "--dirty", "--abbrev=12"]),
-            kafka: kafka.map(Kafka::describe),
-            command: std::env::args()
-                .skip(1)
-                .map(shortened)
-                .collect::<Vec<_>>()
-                .join(" "),
+            settings: settings
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty())
+                .collect(),
+            commit: output("git", &["describe", "--always", "--dirty", "--abbrev=12"]),
+            kafka: contest
+                .systems
+                .iter()
+                .find_map(|system| match &system.server {
+                    Server::Kafka(kafka) => Some(kafka.describe(&system.cores)),
+                    _ => None,
+                }),
+            command: Vec::from_iter(std::env::args().skip(1).map(without_directory)).join(" "),
         }
     }
 
-    /// A name for a directory: the date and what it is.
+    /// A directory name: the date, and `name` or else the processor.
     pub fn slug(&self, name: Option<&str>) -> String {
+        let default = format!(
+            "{} {}",
+            self.processor,
+            if self.is_virtual { "vm" } else { "" }
+        );
+        let name = name.unwrap_or(&default).to_lowercase();
+        let words = name.split(|symbol: char| !symbol.is_alphanumeric());
+        let words =
+            words.filter(|word| !["", "r", "tm", "cpu", "processor", "core", "x"].contains(word));
         let date = self.date.split(' ').next().unwrap_or_default();
-        let words = match name {
-            Some(name) => name.to_owned(),
-            None => format!(
-                "{} {}",
-                self.processor,
-                if self.is_virtual { "vm" } else { "" }
+        format!("{date}-{}", Vec::from_iter(words).join("-"))
+    }
+
+    pub fn markdown(&self, contest: &Contest) -> String {
+        let systems = Vec::from_iter(contest.systems.iter().map(|system| system.name.as_str()));
+        let kind = if self.is_virtual { ", virtual" } else { "" };
+        let mut lines = vec![
+            format!("date: {}", self.date),
+            format!("processor: {}{kind}", self.processor),
+            format!("memory: {}", self.memory),
+            format!("kernel: {}", self.kernel),
+            format!("directory under test: {}", self.file_system),
+            format!("cores: {}", self.cores),
+            format!("commit: {}", self.commit),
+            format!("systems: {}; {} rounds", systems.join(", "), contest.rounds),
+            format!(
+                "again: `cargo run --profile dist -p perf -- {}`",
+                self.command
             ),
-        };
-        let words: Vec<String> = words
-            .to_lowercase()
-            .split(|it: char| !it.is_alphanumeric())
-            .filter(|it| {
-                !it.is_empty() && !["r", "tm", "cpu", "processor", "core", "x"].contains(it)
-            })
-            .map(str::to_owned)
-            .collect();
-        format!("{date}-{}", words.join("-"))
+        ];
+        lines.extend(
+            self.kafka
+                .iter()
+                .map(|kafka| format!("Apache Kafka: {kafka}")),
+        );
+        lines.extend(
+            self.settings
+                .iter()
+                .map(|(path, value)| format!("`{path}`: {value}")),
+        );
+        format!("- {}\n\n", lines.join("\n- "))
     }
 }
 
-/// Of a path its last part: where things lie here means nothing elsewhere.
-fn shortened(argument: String) -> String {
+/// Reduces an absolute path to its last component, since it means nothing on another machine.
+fn without_directory(argument: String) -> String {
     match argument.rsplit_once('/') {
-        Some((front, name)) if front.starts_with('/') || front.is_empty() => name.to_owned(),
+        Some((_, name)) if argument.starts_with('/') => name.to_owned(),
         _ => argument,
     }
 }
 
 fn file_system(directory: &Path) -> String {
-    let directory = std::fs::canonicalize(directory).unwrap_or_else(|_| directory.to_owned());
-    let mounts = text("/proc/self/mounts");
-    let mounts = mounts.lines().filter_map(|line| {
-        let mut words = line.split(' ');
-        Some((words.next()?, words.next()?, words.next()?, words.next()?))
-    });
-    // The longest mount point above it; of several there, the last one mounted.
-    let found = mounts
-        .filter(|it| directory.starts_with(it.1))
-        .max_by_key(|it| it.1.len());
-    found.map_or_else(String::new, |(device, _, kind, options)| {
-        format!("{kind} on {device} ({options})")
-    })
+    let directory = directory
+        .canonicalize()
+        .unwrap_or_else(|_| directory.to_owned());
+    let mounts = read("/proc/self/mounts");
+    let mounts = mounts
+        .lines()
+        .filter_map(|line| Vec::from_iter(line.split(' ')).first_chunk().copied());
+    // The longest mount point above it, and of equal ones the last.
+    mounts
+        .filter(|[_, point, _, _]| directory.starts_with(point))
+        .max_by_key(|[_, point, _, _]| point.len())
+        .map_or_else(String::new, |[device, _, kind, options]| {
+            format!("{kind} on {device} ({options})")
+        })
 }
 
-fn text(path: &str) -> String {
+fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// What a program prints; nothing if it is not there.
-fn said(program: &str, arguments: &[&str]) -> String {
+/// Empty if the program is missing.
+fn output(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program)
         .args(arguments)
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .current_dir(crate::root())
         .output();
-    output.map_or_else(
-        |_| String::new(),
-        |it| String::from_utf8_lossy(&it.stdout).trim().to_owned(),
-    )
+    String::from_utf8_lossy(&output.map(|output| output.stdout).unwrap_or_default())
+        .trim()
+        .to_owned()
 }
 
 #[cfg(test)]
@@ -166,37 +169,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_has_a_name_that_a_directory_can_have() {
+    fn slug_is_a_directory_name() {
         let machine = Machine {
-            date: "2026-01-31 12:00".to_owned(),
-            processor: "2 x AMD EPYC(tm) 9R45".to_owned(),
+            date: "2026-01-31 12:00".into(),
+            processor: "2 x AMD EPYC(tm) 9R45".into(),
             is_virtual: true,
-            memory: String::new(),
-            kernel: String::new(),
-            file_system: String::new(),
-            cores: String::new(),
-            settings: Vec::new(),
-            commit: String::new(),
-            kafka: None,
-            command: String::new(),
+            ..Machine::default()
         };
         assert_eq!(machine.slug(None), "2026-01-31-2-amd-epyc-9r45-vm");
         assert_eq!(machine.slug(Some("Big Box")), "2026-01-31-big-box");
     }
 
     #[test]
-    fn a_command_names_no_directories_of_this_machine() {
-        let of = |argument: &str| shortened(argument.to_owned());
-        assert_eq!(of("/home/me/millstream-before"), "millstream-before");
-        assert_eq!(of("perf/runs"), "perf/runs");
+    fn command_has_no_absolute_paths() {
         assert_eq!(
-            of("--override=log.append.mode=uring"),
-            "--override=log.append.mode=uring"
+            without_directory("/home/me/millstream-before".into()),
+            "millstream-before"
         );
+        for kept in ["perf/runs", "--override=log.append.mode=uring"] {
+            assert_eq!(without_directory(kept.into()), kept);
+        }
     }
 
     #[test]
-    fn the_file_system_of_the_root_is_known() {
+    fn file_system_of_the_root_is_known() {
         assert!(file_system(Path::new("/")).contains(" on "));
     }
 }
