@@ -43,7 +43,7 @@ pub(crate) use data::{
     LeaderRequest, PRODUCE_TIMEOUT_MS, Payload, RequestKind, offset_outcome, outcome_of,
 };
 pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective};
-pub(crate) use lifecycle::{InFlight as Activity, LogCounts};
+pub(crate) use lifecycle::{InFlight, LogCounts};
 pub use replication::address_of;
 pub(crate) use shared_limits::SharedLimits;
 

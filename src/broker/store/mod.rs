@@ -40,7 +40,6 @@ mod epochs;
 pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
-mod forwarding;
 pub(crate) mod full_disk;
 pub(crate) mod gaps;
 mod health;

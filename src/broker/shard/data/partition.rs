@@ -93,7 +93,7 @@ impl Partition {
             Activity::Compaction => is_compactable() && !self.is_loading(),
             Activity::CompactionStep => is_compactable(),
             // While the cleaner swaps segments, their files are not yet what the log says.
-            Activity::DirectoryCopy => !store.is_compacting(),
+            Activity::DirectoryCopy => !store.cleaning().is_compacting(),
             Activity::Tiering => !store.is_shut(),
             // It must not move the log start past a truncation.
             Activity::Retention => match self.state.life() {

@@ -142,13 +142,15 @@ impl Shard {
             || partition.has_waiters()
             || store.awaited_write().is_some()
             || self.partitions.is_verifying(id);
-        if store.owes_checkpoint() || store.is_sealing() {
+        if store.durability().owes_checkpoint() || store.is_sealing() {
             InFlight::LongSync
         } else if has_appends && partition.leadership.waits_for_others() {
             InFlight::ReplicatedAppends
         } else if has_appends {
             InFlight::Appends
-        } else if !partition.is_quiet() || store.is_queued_for_commit() || self.readers.has_jobs(id)
+        } else if !partition.is_quiet()
+            || store.durability().is_queued_for_commit()
+            || self.readers.has_jobs(id)
         {
             InFlight::Other
         } else {

@@ -195,7 +195,11 @@ impl Shard {
             return;
         };
         for gap in damage.gaps {
-            self.partitions.slot(slot).store.add_corruption(gap);
+            self.partitions
+                .slot(slot)
+                .store
+                .repairs()
+                .add_corruption(gap);
             self.partitions.want_repair(id);
         }
         if let Some(entry) = damage.quarantine_entry {
@@ -212,7 +216,7 @@ impl Shard {
         self.partitions
             .by_id(id)
             .iter()
-            .flat_map(|partition| partition.store.corruptions())
+            .flat_map(|partition| partition.store.integrity().corruptions())
             .cloned()
             .collect()
     }

@@ -187,7 +187,7 @@ impl Health {
             let has_room = sickness.symptom == Symptom::Full
                 && partitions
                     .by_id(*id)
-                    .is_some_and(|it| !it.store.is_failing());
+                    .is_some_and(|it| !it.store.health().is_failing());
             if has_room {
                 sickness.until_us = sickness.until_us.min(now_us + PAUSE_US.0);
             }

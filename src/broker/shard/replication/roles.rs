@@ -167,7 +167,10 @@ impl Shard {
             return;
         }
         if let Some(offset) = partition.state.take_abandoned_tail(partition.epoch)
-            && partition.store.is_uncommitted_and_corrupt_at(offset)
+            && partition
+                .store
+                .integrity()
+                .is_uncommitted_and_corrupt_at(offset)
         {
             let (id, topic) = (partition.id, &partition.topic);
             tracing::error!(

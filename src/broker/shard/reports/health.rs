@@ -23,6 +23,7 @@ impl Shard {
                 .extend(
                     partition
                         .store
+                        .integrity()
                         .corruptions()
                         .take(room)
                         .map(|corruption| OffsetRange {

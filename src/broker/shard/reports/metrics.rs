@@ -111,7 +111,7 @@ impl Shard {
         let controller = self.control.controller_figures();
         ShardReport {
             uncleanable: listed
-                .filter(|partition| partition.store.is_uncleanable())
+                .filter(|partition| partition.store.cleaning().is_uncleanable())
                 .map(|partition| (partition.topic.clone(), partition.id.index.0))
                 .collect(),
             quarantine: (self.partitions.env().id == ShardId(0))

@@ -177,7 +177,7 @@ impl Retention {
         } else if let Some(rules) = local_rules {
             let log = store.log();
             // The empty stand-in for a lost file stays until its repair, since another replica may have the only copy.
-            let has_lost_file = store.corruptions().any(|it| it.bytes.end == 0);
+            let has_lost_file = store.integrity().corruptions().any(|it| it.bytes.end == 0);
             let copied_end = match remote {
                 None => log.local_log_start(),
                 Some(remote) if has_lost_file => {
@@ -190,7 +190,7 @@ impl Retention {
             out.send_control(partition.log_start());
         }
         let store = &partition.store;
-        if store.is_to_trim() || local_rules.is_some() && store.is_writing_epochs() {
+        if store.is_to_trim() || local_rules.is_some() && store.durability().epochs().is_writing() {
             self.look_again(slot);
         }
         if store.log().is_tiered() && store.durable_log_start() < store.log().log_start() {

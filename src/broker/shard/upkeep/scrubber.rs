@@ -257,7 +257,7 @@ impl Scrubber {
         let store = &partition.store;
         if store.log().size() < PROGRESS_BYTES_MIN
             || progress.is_incomplete
-            || store.corruptions().next().is_some()
+            || store.integrity().corruptions().next().is_some()
         {
             return;
         }

@@ -4,7 +4,7 @@ use super::COORDINATOR;
 use crate::mail::{Fence, HoldScope, Outbox, ShardMove, ShardMoveMail};
 use crate::mutation::bug::Bug;
 use crate::server::Worker;
-use crate::shard::Activity;
+use crate::shard::InFlight;
 use crate::types::Now;
 
 /// How long a move waits for a sync before it holds any request, in microseconds.
@@ -65,14 +65,14 @@ impl Worker {
             self.shard.checkpoint_journaled(planned.partition, out);
         }
         match (scope, self.shard.activity(planned.partition)) {
-            (None, activity) if activity > Activity::LongSync => {
+            (None, activity) if activity > InFlight::LongSync => {
                 self.shard.suspend_fetching(planned.partition);
                 self.hold_requests(now, HoldScope::Produces, out);
             }
-            (Some(HoldScope::Produces), activity) if is_fenced && activity > Activity::Appends => {
+            (Some(HoldScope::Produces), activity) if is_fenced && activity > InFlight::Appends => {
                 self.hold_requests(now, HoldScope::All, out);
             }
-            (Some(HoldScope::All), Activity::Idle) if is_fenced => {
+            (Some(HoldScope::All), InFlight::Idle) if is_fenced => {
                 self.shard_moves.departure = None;
                 self.shard_moves.counters.departed += 1;
                 #[cfg(feature = "mutations")]
@@ -80,7 +80,7 @@ impl Worker {
                 let partition = self.shard.detach(planned.partition, out);
                 out.send_shard_move(COORDINATOR, ShardMoveMail::Detached(planned, partition));
             }
-            (Some(HoldScope::All), Activity::ReplicatedAppends) => {
+            (Some(HoldScope::All), InFlight::ReplicatedAppends) => {
                 self.abandon_departure(
                     now,
                     "a marker waits for followers, whose fetches are held",

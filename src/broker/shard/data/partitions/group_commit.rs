@@ -288,7 +288,8 @@ impl Journal {
     fn advance_checkpoint(&mut self, slots: &mut Slots, out: &mut Outbox) {
         let log_dir = self.log_dir;
         self.syncing.retain(|slot| {
-            store_in(slots, log_dir, *slot).is_some_and(|store| store.owes_checkpoint())
+            store_in(slots, log_dir, *slot)
+                .is_some_and(|store| store.durability().owes_checkpoint())
         });
         let is_behind = self
             .file
@@ -300,7 +301,8 @@ impl Journal {
         {
             if let Some(store) = store_in(slots, log_dir, slot) {
                 store.begin_checkpoint(&mut out.operations);
-                self.syncing.extend(store.owes_checkpoint().then_some(slot));
+                self.syncing
+                    .extend(store.durability().owes_checkpoint().then_some(slot));
             }
         }
     }
@@ -313,5 +315,5 @@ fn store_in(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> 
 }
 
 fn queued_store(slots: &mut Slots, log_dir: usize, slot: u32) -> Option<&mut Store> {
-    store_in(slots, log_dir, slot).filter(|store| store.is_queued_for_commit())
+    store_in(slots, log_dir, slot).filter(|store| store.durability().is_queued_for_commit())
 }

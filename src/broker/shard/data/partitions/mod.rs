@@ -437,7 +437,7 @@ impl Partitions {
         let event = partition
             .store
             .on_completion(operation, outcome, &mut out.operations);
-        if partition.store.has_awaited_flushes() {
+        if partition.store.durability().has_awaited_flushes() {
             self.advance_flushes(slot, out);
         }
         self.note_drive(slot);

@@ -47,7 +47,7 @@ impl Partitions {
             offsets,
             flaw,
         } = corruption.clone();
-        if partition.store.add_corruption(corruption) {
+        if partition.store.repairs().add_corruption(corruption) {
             let (index, first, end, cause) =
                 (id.index, offsets.start, offsets.end, flaw.description());
             let otherwise = if first < partition.store.log().high_watermark() {
@@ -72,11 +72,11 @@ impl Partitions {
     pub(crate) fn add_gap(&mut self, slot: u32, gap: Corruption) {
         let partition = self.slot(slot);
         let (id, store) = (partition.id, &mut partition.store);
-        if !store.suspects_gap_behind(gap.segment)
+        if !store.integrity().suspects_gap_behind(gap.segment)
             || gap.offsets.end <= store.log().local_log_start()
         {
-            store.accept_gap(gap.segment);
-        } else if store.add_corruption(gap) {
+            store.repairs().accept_gap(gap.segment);
+        } else if store.repairs().add_corruption(gap) {
             self.want_repair(id);
         }
     }
@@ -94,7 +94,11 @@ impl Partitions {
             .find(id)
             .filter(|(_, it)| it.may_begin(Activity::Repair))?;
         loop {
-            match partition.store.review_gaps(now, sources, timeout_ms)? {
+            match partition
+                .store
+                .repairs()
+                .review_gaps(now, sources, timeout_ms)?
+            {
                 GapVerdict::Answered(gap) => {
                     self.forget_gap(slot, gap, out);
                     return None;
@@ -145,6 +149,7 @@ impl Partitions {
         if !partition.may_begin(Activity::Repair)
             || partition
                 .store
+                .integrity()
                 .corruptions()
                 .all(|known| *known != corruption)
         {
@@ -158,7 +163,7 @@ impl Partitions {
         let in_place = corruption.usable_part(&records, epochs, is_compacted);
         let is_torn = |(length, _): &(usize, Offset)| {
             *length as u64 > corruption.bytes.end - corruption.bytes.start
-                && partition.store.may_be_torn(&corruption)
+                && partition.store.integrity().may_be_torn(&corruption)
         };
         let (is_gap, part) = match (corruption.flaw, in_place) {
             (Flaw::Missing, _) => (true, corruption.filling(&records, epochs, may_skip)),
@@ -172,9 +177,12 @@ impl Partitions {
             if corruption.flaw == Flaw::Missing {
                 let has_later_records = Header::find(&records)
                     .is_some_and(|it| it.base_offset >= corruption.offsets.end);
-                partition
-                    .store
-                    .gap_lacked_by(now, &corruption, source, has_later_records);
+                partition.store.repairs().gap_lacked_by(
+                    now,
+                    &corruption,
+                    source,
+                    has_later_records,
+                );
             }
             return;
         };
@@ -221,8 +229,12 @@ impl Partitions {
             match is_gap {
                 true => partition
                     .store
+                    .repairs()
                     .gap_filled_to(now, &corruption, next, source),
-                false => partition.store.repaired(&corruption, length as u64, next),
+                false => partition
+                    .store
+                    .repairs()
+                    .repaired(&corruption, length as u64, next),
             }
             match source {
                 REMOTE_TIER => tracing::warn!("repaired {range} from tiered storage"),

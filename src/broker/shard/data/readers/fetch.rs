@@ -211,7 +211,7 @@ impl Readers {
             // As Kafka, which tells nothing of a partition with an error.
             Found::OutOfRange => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
             Found::Corrupt => {
-                if !partition.store.is_corrupt_at(&lookup.want) {
+                if !partition.store.integrity().is_corrupt_at(&lookup.want) {
                     let directory = partition.store.directory().display();
                     let offset = lookup.want.offset.0;
                     tracing::error!(%directory, offset, "there is no batch where one should be");
@@ -350,8 +350,8 @@ impl Readers {
                 };
                 if has_left_segment
                     && !lookup.is_of_repair()
-                    && store.suspects_gap_behind(scan.segment)
-                    && (lookup.is_of_follower() || !store.is_gap_overdue(scan.segment))
+                    && store.integrity().suspects_gap_behind(scan.segment)
+                    && (lookup.is_of_follower() || !store.integrity().is_gap_overdue(scan.segment))
                 {
                     return self.verify_gap(partitions, slot, lookup, scan.segment, out);
                 }
@@ -409,7 +409,7 @@ impl Readers {
             lookup.want.isolation,
             ErrorCode::KAFKA_STORAGE_ERROR,
         );
-        if partition.store.has_read_fault() {
+        if partition.store.health().has_read_fault() {
             let log_dir = partition.log_dir;
             partitions
                 .env()

@@ -135,7 +135,12 @@ fn resign_if_unreplicable(partitions: &mut Partitions, now: Now, slot: u32, offs
         return;
     };
     let stuck = leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
-    if stuck == 0 || !partition.store.is_uncommitted_and_corrupt_at(offset) {
+    if stuck == 0
+        || !partition
+            .store
+            .integrity()
+            .is_uncommitted_and_corrupt_at(offset)
+    {
         return;
     }
     let mut candidates = assigned

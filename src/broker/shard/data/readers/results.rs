@@ -10,7 +10,12 @@ pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> Re
     let log = partition.store.log();
     let end = slice.range.position + slice.range.length;
     let aborted = match want.isolation {
-        Isolation::ReadCommitted if partition.store.may_lack_markers_after(want.offset) => {
+        Isolation::ReadCommitted
+            if partition
+                .store
+                .integrity()
+                .may_lack_markers_after(want.offset) =>
+        {
             return ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         Isolation::ReadCommitted => log.aborted_in(want.offset, slice.segment, end).into(),

@@ -88,6 +88,7 @@ impl Readers {
         if lookup.is_of_repair()
             && partition
                 .store
+                .integrity()
                 .has_passed_gap(lookup.want.offset, slice.segment)
         {
             return self.read_done(
@@ -215,7 +216,7 @@ impl Readers {
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let unavailable = || ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
-        if partition.store.is_gap_known(segment) {
+        if partition.store.integrity().is_gap_known(segment) {
             return self.read_done(partitions, &lookup, unavailable(), out);
         }
         // Signs of compaction may lie anywhere in the segment.
@@ -238,7 +239,7 @@ impl Readers {
                     }
                     (Ok(Some(corruption)), _) => partitions.add_corruption(slot, corruption),
                     (Ok(None), Some(gap)) => partitions.add_gap(slot, gap),
-                    (Ok(None), None) => partition.store.accept_gap(segment),
+                    (Ok(None), None) => partition.store.repairs().accept_gap(segment),
                 }
             }
             readers.read_done(partitions, &lookup, unavailable(), out);

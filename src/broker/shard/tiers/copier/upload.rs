@@ -139,7 +139,10 @@ impl Copier {
                 NextCopy::Unstable => return self.schedule(id, now_us + RETRY_US),
                 NextCopy::None => return uploads.failures = Failures::default(),
             };
-        let corruptions = store.corruptions().filter(|it| it.segment == segment.base);
+        let corruptions = store
+            .integrity()
+            .corruptions()
+            .filter(|it| it.segment == segment.base);
         if let Some(first) = corruptions.min_by_key(|it| it.bytes.start) {
             let (topic, index) = (&partition.topic, id.index);
             let obstacle = describe_obstacle(first, store.directory(), end);

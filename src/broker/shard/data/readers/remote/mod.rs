@@ -207,7 +207,9 @@ impl RemoteReads {
                 continue;
             };
             let aborted = match want.isolation {
-                Isolation::ReadCommitted if partition.store.may_lack_markers_after(offset) => {
+                Isolation::ReadCommitted
+                    if partition.store.integrity().may_lack_markers_after(offset) =>
+                {
                     return Err(Stall::Failed(ErrorCode::KAFKA_STORAGE_ERROR));
                 }
                 Isolation::ReadCommitted => aborts::aborted_in(

@@ -18,7 +18,7 @@ pub(crate) fn may_repair_from_remote(partitions: &Partitions, id: PartitionId) -
     };
     let log = partition.store.log();
     partitions.env().remote_segments(id).is_none_or(|segments| {
-        partition.store.corruptions().any(|corruption| {
+        partition.store.integrity().corruptions().any(|corruption| {
             let offset = corruption.offsets.start.max(log.log_start());
             segments.locate(History::of(log), offset).is_some()
         })
