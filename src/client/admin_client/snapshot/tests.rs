@@ -9,10 +9,10 @@ use millstream_formats::types::Offset;
 use millstream_formats::wire::{
     ApiKey, DescribeConfigsProperty, DescribeConfigsResponse, DescribeConfigsResult,
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
-    DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopicResponse, ListPartitionReassignmentsResponse, Message, MetadataBroker,
-    MetadataPartitionResponse, MetadataResponse, MetadataTopicResponse,
+    DescribeTopicPartitionsNextCursor, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopicResponse, ListPartitionReassignmentsResponse, Message,
+    MetadataBroker, MetadataPartitionResponse, MetadataResponse, MetadataTopicResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use std::thread::JoinHandle;
@@ -365,7 +365,7 @@ fn offsets_are_batched_by_leader_and_outlast_a_later_failure() {
 fn eligible_leaders_are_paged_until_a_page_makes_no_progress() {
     let (mut snapshot, mut source, server) = observe(|broker| {
         metadata(broker);
-        let cursor = DescribeTopicPartitionsCursor {
+        let cursor = DescribeTopicPartitionsNextCursor {
             topic_name: "orders".into(),
             partition_index: 2,
         };
