@@ -678,7 +678,8 @@ fn a_move_keeps_the_repair_of_a_segment_that_it_had_already_copied() {
     let index = Path::new("/data/t-0/00000000000000000000.index");
     let intact = disk.content(index).unwrap();
     let mut corrupt = intact.clone();
-    *corrupt.last_mut().unwrap() ^= 1;
+    // The first entry names offset 0, so a look-up would skip records.
+    corrupt[3] = 0;
     files::write_whole(&*disk, index, &corrupt).unwrap();
 
     copy_large_log(&mut alone, 1);
