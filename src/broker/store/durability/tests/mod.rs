@@ -269,18 +269,23 @@ impl World {
 
     /// What a shard does after each completion of a store.
     fn after_completion(&mut self) {
-        self.start_jobs();
+        self.take_due_jobs();
         if self.durability.has_awaited_flushes() {
             let random = (self.mode == Mode::Journaled).then_some(&mut self.random);
             let file = file_of(self.log.segment);
             if self.durability.advance_flushes(&self.log, &file, random) {
                 self.durability.queue_for_commit(0);
             }
-            self.start_jobs();
         }
+        self.start_jobs();
     }
 
     fn start_jobs(&mut self) {
+        self.take_due_jobs();
+        self.check();
+    }
+
+    fn take_due_jobs(&mut self) {
         while let Some(job) = self.durability.poll_sync() {
             let (kind, step, write) = match job {
                 SyncJob::Seal(seal) => {
@@ -311,7 +316,6 @@ impl World {
             };
             self.begin(kind, step, write);
         }
-        self.check();
     }
 
     fn begin(&mut self, kind: Kind, step: Step, write: Write) {
