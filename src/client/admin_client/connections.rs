@@ -170,11 +170,6 @@ impl AdminClient {
         Ok(Sent { address })
     }
 
-    /// The request gets no response: it is a Produce with `acks=0`.
-    pub fn expect_no_response(&mut self, sent: Sent) {
-        self.unanswered.remove(&sent.address);
-    }
-
     /// Waits for the response.
     pub fn receive(&mut self, sent: Sent) -> Result<Reply> {
         self.receive_within(sent, self.timeout())
