@@ -214,9 +214,14 @@ fn tools_do_not_build_the_requests_of_the_admin_client() {
     let own = requests(&client.join("admin_client"));
     let own: BTreeSet<String> = own.into_iter().map(|(name, _)| name).collect();
     assert!(own.contains(stringify!(OffsetFetchRequest)) && own.len() > 20);
+    // These loads measure Produce and Fetch requests of a fixed shape, which they pipeline.
+    let loads = client.with_file_name("bench").join("generator/requests");
+    let is_measured = |name: &str, path: &Path| {
+        path.starts_with(&loads) && matches!(name, "ProduceRequest" | "FetchRequest")
+    };
     for tool in ["bench", "cli", "console", "doctor"] {
         let mut built = requests(&client.with_file_name(tool));
-        built.retain(|(name, _)| own.contains(name));
+        built.retain(|(name, path)| own.contains(name) && !is_measured(name, path));
         assert!(built.is_empty(), "use a call of AdminClient for {built:?}");
     }
 }
