@@ -20,7 +20,7 @@ pub fn registry() -> MutexGuard<'static, Registry> {
     REGISTRY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Call it before any thread starts, so that all of them inherit the signal mask. Child processes do not.
+/// Call it before any thread starts, so that all of them inherit the signal mask.
 pub fn install() -> Result<()> {
     let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
     signals.thread_block()?;
