@@ -47,7 +47,11 @@ fn possible_events(world: &World, budget: Budget) -> Vec<Event> {
         (Event::OpenNext, log.is_rolling),
         (Event::EndAllocation, !world.held.is_empty()),
         (Event::TimedFlush, budget.timed_flushes > 0),
-        (Event::Retry, durability.owes_sync()),
+        // An earlier retry is a timed flush: without a budget it could repeat forever while a seal waits.
+        (
+            Event::Retry,
+            durability.owes_sync() && world.jobs.is_empty(),
+        ),
         (Event::Commit, is_queued),
         (Event::JournalFull, is_queued && may_fail),
         (Event::Checkpoint, budget.checkpoints > 0),
