@@ -8,6 +8,7 @@
 //!
 //! Names in `millstream_` are our own, and those in `process_` follow Prometheus' client libraries.
 
+mod exposition;
 mod groups;
 #[cfg(test)]
 pub(super) mod manual;
@@ -17,7 +18,6 @@ mod requests;
 mod shards;
 mod shares;
 mod storage;
-mod text;
 mod tiers;
 mod transactions;
 
@@ -29,9 +29,9 @@ use crate::metadata::Image;
 use crate::metrics::table::{self, Readings};
 use crate::metrics::{LogReport, Report, ShardReport, TransactionReport};
 use crate::types::{ShardId, Timestamp};
+use exposition::Text;
 use std::fmt::Display;
 use std::sync::Arc;
-use text::Text;
 
 type Table = table::Table<Scrape, Text>;
 

@@ -3,7 +3,7 @@
 //! Kafka reports no lag over JMX, so the names in `kafka_consumergroup_` follow kafka_exporter. A partition's member is
 //! in a metric of its own, so that the series of its lag outlive a rebalance.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table, seconds};
 use crate::console::groups::{Lags, PartitionLag};
 use crate::metrics::table::metric_table;

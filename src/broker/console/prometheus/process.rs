@@ -1,6 +1,6 @@
 //! Metrics of the process, most of them from `/proc/self`.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::table::metric_table;
 use std::fs;

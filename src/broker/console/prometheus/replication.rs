@@ -1,6 +1,6 @@
 //! Metrics of replicas, and of the cluster as the controller sees it.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metadata::NO_LEADER;
 use crate::metrics::table::metric_table;

@@ -1,6 +1,6 @@
 //! Metrics of throughput, requests and their latency.
 
-use super::text::{Text, Totalled};
+use super::exposition::{Text, Totalled};
 use super::{Scrape, Table};
 use crate::metrics::table::metric_table;
 use crate::metrics::{ApiReport, Class, FETCH_OF_FOLLOWER, Row, Snapshot, Traffic};

@@ -1,6 +1,6 @@
 //! Metrics of each shard's connections and load. Kafka's label for a shard is `networkProcessor`.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::table::metric_table;
 use crate::types::ShardId;

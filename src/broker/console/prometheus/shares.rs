@@ -1,6 +1,6 @@
 //! Metrics of share groups, as the leader of their partitions sees them.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::ShareCounters;
 use crate::metrics::table::metric_table;

@@ -1,6 +1,6 @@
 //! Metrics of logs, their retention, and the disks that hold them.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table, seconds};
 use crate::console::retention;
 use crate::metrics::table::metric_table;

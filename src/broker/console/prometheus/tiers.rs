@@ -1,6 +1,6 @@
 //! Metrics of uploads to the remote tier and deletions from it.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table};
 use crate::metrics::table::metric_table;
 use crate::metrics::{RemoteTopicReport, RemoteWriteReport};

@@ -1,6 +1,6 @@
 //! Metrics of transactions: which ones block read_committed consumers, and for how long.
 
-use super::text::Text;
+use super::exposition::Text;
 use super::{Scrape, Table, seconds};
 use crate::metrics::PartitionTransactions;
 use crate::metrics::table::metric_table;
