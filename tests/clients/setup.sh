@@ -284,23 +284,29 @@ setup_minio() {
     echo "$package" >"$at/made"
 }
 
-# The binary from which tests/cluster/upgrade starts, built from the repository's history.
+# The binaries from which tests/cluster/upgrade starts, built from the repository's history.
 setup_previous_release() {
-    local commit release
-    commit=$(<"$ROOT/tests/cluster/previous-release.txt")
-    release=$CACHE/releases/$commit
+    local commit
+    while read -r _ commit; do build_release "$commit" </dev/null; done <"$ROOT/tests/cluster/releases.txt"
+}
+
+build_release() {
+    local commit=$1 release=$CACHE/releases/$1
     [ -x "$release/millstream" ] && return
     git -C "$ROOT" cat-file -e "$commit" || { say "this checkout's history lacks commit $commit"; exit 4; }
     mkdir -p "$release/source"
     git -C "$ROOT" archive "$commit" | tar -x -C "$release/source" || exit 1
-    # The upgrade's load is light, and optimizing would take several times as long as the test.
+    # It is built as tests/run builds the debug broker, so that the same third-party crates fit. The upgrade's load is
+    # light, and optimizing the rest would take several times as long as the test.
+    python3 "$ROOT/tests/runner/crates.py" "$ROOT/Cargo.lock" "${CARGO_TARGET_DIR:-$ROOT/target}/debug" \
+        "$release/source/target/debug" || exit 1
     local package unoptimized=()
-    for package in millstream-cli millstream-console axum hyper tokio; do
-        unoptimized+=(--config "profile.release.package.$package.opt-level=0")
+    for package in auth bench broker client doctor formats remote; do
+        unoptimized+=(--config "profile.dev.package.millstream-$package.opt-level=0")
     done
-    (cd "$release/source" && CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_DEBUG=0 \
-        cargo build --release --locked --target-dir target "${unoptimized[@]}") || exit 1
-    mv "$release/source/target/release/millstream" "$release/" && rm -rf "$release/source"
+    (cd "$release/source" && CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude perf --exclude instructions \
+        --test tune --target-dir target "${unoptimized[@]}") || exit 1
+    mv "$release/source/target/debug/millstream" "$release/" && rm -rf "$release/source"
 }
 
 mkdir -p "$CACHE"

@@ -6,6 +6,7 @@ would take another checkout's build for up to date.
 
 import fcntl
 import shutil
+import sys
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -53,3 +54,9 @@ class CrateCache:
         with self.root.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
+
+
+if __name__ == "__main__":
+    # crates.py LOCK_FILE SOURCE DESTINATION copies from one profile's directory to another, without the cache.
+    lock_file, source, destination = map(Path, sys.argv[1:])
+    CrateCache(destination, lock_file).copy(source, destination)
