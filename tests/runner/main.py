@@ -17,13 +17,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from crates import CrateCache
+from rust_tests import TARGET
 from scheduler import Level, Outcome, Result, Scheduler, Step, log_of
-from steps import KAFKA_SECTIONS, all_steps, plan, select
+from steps import BROKER, KAFKA_SECTIONS, SHIPPED, Provider, all_steps, plan, select
 
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or "target").resolve()
 CACHE = Path(os.environ.get("CACHE") or Path.home() / ".cache/millstream").resolve()
 # Every process of a run inherits this variable, by which leftovers are found.
 RUN_VARIABLE = "MILLSTREAM_TEST_RUN"
+# Go's clients are not debugged, and setup.sh vets them.
+GO_VARIABLES = {"GOFLAGS": "-buildvcs=false -gcflags=all=-dwarf=false -ldflags=-w -vet=off", "CGO_CFLAGS": "-O0"}
 STEP_TIMEOUT_SECONDS = 20 * 60
 LOG_RETENTION_SECONDS = 7 * 24 * 3600
 SLOWEST_SHOWN = 12
@@ -36,7 +38,7 @@ FAILURE_LINES_SHOWN = 8
 def argument_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("tests/run", description=__doc__)
     option = parser.add_argument
-    option("--ci", dest="level", action="store_const", const=Level.CI, help="add the slow steps; test the dist build")
+    option("--ci", dest="level", action="store_const", const=Level.CI, help="add the slow steps and the dist build")
     option("--full", dest="level", action="store_const", const=Level.FULL, help="run every step in its long form")
     option("--only", metavar="NAME,...", help="run these sections or steps, such as clients,cluster/faults")
     option("--against", choices=["millstream", "kafka"], help="kafka: check the suites themselves on Apache Kafka")
@@ -81,6 +83,23 @@ def timing(result: Result) -> str:
     return f"{result.name:30} {result.wall_seconds:5.0f} s wall {result.cpu_seconds:5.0f} s CPU"
 
 
+def idle_seconds() -> float:
+    """How long the processors of this run have had nothing to do since the machine started, in sum."""
+    names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    rows = map(str.split, Path("/proc/stat").read_text().splitlines())
+    return sum(int(row[4]) + int(row[5]) for row in rows if row[0] in names) / os.sysconf("SC_CLK_TCK")
+
+
+def providers(level: Level, against_kafka: bool) -> dict[str, Provider]:
+    """Where the suites get their brokers. In CI most take the debug build, which is ready long before `dist`."""
+    given = os.environ.get("MILLSTREAM")
+    debug, dist = (Provider(f"build/{profile}", str(TARGET / profile / "millstream")) for profile in ("debug", "dist"))
+    if given or against_kafka:
+        only = Provider("setup/java" if against_kafka else None, os.path.abspath(given or dist.binary))
+        return {BROKER: only, SHIPPED: only}
+    return {BROKER: dist if level == Level.FULL else debug, SHIPPED: debug if level == Level.DEFAULT else dist}
+
+
 def execute(steps: list[Step], logs: Path, timeout_seconds: int) -> list[Result]:
     results = []
 
@@ -106,12 +125,15 @@ def failure_lines(log: Path) -> list[str]:
     return [line[:200] for line in lines if FAILURE_LINE.search(line)][:FAILURE_LINES_SHOWN]
 
 
-def summarize(results: list[Result], logs: Path, wall_seconds: float) -> int:
+def summarize(results: list[Result], logs: Path, wall_seconds: float, idle: float = 0) -> int:
     """Prints the slowest steps, the failed tests and the tally, and returns the exit status."""
     total = Result("whole run", Outcome.PASSED, "", wall_seconds, sum(result.cpu_seconds for result in results))
-    lines = [timing(result) for result in sorted(results, key=lambda result: -result.wall_seconds)]
-    (logs / "times.txt").write_text("\n".join([*lines, timing(total), ""]))
-    print("\nslowest steps:", *lines[:SLOWEST_SHOWN], timing(total), sep="\n         ")
+    whole = f"{timing(total)} {idle:5.0f} s of idle processors"
+    timed = sorted((result for result in results if result.started), key=lambda result: -result.wall_seconds)
+    first = min((result.started for result in timed), default=0)
+    lines = [f"{timing(result)}  from {result.started - first:4.0f} s" for result in timed]
+    (logs / "times.txt").write_text("\n".join([*lines, whole, ""]))
+    print("\nslowest steps:", *lines[:SLOWEST_SHOWN], whole, sep="\n         ")
     passed, failed, skipped = ([result.name for result in results if result.outcome is kind] for kind in Outcome)
     for name in failed:
         for line in failure_lines(log_of(logs, name)):
@@ -123,7 +145,7 @@ def summarize(results: list[Result], logs: Path, wall_seconds: float) -> int:
 
 
 def main() -> int:
-    started = time.monotonic()
+    started, idle_before = time.monotonic(), idle_seconds()
     parser = argument_parser()
     options = parser.parse_args()
     against_kafka = options.against == "kafka"
@@ -141,11 +163,8 @@ def main() -> int:
         selected = {step for step in selected if step.section in KAFKA_SECTIONS}
     highest = max([level, *(step.level for step in selected if step.level != Level.ON_DEMAND)])
 
-    profile = "debug" if highest == Level.DEFAULT else "dist"
-    binary = os.environ.get("MILLSTREAM")
-    steps = plan(steps, selected, "setup/java" if against_kafka else None if binary else f"build/{profile}")
-    binary = os.path.abspath(binary or TARGET / profile / "millstream")
-    os.environ.update(MILLSTREAM=binary, KIND=options.against, CACHE=str(CACHE), CARGO_TERM_COLOR="never")
+    steps = plan(steps, selected, providers(highest, against_kafka))
+    os.environ.update(GO_VARIABLES, KIND=options.against, CACHE=str(CACHE), CARGO_TERM_COLOR="never")
     for number in signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda received, _: sys.exit(128 + received))
 
@@ -161,7 +180,7 @@ def main() -> int:
             crates.save(directory)
     except OSError as error:
         print(f"failed to cache the compiled crates: {error}")
-    return summarize(results, logs, time.monotonic() - started)
+    return summarize(results, logs, time.monotonic() - started, idle_seconds() - idle_before)
 
 
 if __name__ == "__main__":

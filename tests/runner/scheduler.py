@@ -16,6 +16,8 @@ UNSUPPORTED_MACHINE = 4
 
 # The shares of all running steps add up to at most this.
 CAPACITY = 12
+# Below every nice value: the step runs under SCHED_IDLE, and yields to any other at once.
+IDLE = 20
 
 
 class Level(IntEnum):
@@ -42,6 +44,8 @@ class Step:
     # A resource such as one of cargo's output directories has one writer or any number of readers.
     writes: str | None = None
     reads: str | None = None
+    # The binary under test, which the command finds in MILLSTREAM.
+    binary: str | None = None
 
     @property
     def section(self) -> str:
@@ -69,6 +73,8 @@ class Result:
     detail: str = ""
     wall_seconds: float = 0
     cpu_seconds: float = 0
+    # By time.monotonic().
+    started: float = 0
 
 
 @dataclass(frozen=True)
@@ -84,7 +90,7 @@ def log_of(logs: Path, step_name: str) -> Path:
 
 
 def startable(ready: list[Step], running: list[Step]) -> list[Step]:
-    """The steps to start now. Shares are granted in order, so small steps cannot starve a large one."""
+    """The steps to start now. Shares are granted in order: a step passes a larger one only in the room it leaves."""
     chosen: list[Step] = []
     free = CAPACITY - sum(step.share for step in running)
     for step in ready:
@@ -94,7 +100,8 @@ def startable(ready: list[Step], running: list[Step]) -> list[Step]:
             chosen.append(step)
             free -= step.share
         else:
-            free = 0
+            smaller = sum(other.share for other in running + chosen if other.share < step.share)
+            free = max(0, min(free, CAPACITY - step.share - smaller))
     return chosen
 
 
@@ -135,10 +142,12 @@ class Scheduler:
         limit = self.timeout_seconds if step.share else 0
         # `timeout` gives the step a process group and forwards signals to all of it. The step stays in this
         # session, because Linux compares nice values only within one.
-        wrapper = ["timeout", "--verbose", "--kill-after=10", str(limit), "nice", "-n", str(step.nice)]
+        priority = ["chrt", "--idle", "0"] if step.nice == IDLE else ["nice", "-n", str(step.nice)]
+        wrapper = ["timeout", "--verbose", "--kill-after=10", str(limit), *priority]
+        variables = os.environ | ({"MILLSTREAM": step.binary} if step.binary else {})
         with log.open("wb") as output:
             command = [*wrapper, "bash", "-c", step.command]
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=variables)
         self.jobs[process.pid] = Job(step, process, log, time.monotonic())
 
     def wait(self) -> Result:
@@ -147,7 +156,7 @@ class Scheduler:
             pid, wait_status, usage = os.wait4(-1, 0)
         job = self.jobs.pop(pid)
         status = job.process.returncode = os.waitstatus_to_exitcode(wait_status)
-        times = time.monotonic() - job.started, usage.ru_utime + usage.ru_stime
+        times = time.monotonic() - job.started, usage.ru_utime + usage.ru_stime, job.started
         if status == 0:
             return Result(job.step.name, Outcome.PASSED, "", *times)
         lines = job.log.read_text(errors="replace").splitlines()

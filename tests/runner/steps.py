@@ -1,23 +1,26 @@
 """Every step of tests/run. Of the steps that are ready, the one listed first starts first."""
 
+import shlex
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from scheduler import CAPACITY, Level, Step
+from rust_tests import ARTIFACTS
+from scheduler import CAPACITY, IDLE, Level, Step
 
 DEFAULT, CI, FULL, ON_DEMAND = Level
 
-# Shares of the machine: a suite that mostly waits, one that keeps a core busy (as JVMs do), and one that
-# tolerates only low-priority work beside it.
-LIGHT, HEAVY, WHOLE = CAPACITY // 4, CAPACITY // 2, CAPACITY
-# Nice values: work that suites are waiting for, and work that fills idle time.
-URGENT, IDLE = 10, 19
+# Shares of two cores, by a suite's CPU seconds per second in times.txt: about a quarter, a half, one, and more. They
+# leave a quarter of the machine to the builds, and for peaks.
+LIGHT, HEAVY, BUSY, WHOLE = CAPACITY // 6, CAPACITY // 3, CAPACITY * 2 // 3, CAPACITY
+# Nice values: work that most suites are waiting for, and work that some are. The rest fills IDLE time.
+URGENT, AWAITED = 5, 19
 
-# A dependency on the broker under test; `plan` replaces it with the step that provides one.
-BROKER = "broker"
+# Dependencies on the broker under test, and on the same in the build that is shipped. `plan` resolves them.
+BROKER, SHIPPED = "broker", "shipped"
 # All Rust tests enable the simulation's planted bugs, so the libraries are compiled once.
 CARGO_TEST = "cargo test --locked --workspace --exclude perf --exclude instructions --features mutations"
+RUST_TESTS = "python3 tests/runner/rust_tests.py"
 TOOLCHAINS = """lint python kcat java debian go node kafka-versions prometheus connect java-versions go-oldest
     python-older python-oldest valgrind spring flink aiven yaml""".split()
 TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "minio", "oci", "schemas"]
@@ -25,53 +28,65 @@ TOOLCHAINS += ["javascript", "chromium", "nftables", "xfs", "busybox", "helm", "
 KAFKA_SECTIONS = "clients groups applications load crash compare compare-tools both-ways hostile kafka-go-suite".split()
 
 
+@dataclass(frozen=True)
+class Provider:
+    """A broker's binary, and the step after which it is there."""
+
+    step: str | None
+    binary: str
+
+
 def suite(name: str, level: Level, share: int, toolchains: str, command: str, *needs: str, **options) -> Step:
     """A step that drives the broker under test."""
     setups = (f"setup/{toolchain}" for toolchain in toolchains.split())
-    return Step(name, command, level, (BROKER, *setups, *needs), share, **options)
+    return Step(name, command, level, (*setups, *needs, *([] if SHIPPED in needs else [BROKER])), share, **options)
 
 
 def prerequisites(level: Level) -> Iterator[Step]:
     # Building a small test builds the binary with the same features as all other tests.
     yield Step("build/debug", f"{CARGO_TEST} --no-run --test tune", ON_DEMAND, nice=URGENT, writes="debug")
     dist = "cargo build --profile dist --locked"
-    yield Step("build/dist", f"{dist} -p millstream -p instructions", ON_DEMAND, nice=URGENT, writes="dist")
+    yield Step("build/dist", f"{dist} -p millstream -p instructions", ON_DEMAND, nice=AWAITED, writes="dist")
     tests = f"{CARGO_TEST} --no-run --lib --test '*'" + ("" if level == DEFAULT else " --bench '*'")
-    yield Step("build/tests", tests, ON_DEMAND, nice=URGENT + 4, writes="debug")
+    # Another run in this checkout may be reading the list.
+    artifacts = shlex.quote(str(ARTIFACTS))
+    tests += f" --message-format json-render-diagnostics >{artifacts}.$$ && mv {artifacts}.$$ {artifacts}"
+    yield Step("build/tests", tests, ON_DEMAND, ("build/debug",), nice=AWAITED, writes="debug")
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     for name in TOOLCHAINS:
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
-    for name in "previous-release", "cargo-deb", "cargo-deny":
-        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=IDLE, writes="programs")
+    # The previous release reuses the third-party crates of the debug build.
+    for name, *needs in ["cargo-deny"], ["previous-release", "build/debug"], ["cargo-deb"]:
+        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, tuple(needs), nice=AWAITED,
+                   writes="programs")
 
 
 def source_checks(level: Level) -> Iterator[Step]:
-    def rust(name: str, targets: str, variables: str = "", **options) -> Step:
-        return Step(name, f"{variables} {CARGO_TEST} {targets}", needs=("build/tests",), reads="debug", **options)
+    def rust(name: str, arguments: str, variables: str = "", needs: tuple[str, ...] = (), **options) -> Step:
+        return Step(name, f"{variables} {RUST_TESTS} {arguments}", needs=("build/tests", *needs), **options)
 
     yield Step("fmt", "cargo fmt --all --check", nice=URGENT)
     yield Step("lint/python", "tests/lint/run python", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/shell", "tests/lint/run shell", needs=("setup/lint",), nice=URGENT)
     yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
-    yield rust("unit", "--lib", share=WHOLE)
-    yield rust("api", "--test api", share=WHOLE)
-    yield Step("minio", f"{CARGO_TEST} --test api minio:: -- --ignored", CI, ("build/tests", "setup/minio"),
-               share=HEAVY, reads="debug")
+    yield rust("unit", "lib", share=BUSY)
+    yield rust("api", "api --test-threads 4", share=BUSY)
+    yield rust("minio", "api minio:: --ignored", needs=("setup/minio",), level=CI, share=HEAVY)
     # The limit of 50 ms is for an idle machine; beside other suites the same work takes several times the CPU time.
     costs = f"MILLSTREAM_COSTS_BINARY=$MILLSTREAM MILLSTREAM_COSTS_WAIT_MS={50 if level == FULL else 500}"
-    yield Step("request-costs", f"{costs} {CARGO_TEST} --test api request_costs -- --show-output --test-threads 1",
-               CI, (BROKER, "build/tests"), WHOLE, reads="debug", exclusive=level == FULL)
-    yield rust("benches", "--bench '*'", level=CI, nice=IDLE)
+    yield rust("request-costs", "api request_costs --show-output --test-threads 1", costs, (SHIPPED,),
+               level=CI, share=HEAVY, exclusive=level == FULL)
+    yield rust("benches", "bench", level=CI, nice=IDLE)
     tests = Path(__file__).resolve().parent.parent
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
     for name in sorted(targets - {"api", "sim"}):
-        yield rust(name, f"--test {name}", share=HEAVY)
-    seeds, fresh, clusters = [(100, 25, 23), (150, 25, 36), (1000, 1000, 10000)][level]
+        yield rust(name, name, share=HEAVY)
+    seeds, fresh, clusters = [(100, 25, 23), (150, 25, 150), (1000, 1000, 10000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 30, 5000)[level]}"
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]}"
-    yield rust("sim", "--test sim -- --nocapture", counts, nice=IDLE)
+    yield rust("sim", "sim --nocapture", counts, nice=IDLE)
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     yield Step("doc", "tests/lint/doc", CI, nice=IDLE, writes="debug")
@@ -88,7 +103,9 @@ def source_checks(level: Level) -> Iterator[Step]:
 def clients() -> Iterator[Step]:
     def client(name: str, level: Level, toolchain: str, *commands: str) -> Step:
         command = f"tests/clients/with-broker.sh -- bash -c '{' && '.join(commands)}'"
-        return suite(f"clients/{name}", level, HEAVY if "java" in toolchain else LIGHT, toolchain, command)
+        # The default run has the newest version of each client.
+        needs = [SHIPPED] if level == DEFAULT else []
+        return suite(f"clients/{name}", level, HEAVY if "java" in toolchain else LIGHT, toolchain, command, *needs)
 
     def python(environment: str, library: str) -> str:
         return f'"$CACHE/{environment}/bin/python" tests/clients/python/test_{library}.py'
@@ -124,7 +141,7 @@ def go_test(arguments: str) -> str:
     return f"cd tests/clients/go && go test -count=1 -timeout 10m {arguments}"
 
 
-def groups() -> Iterator[Step]:
+def groups(run_level: Level) -> Iterator[Step]:
     for level, toolchains, names in [
         (DEFAULT, "java python", "java"),
         (DEFAULT, "go java python", "mixed"),
@@ -138,13 +155,13 @@ def groups() -> Iterator[Step]:
         (FULL, "node", "older-kafkajs oldest-kafkajs"),
     ]:
         # Members have short session timeouts, so at most three of these run at once.
-        share = HEAVY if "java" in toolchains else CAPACITY // 3
         for name in names.split():
-            yield suite(f"groups/{name}", level, share, toolchains, f"tests/clients/groups.sh {name}")
+            yield suite(f"groups/{name}", level, HEAVY, toolchains, f"tests/clients/groups.sh {name}")
     shares = '"$CACHE/venv/bin/python" tests/clients/python/shares.py'
     yield suite("groups/shares", DEFAULT, HEAVY, "go python", f"{shares} franz-go librdkafka")
     yield suite("groups/shares-all", FULL, WHOLE, "go java python", f"{shares} --all")
-    yield suite("cluster/share-kills", FULL, WHOLE, "go java python", f"{shares} --kills 50")
+    kills = 50 if run_level == FULL else 3
+    yield suite("cluster/share-kills", CI, HEAVY, "go java python", f"{shares} --kills {kills}")
 
 
 def transactions(level: Level) -> Iterator[Step]:
@@ -156,10 +173,11 @@ def transactions(level: Level) -> Iterator[Step]:
         *((f"version-{n}", FULL, HEAVY, "java", f"libraries java --transaction-version {n}") for n in (0, 1)),
         ("bank", DEFAULT, HEAVY, "go", f"bank one --kills {kills}"),
         ("bank-mixed", FULL, WHOLE, "go java", "bank mixed"),
-        ("bank-three", CI, WHOLE, "go", f"bank three --kills {kills}"),
+        ("bank-three", CI, BUSY, "go", f"bank three --kills {kills}"),
         ("bank-migration", FULL, WHOLE, "go java", "bank migration --kills 10"),
         ("directory", FULL, WHOLE, "java", "directory"),
-        *((name, FULL, WHOLE, "java", f"application {name}") for name in ("relay", "streams", "streams-group")),
+        *((name, FULL, WHOLE, "java", f"application {name}") for name in ("relay", "streams")),
+        ("streams-group", CI, HEAVY, "java", "application streams-group"),
         ("connect", FULL, WHOLE, "connect", "application connect"),
         *((name, FULL, WHOLE, "flink", f"application {name}") for name in ("flink", "flink-pooling")),
     ]:
@@ -190,13 +208,15 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("applications", CI, HEAVY, "connect kcat python",
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
-    yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
+    yield suite("cluster/upgrade", CI, HEAVY, "python previous-release",
+                f"tests/cluster/upgrade {size('--voters 3', '')}")
+    yield suite("cluster/upgrade-0.1.2", CI, HEAVY, "python previous-release", "tests/cluster/upgrade --release 0.1.2")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
-    yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", "build/dist")
-    yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", "build/dist")
+    yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", SHIPPED, "build/dist")
+    yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", SHIPPED, "build/dist")
     yield suite("environment", CI, HEAVY, "python debian yaml", "tests/environment/run")
     yield suite("load", DEFAULT, HEAVY, "go",
-                f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}")
+                f"tests/clients/load.sh {size(150, 4096)} {'' if against_kafka else '1 2 4'}", SHIPPED)
     yield Step("load/checker", go_test("./cmd/load"), needs=("setup/go",), share=LIGHT)
     yield suite("bench/loads", DEFAULT, LIGHT, "", "tests/cluster/bench Inputs Loads")
     yield suite("bench/faults", CI, HEAVY, "", "tests/cluster/bench Faults")
@@ -212,31 +232,34 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
                     f"tests/proofs/power_cuts {size(3, 50)} {file_system}")
     yield suite("proofs/stale-journal", FULL, HEAVY, "java", "tests/clients/stale-journal.sh")
 
-    yield suite("cluster/faults", DEFAULT, WHOLE, "java python debian",
+    yield suite("cluster/faults", DEFAULT, BUSY, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
-    yield suite("console/pages", DEFAULT, WHOLE, "chromium", "node tests/console/pages.js")
+    yield suite("console/pages", DEFAULT, BUSY, "chromium", "node tests/console/pages.js")
     yield suite("console/access", DEFAULT, HEAVY, "chromium", "node tests/console/access.js")
     yield suite("console/administration", DEFAULT, HEAVY, "chromium", "node tests/console/administration.js")
     yield suite("console/decoded", DEFAULT, HEAVY, "chromium", "node tests/console/decoded.js")
     yield suite("schemas", CI, HEAVY, "schemas", "tests/schemas/run")
-    yield suite("doctor/findings", DEFAULT, WHOLE, "python", "tests/doctor/run findings")
+    yield suite("doctor/findings", DEFAULT, BUSY, "python", "tests/doctor/run findings")
     yield suite("doctor/kafka", FULL, WHOLE, "java python", "tests/doctor/run kafka")
-    yield suite("crash", DEFAULT, WHOLE, "go", f"tests/crash/run.sh {size(4, 20)}")
-    yield suite("walk", CI, WHOLE, "java kcat prometheus python", "tests/walk")
+    yield suite("crash", DEFAULT, BUSY, "go", f"tests/crash/run.sh {size(4, 20)}")
+    yield suite("walk", CI, BUSY, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"
-    yield suite("cluster/mixed", DEFAULT, WHOLE, f"kcat python java {size('', all_clients)}",
+    yield suite("cluster/mixed", DEFAULT, BUSY, f"kcat python java {size('', all_clients)}",
                 f"tests/cluster/mixed {size('--controllers 1 kcat confluent-kafka', '')}")
-    yield suite("cluster/migration", CI, WHOLE, "java python",
+    yield suite("cluster/migration", CI, BUSY, "java python",
                 f"tests/cluster/migration {size('--controllers 1 --seconds 1', '--controllers 3')}")
     yield suite("cluster/migration-secured", FULL, WHOLE, "java python",
                 "tests/cluster/migration --secured --controllers 1 --seconds 2")
-    for name, arguments in ("single", "single"), ("compressed", "single --compressed"), ("rolling", "rolling"):
-        yield suite(f"cluster/tiered-migration-{name}", FULL, WHOLE, "aiven python",
+    for name, first_level, share, arguments in [
+        ("single", CI, HEAVY, "single"), ("compressed", FULL, HEAVY, "single --compressed"),
+        ("rolling", FULL, WHOLE, "rolling"),
+    ]:
+        yield suite(f"cluster/tiered-migration-{name}", first_level, share, "aiven python",
                     f"tests/cluster/tiered-migration {arguments}")
-    for mode in "directory", "rolling":
-        yield suite(f"cluster/group-migration-{mode}", FULL, WHOLE, "java python",
+    for mode, first_level, share in ("directory", CI, HEAVY), ("rolling", FULL, WHOLE):
+        yield suite(f"cluster/group-migration-{mode}", first_level, share, "java python",
                     f"tests/cluster/group-migration {mode}")
-    yield suite("compare-tools", CI, WHOLE, "go kcat java", "tests/clients/compare-tools.sh")
+    yield suite("compare-tools", CI, BUSY, "go kcat java", "tests/clients/compare-tools.sh")
     yield suite("cluster/tools", FULL, WHOLE, "java", f"tests/cluster/tools --controllers {size(1, 3)}")
     yield suite("cluster/throttle", FULL, WHOLE, "java", "tests/cluster/throttle")
     yield suite("cluster/transaction-answers", FULL, HEAVY, "java", "tests/cluster/transaction-answers")
@@ -248,7 +271,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
     yield suite("cluster/balance", CI, HEAVY, "", "tests/cluster/balance")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
-    yield suite("cluster/voter-faults", CI, WHOLE, "java python debian",
+    yield suite("cluster/voter-faults", CI, BUSY, "java python debian",
                 f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
     yield suite("cluster/deployments", FULL, HEAVY, "python debian yaml busybox", "tests/cluster/deployments")
     yield suite("cluster/helm", CI, HEAVY, "python debian yaml busybox helm", "tests/cluster/helm")
@@ -261,15 +284,14 @@ def epoll(level: Level) -> Iterator[Step]:
     """Suites again, under a seccomp filter that makes every broker fall back to epoll."""
     filtered = "tests/without-io-uring"
     on_ring = "--skip _polls_sockets_itself_ --skip something_to_do_leaves_sockets"
-    yield Step("epoll/unit", f"{filtered} {CARGO_TEST} --lib -- sys:: {on_ring}", needs=("build/tests",),
-               share=HEAVY, reads="debug")
+    yield Step("epoll/unit", f"{filtered} {RUST_TESTS} lib sys:: {on_ring}", needs=("build/tests",), share=HEAVY)
     yield suite("epoll/startup", DEFAULT, HEAVY, "", "tests/proofs/epoll")
     yield suite("epoll/franz-go", DEFAULT, LIGHT, "go",
                 f"{filtered} tests/clients/with-broker.sh -- bash -c '{go_test('./franz')}'")
     # `callers` makes an io_uring in the test's own process.
-    yield Step("epoll/api", f"{filtered} {CARGO_TEST} --test api -- --skip request_costs --skip callers::", FULL,
-               ("build/tests",), WHOLE, reads="debug")
-    yield suite("epoll/faults", CI, WHOLE, "java python debian",
+    yield Step("epoll/api", f"{filtered} {RUST_TESTS} api --skip request_costs --skip callers::", FULL,
+               ("build/tests",), WHOLE)
+    yield suite("epoll/faults", CI, BUSY, "java python debian",
                 f"{filtered} tests/cluster/faults --voters 3 --rounds {50 if level == FULL else 3}")
 
 
@@ -283,7 +305,7 @@ def measurements(level: Level) -> Iterator[Step]:
     yield suite("perf/workloads", FULL, WHOLE, "java go", workloads)
     yield suite("perf/smoke", FULL, WHOLE, "", "perf/smoke", "build/perf", exclusive=True)
     yield suite("hostile", CI, WHOLE, "go", f"tests/clients/hostile.sh {'300 2' if level == FULL else '20 0'}",
-                exclusive=True)
+                SHIPPED, exclusive=True)
     yield suite("rebalance", FULL, WHOLE, "java", "tests/clients/rebalance.sh", exclusive=True)
     yield suite("joining", FULL, WHOLE, "java", "tests/clients/joining.sh", exclusive=True)
     yield Step("pgo", "perf/pgo && MILLSTREAM=$(echo target/pgo/*/dist/millstream) perf/smoke", FULL, exclusive=True)
@@ -291,8 +313,9 @@ def measurements(level: Level) -> Iterator[Step]:
 
 def all_steps(level: Level, against_kafka: bool = False) -> list[Step]:
     """The steps of all levels, with the seeds, rounds and sizes of `level`."""
-    suites = [*groups(), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
-    suites += epoll(level)
+    suites = [*groups(level), *clients(), *transactions(level), *security(), *systems(level, against_kafka)]
+    # The largest are also the longest, and small ones fill the end of a run best.
+    suites = sorted([*suites, *epoll(level)], key=lambda step: -step.share)
     return [*prerequisites(level), *source_checks(level), *suites, *measurements(level)]
 
 
@@ -312,11 +335,16 @@ def select(steps: list[Step], level: Level, names: list[str]) -> set[Step]:
     return selected
 
 
-def plan(steps: list[Step], selected: set[Step], broker: str | None) -> list[Step]:
-    """The selected steps and their prerequisites. `broker` is the step that provides the broker, if any has to."""
+def plan(steps: list[Step], selected: set[Step], providers: dict[str, Provider]) -> list[Step]:
+    """The selected steps and their prerequisites. `providers` resolves BROKER and SHIPPED."""
 
-    def needs(step: Step) -> tuple[str, ...]:
-        return tuple(filter(None, (broker if name == BROKER else name for name in step.needs)))
+    def resolve(step: Step) -> Step:
+        needs = (providers[name].step if name in providers else name for name in step.needs)
+        binary = next((providers[name].binary for name in step.needs if name in providers), None)
+        return replace(step, needs=tuple(filter(None, needs)), binary=binary)
 
-    names = {name for step in selected for name in (step.name, *needs(step))}
-    return [replace(step, needs=needs(step)) for step in steps if step.name in names]
+    resolved = {step.name: resolve(step) for step in steps}
+    names = {step.name for step in selected}
+    while missing := {need for name in names for need in resolved[name].needs} - names:
+        names |= missing
+    return [step for step in resolved.values() if step.name in names]

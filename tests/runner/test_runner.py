@@ -2,12 +2,16 @@
 
 import contextlib
 import io
+import json
+import os
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
+import rust_tests
 from crates import CrateCache
-from main import summarize
+from main import providers, summarize
 from scheduler import CAPACITY, Level, Outcome, Result, Scheduler, Step, startable
 from steps import all_steps, plan, select
 
@@ -17,6 +21,7 @@ PASSED, FAILED, SKIPPED = Outcome
 class RunnerTest(unittest.TestCase):
     def setUp(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.enterContext(mock.patch.dict(os.environ, MILLSTREAM=""))
 
     def outcomes(self, *steps, required=False, timeout=0):
         results = Scheduler(self.directory, required, timeout).run(list(steps))
@@ -53,6 +58,11 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(startable([half, half, half], []), [half, half])
         self.assertEqual(startable([whole, half, build], [half]), [build])
 
+    def test_small_steps_pass_a_large_one_without_delaying_it(self):
+        large, small = Step("large", "", share=CAPACITY * 2 // 3), Step("small", "", share=CAPACITY // 6)
+        self.assertEqual(startable([large, small, small, small], [large]), [small, small])
+        self.assertEqual(startable([large, small], [small, small, small]), [])
+
     def test_conflicting_steps_do_not_overlap(self):
         writer, reader, alone = Step("w", "", writes="x"), Step("r", "", reads="x"), Step("a", "", exclusive=True)
         self.assertEqual(startable([writer, alone, reader], [reader]), [reader])
@@ -71,11 +81,34 @@ class RunnerTest(unittest.TestCase):
     def test_plans_are_complete_and_the_default_needs_no_dist_build(self):
         for level in Level.DEFAULT, Level.CI, Level.FULL:
             steps = all_steps(level)
-            planned = plan(steps, select(steps, level, []), "build/debug")
+            planned = plan(steps, select(steps, level, []), providers(level, False))
             names = {step.name for step in planned}
             self.assertEqual(len(names), len(planned))
             self.assertLessEqual({name for step in planned for name in step.needs}, names)
             self.assertEqual(any(step.writes == "dist" for step in planned), level != Level.DEFAULT)
+
+    def test_each_suite_gets_the_binary_of_the_build_that_it_waits_for(self):
+        for level, faults, load in (0, "debug", "debug"), (1, "debug", "dist"), (2, "dist", "dist"):
+            steps = all_steps(Level(level))
+            planned = {step.name: step for step in plan(steps, set(steps), providers(Level(level), False))}
+            for name, profile in ("cluster/faults", faults), ("load", load):
+                self.assertIn(f"build/{profile}", planned[name].needs)
+                self.assertEqual(Path(planned[name].binary).parent.name, profile)
+        self.assertEqual(self.outcomes(Step("a", '[ "$MILLSTREAM" = /b ]', binary="/b")), [PASSED])
+
+    def test_rust_target_fails_if_one_executable_fails_or_none_was_built(self):
+        def status(name, *artifacts):
+            messages = (
+                json.dumps({"executable": program, "target": {"kind": [kind], "name": "a"}, "manifest_path": "/x"})
+                for kind, program in artifacts
+            )
+            with contextlib.redirect_stdout(io.StringIO()):
+                return rust_tests.run("\n".join(messages), name, [])
+
+        self.assertEqual(status("lib", ("lib", "true"), ("lib", None), ("test", "false")), 0)
+        self.assertEqual(status("lib", ("lib", "false"), ("lib", "true")), 1)
+        self.assertEqual(status("a", ("lib", "false"), ("test", "true")), 0)
+        self.assertEqual(status("b", ("test", "true")), 1)
 
     def test_only_third_party_crates_are_cached(self):
         lock_file = self.directory / "Cargo.lock"
