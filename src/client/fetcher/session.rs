@@ -41,6 +41,8 @@ pub(super) struct Session {
     pub(super) epoch: i32,
     /// Partitions whose position the broker does not know yet.
     pub(super) advanced: Vec<Key>,
+    /// The first partition whose records the last response left out in favour of earlier ones.
+    pub(super) passed_over: Option<Key>,
     pub(super) out_of_range: Vec<Key>,
     pub(super) sent_ns: Option<u64>,
     /// The request in flight is for other partitions, so its response is discarded.
@@ -58,10 +60,12 @@ impl Session {
         topics: &[FetchedTopic],
         connection: &mut Connection,
     ) -> Result<()> {
+        let passed_over = self.passed_over.take();
         if self.epoch == 0 {
-            // Start after the partition that was served last, so that `max_bytes` starves none.
+            // Partitions take turns, so that `max_bytes` starves none. Only the first gets a batch beyond the limits.
             let last = self.advanced.last();
-            let first = last.map_or((0, 0), |&(slot, index)| (slot, index.saturating_add(1)));
+            let next = last.map_or((0, 0), |&(slot, index)| (slot, index.saturating_add(1)));
+            let first = passed_over.unwrap_or(next);
             let rotated = self
                 .partitions
                 .range(first..)
@@ -140,6 +144,10 @@ impl Session {
                 };
                 if !records.is_empty() {
                     self.advanced.push(key);
+                } else if !self.advanced.is_empty()
+                    && topics[key.0].positions[&index].next.0 < partition.high_watermark
+                {
+                    self.passed_over.get_or_insert(key);
                 }
                 accepted.push(PartitionData {
                     key,

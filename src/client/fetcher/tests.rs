@@ -198,3 +198,20 @@ fn invalid_header_is_an_error_once_a_fetch_starts_at_it() {
     let corrupt = Err(Error::Protocol("corrupt at 1".into()));
     assert_eq!(test.serve(vec![0; 100]), (corrupt, 1));
 }
+
+#[test]
+fn partition_whose_batch_did_not_fit_comes_first_in_the_next_full_fetch() {
+    for (position, first) in [(8, b'b'), (9, b'a')] {
+        let mut test = Test::new();
+        test.add("a", 0, None);
+        test.add("b", position, None);
+        test.add("c", 0, None);
+        test.fetch();
+        let served = |id| data(id, ErrorCode::NONE, batch(0, b"x"));
+        let empty = data(b'b', ErrorCode::NONE, Vec::new());
+        test.respond(vec![served(b'a'), empty, served(b'c')])
+            .unwrap();
+        test.fetcher.handle_disconnect(1);
+        assert_eq!(test.fetch().unwrap()[0].0, first);
+    }
+}
