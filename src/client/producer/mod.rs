@@ -513,7 +513,7 @@ impl Producer {
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if self.partitions[index].failed > 0 => {
                     self.fail(index, now_ns)
                 }
-                ErrorCode::CONCURRENT_TRANSACTIONS => {
+                ErrorCode::CONCURRENT_TRANSACTIONS if self.config.transactional_id.is_some() => {
                     self.fail(index, now_ns + CONCURRENT_TRANSACTIONS_BACKOFF_NS)
                 }
                 code => {

@@ -256,6 +256,14 @@ fn only_the_failed_batch_is_resent() {
 }
 
 #[test]
+fn concurrent_transactions_is_an_error_for_a_producer_without_transactions() {
+    let mut test = Test::pipelining();
+    test.answer(1, ErrorCode::CONCURRENT_TRANSACTIONS).unwrap();
+    let error = test.producer.take_retries().last_error.unwrap();
+    assert_eq!(error.code(), Some(ErrorCode::CONCURRENT_TRANSACTIONS));
+}
+
+#[test]
 fn disconnect_resends_and_a_sequence_gap_is_fatal() {
     let mut test = Test::pipelining();
     test.brokers.links.clear();
