@@ -13,6 +13,7 @@ use millstream_client::consumer::ConsumerConfig;
 use millstream_client::internal::{
     Corruption, Delivery, FetchPosition, FetchedTopic, Fetcher, RETRY_BACKOFF, RecordSink,
 };
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::thread::sleep;
 use std::time::Duration;
@@ -47,6 +48,13 @@ pub(super) struct Reader {
     next_look: Deadline,
     /// When to give up on each topic that has a partition without a leader.
     leader_deadlines: SortedMap<String, Deadline>,
+}
+
+/// When a topic's retries end: for any failure, and if the topic is missing.
+#[derive(Clone, Copy)]
+struct RetryDeadlines {
+    failure: Deadline,
+    recreation: Deadline,
 }
 
 /// What is read of each topic.
@@ -113,11 +121,15 @@ impl Reader {
     /// Fetches, and does so again with new metadata until there is no retriable error.
     fn fetch(&mut self, wait_ms: i32, printer: &mut Printer) -> Result<ControlFlow<()>, Failure> {
         let (scope, timeout) = (self.scope, self.topics.client.timeout());
-        let mut deadline = Deadline::after(timeout);
-        let recreation = Deadline::after(timeout.min(RECREATION_WAIT));
+        // Each topic has its own time, from the first attempt that fails for it.
+        let mut deadlines: BTreeMap<String, RetryDeadlines> = BTreeMap::new();
         let mut has_warned = false;
         loop {
             let hang = Deadline::after(timeout / 2);
+            let from_now = RetryDeadlines {
+                failure: Deadline::after(timeout),
+                recreation: Deadline::after(timeout.min(RECREATION_WAIT)),
+            };
             let mut attempt = Attempt {
                 printer,
                 out_of_range: Vec::new(),
@@ -141,9 +153,12 @@ impl Reader {
             let Some((cause, failure)) = attempt.failure else {
                 return Ok(ControlFlow::Continue(()));
             };
-            deadline.renew_after_hang(hang, timeout);
-            if deadline.left().is_none() {
-                return Err(failure);
+            for name in attempt.failed_topics.iter() {
+                let deadline = &mut deadlines.entry(name.clone()).or_insert(from_now).failure;
+                deadline.renew_after_hang(hang, timeout);
+                if deadline.left().is_none() {
+                    return Err(failure);
+                }
             }
             if cause == Cause::Storage && !has_warned {
                 has_warned = true;
@@ -154,10 +169,15 @@ impl Reader {
                 if !attempt.failed_topics.contains(&topic.state.name) {
                     return Ok(());
                 }
+                let until = deadlines[&topic.state.name];
                 match client.topic(&topic.state.name, false) {
                     Ok(state) => scope.update(client, topic, state),
-                    Err(failure) if failure.is_connection() && deadline.left().is_some() => Ok(()),
-                    Err(failure) if failure.is_missing() && recreation.left().is_some() => Ok(()),
+                    Err(failure) if failure.is_connection() && until.failure.left().is_some() => {
+                        Ok(())
+                    }
+                    Err(failure) if failure.is_missing() && until.recreation.left().is_some() => {
+                        Ok(())
+                    }
                     Err(failure) => Err(failure),
                 }
             })?;
