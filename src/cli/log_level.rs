@@ -80,10 +80,14 @@ impl LogLevel {
         let nodes = match self.controller {
             Some(id) => vec![NodeId(id)],
             None if self.broker.is_empty() => {
-                for node in client.fenced_brokers()? {
-                    warn(format!("broker {node} is skipped: it is down or fenced"));
+                let mut running = Vec::new();
+                for (node, is_fenced) in client.fencing()? {
+                    match is_fenced {
+                        true => warn(format!("broker {node} is skipped: it is down or fenced")),
+                        false => running.push(node),
+                    }
                 }
-                client.brokers()?
+                running
             }
             None => self.broker.into_iter().map(NodeId).collect(),
         };

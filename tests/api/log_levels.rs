@@ -121,7 +121,8 @@ fn command_changes_one_node_or_all_and_names_those_that_fail() {
     assert!(unknown.contains("has no module 'nothing'"), "{unknown}");
 
     voters.take(2).kill();
-    let partly = cli(&voters, "log-level unset -m console");
+    // Unless it is named, it is only skipped once it has been fenced.
+    let partly = cli(&voters, "log-level unset -m console --broker 1,2,3");
     assert!(
         partly.code == 1 && partly.err.contains("broker 2"),
         "{partly:?}"

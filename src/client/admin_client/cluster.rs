@@ -103,14 +103,18 @@ impl AdminClient {
         cluster(&self.call(To::Any, &request)?)
     }
 
-    /// The registered brokers that Metadata omits. It is empty where the broker cannot tell.
-    pub fn fenced_brokers(&mut self) -> Result<Vec<NodeId>> {
-        if self.newest(To::Any, ApiKey::DESCRIBE_CLUSTER)? < 2 {
-            return Ok(Vec::new());
+    /// Whether each registered broker is fenced, by one response. Where the broker cannot tell, it has the unfenced ones.
+    pub fn fencing(&mut self) -> Result<SortedMap<NodeId, bool>> {
+        if self.newest(To::Any, ApiKey::DESCRIBE_CLUSTER)? >= 2 {
+            let brokers = self.describe_cluster()?.value.brokers;
+            if !brokers.is_empty() {
+                let states = brokers
+                    .iter()
+                    .map(|it| (NodeId(it.broker_id), it.is_fenced));
+                return Ok(states.collect());
+            }
         }
-        let brokers = self.describe_cluster()?.value.brokers;
-        let fenced = brokers.iter().filter(|it| it.is_fenced);
-        Ok(fenced.map(|it| NodeId(it.broker_id)).collect())
+        Ok(self.brokers()?.into_iter().map(|id| (id, false)).collect())
     }
 
     /// UnregisterBroker.

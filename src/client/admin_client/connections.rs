@@ -265,8 +265,8 @@ impl AdminClient {
             }
         };
         if let Err(unknown) = self.expect_known(node) {
-            return Err(match self.fenced_brokers() {
-                Ok(fenced) if fenced.contains(&node) => {
+            return Err(match self.fencing() {
+                Ok(fencing) if fencing.get(&node) == Some(&true) => {
                     self.settings.explain(Unreachable::Fenced(node))
                 }
                 _ => unknown,
