@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|schemas|kafka-versions|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release...: installs what these suites need,
+# setup.sh go|go-oldest|kcat|valgrind|debian|prometheus|python|python-older|python-oldest|yaml|busybox|helm|minio|node|javascript|chromium|java|java-versions|connect|spring|flink|aiven|schemas|kafka-versions|nftables|xfs|lint|cargo-deb|cargo-deny|previous-release|older-releases...: installs what these suites need,
 # each version pinned: Go modules by go.sum, Python packages by their hashes, Node's by package-lock.json, jars by *.sha256. Exits 3 where a toolchain is missing and cannot be installed.
 set -u
 source "$(dirname "$0")/broker.sh"
@@ -285,9 +285,11 @@ setup_minio() {
 }
 
 # The binaries from which tests/cluster/upgrade starts, built from the repository's history.
-setup_previous_release() {
+setup_previous_release() { build_release "$(tail -n 1 "$ROOT/tests/cluster/releases.txt" | cut -d ' ' -f 2)"; }
+
+setup_older_releases() {
     local commit
-    while read -r _ commit; do build_release "$commit" </dev/null; done <"$ROOT/tests/cluster/releases.txt"
+    while read -r _ commit; do build_release "$commit" </dev/null; done < <(head -n -1 "$ROOT/tests/cluster/releases.txt")
 }
 
 build_release() {
@@ -313,7 +315,7 @@ mkdir -p "$CACHE"
 for kind in "$@"; do
     # Concurrent runs share the cache. The long builds have their own locks, so that they delay nothing else.
     case $kind in
-        cargo-deb | cargo-deny | previous-release) lock=$kind ;;
+        cargo-deb | cargo-deny | previous-release | older-releases) lock=$kind ;;
         *) lock=toolchains ;;
     esac
     { flock 9 && "setup_${kind//-/_}" 9>&-; } 9>"$CACHE/$lock.lock" || exit

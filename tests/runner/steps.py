@@ -13,8 +13,8 @@ DEFAULT, CI, FULL, ON_DEMAND = Level
 # Shares of two cores, by a suite's CPU seconds per second in times.txt: about a quarter, a half, one, and more. They
 # leave a quarter of the machine to the builds, and for peaks.
 LIGHT, HEAVY, BUSY, WHOLE = CAPACITY // 6, CAPACITY // 3, CAPACITY * 2 // 3, CAPACITY
-# Nice values: work that most suites are waiting for, and work that some are. The rest fills IDLE time.
-URGENT, AWAITED = 5, 19
+# Nice values: work that most suites are waiting for, that some are, and that few are. The rest fills IDLE time.
+URGENT, AWAITED, LATE = 5, 12, 19
 
 # Dependencies on the broker under test, and on the same in the build that is shipped. `plan` resolves them.
 BROKER, SHIPPED = "broker", "shipped"
@@ -55,10 +55,10 @@ def prerequisites(level: Level) -> Iterator[Step]:
     yield Step("build/perf", f"{dist} -p perf", ON_DEMAND, nice=IDLE, writes="dist")
     for name in TOOLCHAINS:
         yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, nice=URGENT, writes="toolchains")
-    # The previous release reuses the third-party crates of the debug build.
-    for name, *needs in ["cargo-deny"], ["previous-release", "build/debug"], ["cargo-deb"]:
-        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, tuple(needs), nice=AWAITED,
-                   writes="programs")
+    for name in "cargo-deny", "previous-release", "older-releases", "cargo-deb":
+        # Releases reuse the third-party crates of the debug build.
+        needs = ("build/debug",) if "release" in name else ()
+        yield Step(f"setup/{name}", f"tests/clients/setup.sh {name}", ON_DEMAND, needs, nice=LATE, writes="programs")
 
 
 def source_checks(level: Level) -> Iterator[Step]:
@@ -71,7 +71,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("lint/javascript", "tests/lint/run javascript", needs=("setup/javascript",), nice=URGENT)
     yield Step("runner", "python3 -m unittest discover -s tests/runner", share=LIGHT)
     yield rust("unit", "lib", share=BUSY)
-    yield rust("api", "api --test-threads 4", share=BUSY)
+    yield rust("api", "api", share=BUSY)
     yield rust("minio", "api minio:: --ignored", needs=("setup/minio",), level=CI, share=HEAVY)
     # The limit of 50 ms is for an idle machine; beside other suites the same work takes several times the CPU time.
     costs = f"MILLSTREAM_COSTS_BINARY=$MILLSTREAM MILLSTREAM_COSTS_WAIT_MS={50 if level == FULL else 500}"
@@ -208,9 +208,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("applications", CI, HEAVY, "connect kcat python",
                 f"tests/clients/applications.sh {size('1 10', '1 5 10')}")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
-    yield suite("cluster/upgrade", CI, HEAVY, "python previous-release",
-                f"tests/cluster/upgrade {size('--voters 3', '')}")
-    yield suite("cluster/upgrade-0.1.2", CI, HEAVY, "python previous-release", "tests/cluster/upgrade --release 0.1.2")
+    yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
+    yield suite("cluster/upgrade-0.1.2", FULL, HEAVY, "python older-releases", "tests/cluster/upgrade --release 0.1.2")
     yield suite("cluster/no-space", DEFAULT, HEAVY, "java xfs", "tests/cluster/no-space")
     yield suite("package", CI, HEAVY, "debian cargo-deb", "tests/package.sh", SHIPPED, "build/dist")
     yield suite("release", CI, HEAVY, "debian cargo-deb oci helm", "tests/release", SHIPPED, "build/dist")
