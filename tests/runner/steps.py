@@ -93,8 +93,9 @@ def source_checks(level: Level) -> Iterator[Step]:
     yield Step("public-api/compare", "tests/public_api/check", CI, nice=IDLE, writes="debug")
     yield Step("public-api/program", "tests/released_program/against-release", FULL, nice=IDLE)
     yield Step("public-api/checker", "python3 -m unittest discover -s tests/public_api", nice=IDLE)
+    # These take cargo's lock on its packages, for which the builds would wait.
     for name in "policy", "advisories":
-        yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=IDLE)
+        yield Step(f"deny/{name}", f"tests/lint/deny {name}", CI, ("setup/cargo-deny",), nice=URGENT)
     yield Step("fuzz/guided", "tests/fuzz/run 22", FULL, share=WHOLE, writes="debug")
     yield Step("instructions", "tests/proofs/instructions", CI, ("build/dist", "setup/valgrind"),
                nice=IDLE, reads="dist")
