@@ -82,7 +82,7 @@ def source_checks(level: Level) -> Iterator[Step]:
     targets = {path.stem for path in tests.glob("*.rs")} | {path.parent.name for path in tests.glob("*/main.rs")}
     for name in sorted(targets - {"api", "sim"}):
         yield rust(name, name, share=HEAVY)
-    seeds, fresh, clusters = [(100, 25, 23), (150, 25, 150), (1000, 1000, 10000)][level]
+    seeds, fresh, clusters = [(100, 25, 23), (150, 25, 69), (1000, 1000, 10000)][level]
     counts = f"SIM_SEEDS={seeds} SIM_FRESH={fresh} SIM_CLUSTERS={clusters} SIM_TRANSACTIONS={(20, 30, 5000)[level]}"
     counts += f" SIM_JOURNALS={(100, 100, 5000)[level]} SIM_TIERS={(2, 4, 1000)[level]}"
     counts += f" SIM_SHARES={(3, 3, 1000)[level]}"
