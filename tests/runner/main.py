@@ -177,7 +177,8 @@ def main() -> int:
     results = execute(steps, logs, 0 if highest == Level.FULL else STEP_TIMEOUT_SECONDS)
     try:
         for directory in profiles:
-            crates.save(directory)
+            # Only CI starts from fresh clones, and it builds without incremental state.
+            crates.save(directory, with_workspace=os.environ.get("CARGO_INCREMENTAL") == "0")
     except OSError as error:
         print(f"failed to cache the compiled crates: {error}")
     return summarize(results, logs, time.monotonic() - started, idle_seconds() - idle_before)

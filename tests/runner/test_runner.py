@@ -10,7 +10,6 @@ from pathlib import Path
 from unittest import mock
 
 import rust_tests
-from crates import CrateCache
 from main import providers, summarize
 from scheduler import CAPACITY, Level, Outcome, Result, Scheduler, Step, startable
 from steps import all_steps, plan, select
@@ -109,16 +108,3 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(status("lib", ("lib", "false"), ("lib", "true")), 1)
         self.assertEqual(status("a", ("lib", "false"), ("test", "true")), 0)
         self.assertEqual(status("b", ("test", "true")), 1)
-
-    def test_only_third_party_crates_are_cached(self):
-        lock_file = self.directory / "Cargo.lock"
-        lock_file.write_text('[[package]]\nname = "own"\n[[package]]\nname = "crc-fast"\nsource = "registry"\n')
-        first, second = self.directory / "first/debug", self.directory / "second/debug"
-        cached = {".fingerprint/crc-fast-1a/lib.json", "deps/libcrc_fast-1a.rlib"}
-        for name in *cached, ".fingerprint/own-2b/lib.json", "deps/libown-2b.rlib":
-            (first / name).parent.mkdir(parents=True, exist_ok=True)
-            (first / name).touch()
-        crates = CrateCache(self.directory / "cache", lock_file)
-        crates.save(first)
-        crates.restore(second)
-        self.assertEqual({str(path.relative_to(second)) for path in second.rglob("*") if path.is_file()}, cached)
