@@ -29,6 +29,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("wire", &[]),
     ("batch", &[]),
     ("log", &["batch"]),
+    ("integrity", &["log", "batch"]),
     ("metadata", &["wire", "batch"]),
     (
         "controller",
@@ -60,7 +61,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("quota", &[]),
     ("quorum", &["wire", "batch", "metadata", "config"]),
     // the machine
-    ("store", &["io", "job", "log", "batch"]),
+    ("store", &["io", "job", "log", "batch", "integrity"]),
     ("net", &["io", "wire", "metrics"]),
     ("mail", &[PURE, "io", "job", "store", "config", "metrics"]),
     (
@@ -113,9 +114,13 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
     ("control", &[]),
     ("coordinators", &["data"]),
     ("shares", &["data"]),
-    ("upkeep", &["data"]),
-    ("tiers", &["data", "upkeep"]),
-    ("replication", &["Shard", "data", "tiers", "upkeep"]),
+    ("integrity", &["data"]),
+    ("upkeep", &["data", "integrity"]),
+    ("tiers", &["data", "integrity", "upkeep"]),
+    (
+        "replication",
+        &["Shard", "data", "integrity", "tiers", "upkeep"],
+    ),
     (
         "lifecycle",
         &[
@@ -124,6 +129,7 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
             "tiers",
             "control",
             "coordinators",
+            "integrity",
             "upkeep",
             "replication",
         ],
@@ -136,6 +142,7 @@ const SHARD_FOLDERS: &[(&str, &[&str])] = &[
             "tiers",
             "control",
             "coordinators",
+            "integrity",
             "upkeep",
             "replication",
         ],
@@ -151,6 +158,7 @@ const PURE_ROOMS: &[&str] = &[
     "wire",
     "batch",
     "log",
+    "integrity",
     "metadata",
     "controller",
     "group",

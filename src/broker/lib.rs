@@ -62,6 +62,11 @@
 //! below the local log start go through a cache of local files (`shard/data/readers/remote`). Only pools wait for the
 //! store, which is in the package `millstream-remote`.
 //!
+//! # Integrity
+//!
+//! Scrubs, reads and the opening of a log find corrupt or missing ranges (`integrity`, run by `shard/integrity`). Reads
+//! avoid them until another replica's records have replaced them (`cluster/repairs.rs`).
+//!
 //! # Security
 //!
 //! TLS ends in [`net`], with handshakes in a pool of their own, and SASL in `api/login.rs`; the protocols are in the
@@ -100,6 +105,7 @@ pub mod sys;
 // -- pure: bytes and decisions
 pub mod controller;
 pub mod group;
+mod integrity;
 pub mod log;
 pub mod metadata;
 mod quorum;

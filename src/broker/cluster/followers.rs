@@ -366,7 +366,12 @@ impl Followers {
         let steps = led.fetcher.answered(now, error.0, session, answers, epochs);
         for id in corrupt {
             if let Some(leader) = self.followed.get(&id) {
-                shard.salvage_for_leader(id, *leader, peers.address(peer).clone(), context.out);
+                shard.repairer().salvage_for_leader(
+                    id,
+                    *leader,
+                    peers.address(peer).clone(),
+                    context.out,
+                );
             }
         }
         for id in tiered {

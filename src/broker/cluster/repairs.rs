@@ -1,5 +1,5 @@
 //! Fetches corrupt ranges from the other replicas in turn, leader or follower, and last from the remote tier.
-//! The batches that a salvage lacks (`shard::replication::salvage`) count as one more range.
+//! The batches that a salvage lacks (`shard::integrity::salvage`) count as one more range.
 
 use super::peers::{PeerContext, PeerId, Peers};
 use super::{Question, debug_fetch};
@@ -55,7 +55,7 @@ impl Repairs {
         peers: &mut Peers,
         context: &mut PeerContext<'_>,
     ) {
-        for id in shard.take_wanted_repairs() {
+        for id in shard.repairer().take_wanted() {
             self.schedule.insert(id, (0, 0));
         }
         let now_us = context.now.monotonic_us;
@@ -68,12 +68,12 @@ impl Repairs {
             let log_start = shard
                 .position_here(id)
                 .map_or(Offset(0), |position| position.log_start);
+            let remote = shard.repairer().remote_source(id);
             let (image, config) = (shard.image(), shard.config());
             let assigned = image.partition(id.topic, id.index);
             let replicas = assigned
                 .iter()
                 .flat_map(|(_, partition)| &partition.replicas);
-            let remote = shard.remote_repair_source(id);
             let sources: Vec<NodeId> = replicas
                 .copied()
                 .filter(|node| *node != config.node_id)
@@ -81,12 +81,15 @@ impl Repairs {
                 .collect();
             // A log is opened before the image that names its replicas applies.
             if assigned.is_some() {
-                shard.review_gaps(context.now, id, &sources, context.out);
+                let step = shard
+                    .repairer()
+                    .review_gaps(context.now, id, &sources, context.out);
+                shard.continue_repair(context.now, step, context.out);
             }
-            let (corruptions, image, config) =
-                (shard.corruptions(id), shard.image(), shard.config());
+            let corruptions = shard.repairer().corruptions(id);
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
-            let is_salvaging = shard.is_salvage_fetching(id);
+            let is_salvaging = shard.repairer().is_salvage_fetching(id);
+            let (image, config) = (shard.image(), shard.config());
             let ranges = corruptions.len() + usize::from(is_salvaging);
             let pause_us_max = if has_gap || is_salvaging {
                 GAP_PAUSE_US_MAX
@@ -104,7 +107,9 @@ impl Repairs {
             let source = sources.get(attempts % sources.len().max(1)).copied();
             if remote.is_some() && source == remote {
                 if let Some(corruption) = corruptions.get(attempts / sources.len() % ranges) {
-                    shard.repair_from_remote(id, corruption.clone(), context.out);
+                    shard
+                        .repairer()
+                        .repair_from_remote(id, corruption.clone(), context.out);
                 }
             } else if let Some(source) =
                 source.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced))
@@ -113,7 +118,7 @@ impl Repairs {
                 let corruption = corruptions.get(attempts / sources.len() % ranges).cloned();
                 let offset = match &corruption {
                     Some(corruption) => Some(corruption.offsets.start.max(log_start)),
-                    None => shard.salvage_offset(id, source),
+                    None => shard.repairer().salvage_offset(id, source),
                 };
                 self.attempt = offset.map(|offset| Attempt {
                     id,
@@ -191,10 +196,16 @@ impl Repairs {
             id, offset, source, ..
         } = attempt;
         if let Some(corruption) = attempt.corruption {
-            shard.repair(context.now, (id, corruption), source, records, context.out);
-        } else if shard.salvage_fetched(context.now, id, (source, offset), &records, context.out)
-            && let Some((due_us, attempts)) = self.schedule.get_mut(&id)
-        {
+            shard
+                .repairer()
+                .repair(context.now, (id, corruption), source, records, context.out);
+            return;
+        }
+        let (is_match, step) = shard
+            .repairer()
+            .salvage_fetched(id, (source, offset), &records);
+        shard.continue_repair(context.now, step, context.out);
+        if is_match && let Some((due_us, attempts)) = self.schedule.get_mut(&id) {
             (*due_us, *attempts) = (0, attempts.saturating_sub(1));
         }
     }

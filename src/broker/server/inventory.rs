@@ -44,7 +44,7 @@ pub(super) fn remember_partitions(
                         index: name.partition,
                     };
                     if reason == Reason::Damaged {
-                        shard.note_damaged_entry(id, path);
+                        shard.repairer().note_damaged_entry(id, path);
                     } else if let Some(log) = OutdatedLog::read(disk, path, since) {
                         shard.note_outdated_log(id, &log);
                     }

@@ -426,7 +426,7 @@ impl Shard {
             store::Event::CompactionEnded { cleaned } => {
                 let partition = self.partitions.slot(slot);
                 if let Some(segment) = partition.store.cleaning().uncleanable_segment() {
-                    self.upkeep.scrubber.scrub_soon(partition.id, segment);
+                    self.integrity.scrubber.scrub_soon(partition.id, segment);
                 }
                 self.upkeep
                     .cleaner

@@ -5,10 +5,11 @@
 //! | `data` | The partitions, appends, commits and reads | |
 //! | `coordinators` | The runtime of group and transaction coordinators | `data` |
 //! | `shares` | The share partitions of share groups | `data` |
-//! | `upkeep` | Retention, compaction, DeleteRecords, moves between log directories | `data` |
-//! | `tiers` | Tiered storage: the metadata of remote segments, uploads and remote retention | `data`, `upkeep` |
+//! | `integrity` | Scrubs, repairs from other replicas, and salvages from the quarantine | `data` |
+//! | `upkeep` | Retention, compaction, DeleteRecords, moves between log directories | `data`, `integrity` |
+//! | `tiers` | Tiered storage: the metadata of remote segments, uploads and remote retention | `data`, `integrity`, `upkeep` |
 //! | `control` | What exists once per broker, on shard 0 | |
-//! | `replication` | Roles, in-sync sets, fetched records, truncation | `data`, `upkeep`, and through the [`Shard`] `coordinators` and `lifecycle` |
+//! | `replication` | Roles, in-sync sets, fetched records, truncation | `data`, `integrity`, `upkeep`, and through the [`Shard`] `coordinators` and `lifecycle` |
 //! | `lifecycle` | Installing an image: opening, reopening, failing, deleting and closing logs; moves between shards | all above |
 //! | `reports` | Metrics, diagnostics and read-only requests | all above |
 //!
@@ -24,6 +25,7 @@ mod control;
 mod coordinators;
 mod data;
 mod dispatch;
+mod integrity;
 mod lifecycle;
 mod metadata;
 mod quotas;
@@ -58,6 +60,7 @@ use crate::types::{Now, Offset, PartitionId, Prefetch, ShardId, Timestamp};
 use control::ControlPlane;
 use coordinators::Coordinators;
 use data::{Partitions, Readers};
+use integrity::{IntegrityService, Repairer};
 use lifecycle::Lifecycle;
 use quotas::Quotas;
 use replication::ReplicaState;
@@ -73,6 +76,7 @@ pub struct Shard {
     readers: Readers,
     coordinators: Coordinators,
     shares: Shares,
+    integrity: IntegrityService,
     upkeep: Upkeep,
     tiers: Tiers,
     control: ControlPlane,
@@ -106,6 +110,7 @@ impl Shard {
             readers: Readers::default(),
             coordinators: Coordinators::default(),
             shares: Shares::default(),
+            integrity: IntegrityService::default(),
             upkeep: Upkeep::default(),
             tiers: Tiers::default(),
             replication: ReplicaState::default(),
@@ -164,6 +169,16 @@ impl Shard {
     /// The shards of the replicas in [`Shard::image`].
     pub(crate) fn owners(&self) -> &mail::Owners {
         &self.partitions.env().owners
+    }
+
+    /// The integrity service. A step that it returns goes to [`Shard::continue_repair`].
+    #[inline]
+    pub(crate) fn repairer(&mut self) -> Repairer<'_> {
+        Repairer {
+            service: &mut self.integrity,
+            partitions: &mut self.partitions,
+            readers: &mut self.readers,
+        }
     }
 
     /// Lends the share partitions what they work with.

@@ -7,9 +7,10 @@ use crate::quorum::host::VoterHost;
 use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};
+use crate::shard::integrity::{IntegrityService, Salvages, Scrubber};
 use crate::shard::shares::Shares;
 use crate::shard::tiers::Tiers;
-use crate::shard::upkeep::{Moves, Scrubber};
+use crate::shard::upkeep::Moves;
 use crate::shard_env::{Service, ShardEnv};
 use crate::types::Now;
 use std::any::Any;
@@ -50,7 +51,13 @@ services! { |shard, now, out, then|
         shard.with_shares(now, out, Shares::advance_resumed);
     };
     Moves, Partitions => then(&mut shard.upkeep.moves, &mut shard.partitions, out);
-    Scrubber, Partitions => then(&mut shard.upkeep.scrubber, &mut shard.partitions, out);
+    Scrubber, Partitions => then(&mut shard.integrity.scrubber, &mut shard.partitions, out);
+    IntegrityService, Partitions => then(&mut shard.integrity, &mut shard.partitions, out);
+    Salvages, Partitions => {
+        then(&mut shard.integrity.salvages, &mut shard.partitions, out);
+        let step = shard.integrity.salvages.take_step();
+        shard.continue_repair(now, step, out);
+    };
     Checkpoints, ShardEnv => then(&mut shard.control.checkpoints, shard.partitions.env_mut(), out);
     Sweeper, ShardEnv => then(&mut shard.control.sweeper, shard.partitions.env_mut(), out);
     Controller, ShardEnv => shard.control.with_controller(shard.partitions.env_mut(), out, then);

@@ -65,8 +65,8 @@ timers! { |shard, now, out|
     };
     shard.readers.remote_due_us() => shard.readers.drive_remote(&mut shard.partitions, now, out);
     shard.upkeep.retention.poll_timeout() => shard.upkeep.retention.retain(&mut shard.partitions, now, out);
-    shard.upkeep.scrubber.poll_timeout(&shard.readers) =>
-        shard.upkeep.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
+    shard.integrity.scrubber.poll_timeout(&shard.readers) =>
+        shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     shard.lifecycle.missing.poll_timeout() => shard.try_missing(now, out);
     shard.upkeep.moves.poll_timeout() =>
         if let Some(slot) = shard.upkeep.moves.go_on_moving(&mut shard.partitions, now, out) {

@@ -162,7 +162,7 @@ impl Store {
             CleaningJob::Step(pass) => self.in_flight.submit(Background::Compacting, pass, out),
             CleaningJob::Swap(replacement, file) => {
                 self.log.replace(&replacement);
-                self.corruptions.forget_segments(&replacement.replaced);
+                self.damage.forget_segments(&replacement.replaced);
                 self.generation = self.generation.wrapping_add(1);
                 for base in &replacement.replaced {
                     self.closed.remove(*base);

@@ -4,46 +4,21 @@
 //! readers valid.
 
 use super::bad_sectors::PastBadSectors;
-use super::cleaning::Cleaning;
 use super::files::FileSource;
-use super::gaps::Gaps;
 use super::{Found, Scan, Slice, Store, Want, files, quarantine};
 use crate::batch::Header;
+use crate::integrity::{Integrity, Repairs};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::jobs;
-use crate::log::{
-    self, Corruption, FileKind, Flaw, IntactPrefix, Isolation, Log, Source, Verifier,
-};
+use crate::log::{self, Corruption, FileKind, IntactPrefix, Source, Verifier};
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// A log remembers so many corrupt ranges. Further ones are found again when these are repaired.
-const CORRUPTIONS_MAX: usize = 256;
 /// Bytes of one step of a verification.
 const STEP_BYTES: u64 = 1 << 20;
-
-/// The corrupt ranges of a log, in the order in which they were found. Some may precede its start.
-#[derive(Default)]
-pub(super) struct Corruptions(Vec<Corruption>);
-
-/// Answers which parts of a log are known to be corrupt or missing.
-#[derive(Clone, Copy)]
-pub(crate) struct Integrity<'a> {
-    pub(super) log: &'a Log,
-    corruptions: &'a Corruptions,
-    pub(super) gaps: Option<&'a Gaps>,
-}
-
-/// Records damage and its repair.
-pub(crate) struct Repairs<'a> {
-    pub(super) log: &'a mut Log,
-    pub(super) corruptions: &'a mut Corruptions,
-    pub(super) gaps: &'a mut Option<Box<Gaps>>,
-    cleaning: &'a mut Cleaning,
-}
 
 /// A verifier between two of its steps.
 #[derive(Debug)]
@@ -68,20 +43,11 @@ pub(crate) struct Verified {
 impl Store {
     #[inline]
     pub(crate) fn integrity(&self) -> Integrity<'_> {
-        Integrity {
-            log: &self.log,
-            corruptions: &self.corruptions,
-            gaps: self.gaps.as_deref(),
-        }
+        self.damage.of(&self.log)
     }
 
     pub(crate) fn repairs(&mut self) -> Repairs<'_> {
-        Repairs {
-            log: &mut self.log,
-            corruptions: &mut self.corruptions,
-            gaps: &mut self.gaps,
-            cleaning: &mut self.cleaning,
-        }
+        self.damage.repairs(&mut self.log)
     }
 
     /// Corrects what the log has taken from a wrong index.
@@ -169,55 +135,17 @@ impl Store {
     }
 }
 
-impl Corruptions {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub(super) fn forget_missing(&mut self, segment: Offset) {
-        self.0
-            .retain(|it| (it.segment, it.flaw) != (segment, Flaw::Missing));
-    }
-
-    /// Compaction has rewritten these segments.
-    pub(super) fn forget_segments(&mut self, segments: &[Offset]) {
-        self.0.retain(|it| !segments.contains(&it.segment));
-    }
-}
-
-impl<'a> Integrity<'a> {
-    /// In the order in which they were found.
-    pub(crate) fn corruptions(self) -> impl Iterator<Item = &'a Corruption> {
-        let all = self.corruptions.0.iter();
-        all.filter(move |corruption| corruption.offsets.end > self.log.local_log_start())
-    }
-
-    /// Consumers do not depend on leader epochs, but replicas do.
-    fn obstacles(self, isolation: Isolation) -> impl Iterator<Item = &'a Corruption> {
-        self.corruptions()
-            .filter(|it| it.flaw != Flaw::Missing)
-            .filter(move |it| it.flaw != Flaw::Epoch || isolation == Isolation::Replica)
-    }
-
+impl Integrity<'_> {
     /// Whether a read is known to begin in a corrupt range.
     pub(crate) fn is_corrupt_at(self, want: &Want) -> bool {
         self.obstacles(want.isolation)
             .any(|it| it.offsets.contains(&want.offset))
     }
 
-    /// Whether followers cannot fetch that offset, and so the high watermark cannot pass it.
-    pub(crate) fn is_uncommitted_and_corrupt_at(self, offset: Offset) -> bool {
-        offset >= self.log.high_watermark()
-            && self
-                .obstacles(Isolation::Replica)
-                .any(|it| it.offsets.contains(&offset))
-    }
-
     /// Ends a slice before the next corrupt range, and begins a scan behind the last.
     #[cold]
     pub(super) fn avoid_corruption(self, want: &Want, found: Found) -> Found {
-        if self.is_corrupt_at(want) && want.offset >= self.log.local_log_start() {
+        if self.is_corrupt_at(want) && want.offset >= self.log().local_log_start() {
             return Found::Corrupt;
         }
         let of = |segment: Offset| {
@@ -253,52 +181,6 @@ impl<'a> Integrity<'a> {
             }
             found => found,
         }
-    }
-}
-
-impl Repairs<'_> {
-    pub(super) fn integrity(&self) -> Integrity<'_> {
-        Integrity {
-            log: self.log,
-            corruptions: self.corruptions,
-            gaps: self.gaps.as_deref(),
-        }
-    }
-
-    /// Returns whether the range is new.
-    pub(crate) fn add_corruption(&mut self, new: Corruption) -> bool {
-        let mut corruptions: Vec<Corruption> = self.integrity().corruptions().cloned().collect();
-        let overlaps = |old: &Corruption| {
-            old.segment == new.segment
-                && (old.bytes == new.bytes
-                    || old.bytes.start < new.bytes.end && new.bytes.start < old.bytes.end)
-        };
-        if corruptions.iter().any(overlaps)
-            || corruptions.len() >= CORRUPTIONS_MAX
-            || new.offsets.end <= self.log.local_log_start()
-        {
-            return false;
-        }
-        // A look-up that has met the range has discarded the segment's index.
-        self.log.forget_positions(new.segment);
-        corruptions.push(new);
-        self.corruptions.0 = corruptions;
-        true
-    }
-
-    /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
-    pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
-        self.log.forget_positions(repaired.segment);
-        let corruptions = &mut self.corruptions.0;
-        if corruptions.is_empty() {
-            return;
-        }
-        for corruption in corruptions.iter_mut().filter(|it| *it == repaired) {
-            (corruption.bytes.start, corruption.offsets.start) =
-                (corruption.bytes.start + length, next);
-        }
-        corruptions.retain(|it| !it.bytes.is_empty() || it.flaw == Flaw::Missing);
-        self.cleaning.segment_repaired(repaired.segment);
     }
 }
 

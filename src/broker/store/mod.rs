@@ -83,6 +83,7 @@ pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
 pub use crate::compat::task::{Submissions, Task, TaskOutcome};
 
 use crate::batch::HEADER_BYTES;
+use crate::integrity::DamagedRanges;
 use crate::io::{File, Operation, Outcome, Pieces};
 use crate::job::{self, JobOutput, Operations};
 use crate::limits;
@@ -229,8 +230,7 @@ pub struct Store {
     /// Counts swaps of segments.
     generation: u32,
     replica: replica::ReplicaState,
-    corruptions: integrity::Corruptions,
-    gaps: Option<Box<gaps::Gaps>>,
+    damage: DamagedRanges,
 }
 
 impl Store {
@@ -263,8 +263,7 @@ impl Store {
             removed: Vec::new(),
             cleaning: Cleaning::default(),
             generation: 0,
-            corruptions: integrity::Corruptions::default(),
-            gaps: None,
+            damage: DamagedRanges::default(),
         }
     }
 

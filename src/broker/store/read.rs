@@ -85,7 +85,7 @@ pub struct Want {
 impl Store {
     /// Finds what a fetch may read.
     pub(crate) fn locate(&mut self, want: &Want, out: &mut Operations) -> Found {
-        if self.corruptions.is_empty() {
+        if self.damage.is_empty() {
             return self.locate_anywhere(want, out);
         }
         let found = self.locate_anywhere(want, out);
@@ -178,7 +178,7 @@ impl Store {
             ScanStep::Corrupt { .. } if self.log.index_lies(segment) => self.locate(want, out),
             ScanStep::Corrupt { .. } => Found::Corrupt,
         };
-        if self.corruptions.is_empty() {
+        if self.damage.is_empty() {
             found
         } else {
             self.integrity().avoid_corruption(want, found)

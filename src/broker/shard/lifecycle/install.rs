@@ -93,7 +93,7 @@ impl Shard {
             )
         });
         self.configure_tiering(slot);
-        self.note_damage(slot);
+        self.integrity.on_log_opened(&mut self.partitions, slot);
         self.coordinators.coordinate(&mut self.partitions, slot);
     }
 
@@ -629,11 +629,8 @@ impl Shard {
         let partition = self.partitions.remove(slot);
         self.readers.forget(slot);
         self.upkeep.moves.forget_store(partition.id);
-        self.upkeep.scrubber.forget(partition.id);
+        self.integrity.forget(&mut self.partitions, partition.id);
         self.replication.handovers.forget(partition.id);
-        self.replication
-            .salvages
-            .forget(&mut self.partitions, partition.id);
         self.replication
             .health
             .forget(&mut self.partitions, partition.id);

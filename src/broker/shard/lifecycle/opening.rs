@@ -143,7 +143,7 @@ impl Shard {
         let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
             self.replication.recopies.clone(),
-            self.replication.salvages.clone(),
+            self.integrity.salvages.found(),
         );
         move || {
             let mut shard = Shard::new(
@@ -159,7 +159,7 @@ impl Shard {
             shard.lifecycle.found = found;
             shard.replication.recopies = recopies;
             shard
-                .replication
+                .integrity
                 .salvages
                 .inherit(&mut shard.partitions, salvages);
             shard

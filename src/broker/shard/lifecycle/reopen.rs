@@ -54,7 +54,7 @@ impl Shard {
             *high_watermark = store.log().high_watermark();
         }
         partition.store = store;
-        self.note_damage(slot);
+        self.integrity.on_log_opened(&mut self.partitions, slot);
     }
 
     pub(crate) fn serve_again(&mut self, now: Now, slot: u32, out: &mut Outbox) {

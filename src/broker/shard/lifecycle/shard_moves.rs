@@ -12,8 +12,8 @@ use crate::metadata::{
 use crate::mutation::bug::Bug;
 use crate::shard::Shard;
 use crate::shard::data::{Activity, FirstSequences, Leadership, Partition, Turn};
+use crate::shard::integrity::ScrubProgress;
 use crate::shard::replication::address_of;
-use crate::shard::upkeep::ScrubProgress;
 use crate::store::quarantine::OutdatedLog;
 use crate::types::{Now, PartitionId, ShardId};
 use std::cmp::Reverse;
@@ -163,7 +163,7 @@ impl Shard {
         let (slot, partition) = self.partitions.find(id).expect("it may leave");
         // Its counters go with it, instead of being added to those of deleted partitions.
         let traffic = std::mem::take(&mut partition.traffic);
-        let scrub_progress = self.upkeep.scrubber.take_progress(id);
+        let scrub_progress = self.integrity.scrubber.take_progress(id);
         self.partitions.unlist(id);
         let mut partition = self.vacate(slot, out);
         partition.traffic = traffic;
@@ -191,11 +191,11 @@ impl Shard {
         } = *detached;
         let (id, topic, log_dir) = (partition.id, partition.topic.clone(), partition.log_dir);
         let slot = self.partitions.attach(partition, first_sequences);
-        self.upkeep.scrubber.restore_progress(id, scrub_progress);
+        self.integrity.scrubber.restore_progress(id, scrub_progress);
         self.upkeep.retention.look_again(slot);
         // Every shard starts with what the start has found of all partitions, and only the owner keeps that current.
         self.replication.recopies.replace_outdated(id, outdated_log);
-        self.replication.salvages.forget(&mut self.partitions, id);
+        self.integrity.salvages.forget(&mut self.partitions, id);
         if self.partitions.env().failed_dirs.contains(&log_dir) {
             self.partitions.slot(slot).store.take_offline();
             self.partition_failed(slot, "its log directory has failed", false, out);

@@ -1,17 +1,17 @@
 //! A replica that follows another broker: what it has fetched goes into its log, and the fetcher hears how far that is.
 
 use crate::io::Pieces;
-use crate::log::{Corruption, Cut, Misplaced};
+use crate::log::{Cut, Misplaced};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::metadata::Image;
 use crate::metrics::Replicated;
 use crate::replica::{EpochEnd, Marks, Position};
 use crate::shard::Shard;
 use crate::shard::data::{Leadership, Partitions};
+use crate::shard::integrity::Step;
 use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::FetchFault;
-use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
-use bytes::Bytes;
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use std::ops::Range;
 
 /// A follower's log has gone on. Its leader is asked for more when nothing is on its way into it, nor onto the
@@ -188,65 +188,21 @@ impl Shard {
         Some(partition.store.durable_log_start())
     }
 
-    /// Begins to repair what opening a log has found.
-    pub(crate) fn note_damage(&mut self, slot: u32) {
-        let partition = self.partitions.slot(slot);
-        let (id, Some(damage)) = (partition.id, partition.store.take_damage()) else {
-            return;
-        };
-        for gap in damage.gaps {
-            self.partitions
-                .slot(slot)
-                .store
-                .repairs()
-                .add_corruption(gap);
-            self.partitions.want_repair(id);
+    /// Does what a repair needs of the replica's role.
+    pub(crate) fn continue_repair(&mut self, now: Now, step: Option<Step>, out: &mut Outbox) {
+        match step {
+            None => {}
+            Some(Step::Report { slot, epoch }) => self.report_log(slot, epoch, None, out),
+            Some(Step::Append { slot, batches }) => {
+                let id = self.partitions.slot(slot).id;
+                self.append_fetched(now, id, batches);
+                self.take_turn_if_due(now, slot, out);
+            }
+            Some(Step::Reopen { id, end }) => {
+                // Behind the end nothing is cut, not even an epoch without records.
+                let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);
+            }
         }
-        if let Some(entry) = damage.quarantine_entry {
-            self.note_damaged_entry(id, entry);
-        }
-    }
-
-    /// The partitions that have come to need a repair since the last call.
-    pub(crate) fn take_wanted_repairs(&mut self) -> Vec<PartitionId> {
-        self.partitions.take_wanted_repairs()
-    }
-
-    pub(crate) fn corruptions(&self, id: PartitionId) -> Vec<Corruption> {
-        self.partitions
-            .by_id(id)
-            .iter()
-            .flat_map(|partition| partition.store.integrity().corruptions())
-            .cloned()
-            .collect()
-    }
-
-    /// Opens a log again whose gap has been filled, and lets readers pass one that none of the `sources` can fill.
-    pub(crate) fn review_gaps(
-        &mut self,
-        now: Now,
-        id: PartitionId,
-        sources: &[NodeId],
-        out: &mut Outbox,
-    ) {
-        if !self.partitions.env().is_stopping()
-            && let Some(end) = self.partitions.review_gaps(now, id, sources, out)
-        {
-            // Behind the end nothing is cut, not even an epoch without records.
-            let _ = self.truncate_log(id, Cut::From(end.plus(1)), out);
-        }
-    }
-
-    /// Another replica has sent these records for a corrupt range.
-    pub(crate) fn repair(
-        &mut self,
-        now: Now,
-        range: (PartitionId, Corruption),
-        source: NodeId,
-        records: Bytes,
-        out: &mut Outbox,
-    ) {
-        self.partitions.repair(now, range, source, records, out);
     }
 }
 

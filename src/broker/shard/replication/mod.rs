@@ -8,7 +8,6 @@ mod isr;
 mod recopy;
 mod restore;
 mod roles;
-mod salvage;
 mod silence;
 mod tier;
 
@@ -24,14 +23,12 @@ use crate::types::PartitionId;
 use handovers::Handovers;
 use health::Health;
 use recopy::Recopies;
-use salvage::Salvages;
 
 #[derive(Default)]
 pub(super) struct ReplicaState {
     pub(super) handovers: Handovers,
     pub(super) health: Health,
     pub(super) recopies: Recopies,
-    pub(super) salvages: Salvages,
     /// For the fetchers: what logs restart with, or nothing where that could not be had.
     seeds: Vec<(TierTicket, Option<LogSeed>)>,
     /// The inquiries whose seed is being downloaded. That may outlast an inquiry, so the partition's next one takes it over.

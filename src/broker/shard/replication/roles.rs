@@ -42,7 +42,7 @@ impl Shard {
             .state
             .update_passed_over(assigned.is_uncompared(me), assigned.isr.contains(&me));
         if assigned.leader != NO_LEADER {
-            self.replication.salvages.interrupt(id);
+            self.integrity.salvages.interrupt(id);
         }
         if assigned.leader_epoch == partition.epoch {
             let gets_followers =
@@ -190,7 +190,9 @@ impl Shard {
             // Nothing can be appended until the next start.
             Turn::Follow(..) | Turn::Report if partition.store.is_offline() => {}
             Turn::Report => {
-                self.continue_salvage(slot, out);
+                self.integrity
+                    .salvages
+                    .resume(&mut self.partitions, slot, out);
                 self.report_log(slot, epoch, None, out);
             }
             Turn::Follow(leader, address) => {
@@ -253,8 +255,8 @@ impl Shard {
             committed_end: lost_end.unwrap_or(log.high_watermark()).0,
             has_lost_records: lost_end.is_some(),
             is_epoch_doubted: log.doubted_batch().is_some(),
-            is_salvaging: self.replication.salvages.is_under_way(id, epoch),
-            has_later_records: self.replication.salvages.is_fetching(id, epoch),
+            is_salvaging: self.integrity.salvages.is_under_way(id, epoch),
+            has_later_records: self.integrity.salvages.is_fetching(id, epoch),
             is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
         };
         let (from, ask) = (

@@ -1,13 +1,13 @@
-//! What replicas take from the remote tier: the state with which a log restarts, and repairs.
+//! What replicas take from the remote tier: the state with which a log restarts.
 
 use crate::job::jobs;
-use crate::log::{Corruption, Epochs, LogSeed, empty_snapshot, is_snapshot};
+use crate::log::{Epochs, LogSeed, empty_snapshot, is_snapshot};
 use crate::mail::{Outbox, ReplicaNews};
 use crate::replica::{TierStart, TierTicket};
 use crate::shard::Shard;
-use crate::shard::data::{REMOTE_TIER, StoredLog, may_repair_from_remote};
+use crate::shard::data::StoredLog;
 use crate::tiers::RemoteSegments;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId};
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use millstream_remote::{
     Error, ErrorKind, IndexKind, RemoteStorage, Result, SegmentMetadata, SegmentState,
 };
@@ -184,21 +184,6 @@ impl Shard {
                 && !it.leadership.leads()
         });
         Some((ticket, seed.filter(|_| follows)))
-    }
-
-    /// What stands for the remote tier among the sources of the partition's repairs, if it is one.
-    pub(crate) fn remote_repair_source(&self, id: PartitionId) -> Option<NodeId> {
-        may_repair_from_remote(&self.partitions, id).then_some(REMOTE_TIER)
-    }
-
-    pub(crate) fn repair_from_remote(
-        &mut self,
-        id: PartitionId,
-        corruption: Corruption,
-        out: &mut Outbox,
-    ) {
-        self.readers
-            .repair_from_remote(&mut self.partitions, id, corruption, out);
     }
 }
 

@@ -10,7 +10,7 @@ const RANGES_MAX: usize = 1000;
 impl Shard {
     pub(super) fn health(&self) -> Health {
         let mut health = Health {
-            repairs: self.partitions.repairs().recent.iter().cloned().collect(),
+            repairs: self.integrity.history.recent.iter().cloned().collect(),
             clock_ahead_ms: self.partitions.env().clock.ahead_ms(),
             clock_behind_ms: self.partitions.env().clock.last_behind_ms(),
             remote: self.remote_health(),
@@ -35,7 +35,11 @@ impl Shard {
                 );
             let log = partition.store.log();
             if log.local_log_start() < log.active_segment().base {
-                let completed_ms = self.upkeep.scrubber.completed(partition.id).map(|at| at.0);
+                let completed_ms = self
+                    .integrity
+                    .scrubber
+                    .completed(partition.id)
+                    .map(|at| at.0);
                 health.unscrubbed_logs += u64::from(completed_ms.is_none());
                 health.oldest_scrub_at_ms = health
                     .oldest_scrub_at_ms

@@ -33,11 +33,11 @@ impl Shard {
         /// Bytes scrubbed, segments that could not be read for it, and repaired ranges
         Disk {
             Counter millstream_scrubbed_bytes_total
-                "Bytes of segments verified in the background." => shard.upkeep.scrubber.bytes;
+                "Bytes of segments verified in the background." => shard.integrity.scrubber.bytes;
             Counter millstream_scrub_errors_total
-                "Segments that could not be read to verify them." => shard.upkeep.scrubber.errors;
+                "Segments that could not be read to verify them." => shard.integrity.scrubber.errors;
             Counter millstream_repairs_total
-                "Corrupt ranges copied from another replica." => shard.partitions.repairs().count;
+                "Corrupt ranges copied from another replica." => shard.integrity.history.count;
         }
         /// Syncs and bytes of the [journal](durability.md#the-journal), and the flushes that used and bypassed it
         Disk {

@@ -6,7 +6,6 @@ mod delete_records;
 mod moves;
 mod preferred_dirs;
 mod retention;
-mod scrubber;
 
 pub(crate) use checkpoints::{
     checkpoint_log_start, correct_checkpoints, durable, tell_high_watermarks,
@@ -14,7 +13,6 @@ pub(crate) use checkpoints::{
 pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
 pub(crate) use moves::Moves;
 pub(crate) use retention::{local_retention_rules, retention_rules};
-pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 
 use delete_records::Deletions;
 use preferred_dirs::PreferredDirs;
@@ -24,7 +22,6 @@ use retention::Retention;
 pub(super) struct Upkeep {
     pub(super) retention: Retention,
     pub(super) cleaner: Cleaner,
-    pub(super) scrubber: Scrubber,
     pub(super) moves: Moves,
     pub(super) preferred_dirs: PreferredDirs,
     pub(super) deletions: Deletions,

@@ -69,7 +69,8 @@ pub(crate) struct Partitions {
     watches: Watches,
     subscriptions: Subscriptions,
     replica_timers: ReplicaTimers,
-    repairs: repair::Repairs,
+    /// Partitions that have a new corrupt range, or still have one after a repair.
+    wanted_repairs: Vec<PartitionId>,
     metrics: Logs,
     prefetch: Prefetch,
 }
@@ -98,7 +99,7 @@ impl Partitions {
             watches: Watches::default(),
             subscriptions: Subscriptions::default(),
             replica_timers: ReplicaTimers::default(),
-            repairs: Default::default(),
+            wanted_repairs: Vec::new(),
             metrics: Logs::default(),
             prefetch: |_, _| {},
         }

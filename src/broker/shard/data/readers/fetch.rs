@@ -5,6 +5,7 @@
 
 use super::Readers;
 use super::results::{read_slice, read_state};
+use crate::integrity::{Admission, Read, Reader};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, Sifted};
 use crate::mail::{Answer, Elsewhere, Outbox, ReadPart, ReadResult, Replicas, SessionRead};
@@ -28,6 +29,8 @@ pub(crate) struct LookUp {
     is_for_any_replica: bool,
     /// A follower asks for these records again, perhaps because it has rejected them.
     pub(super) is_repeated: bool,
+    /// The batches that were just found begin after the wanted offset, in a log without gaps.
+    begins_late: bool,
 }
 
 /// Where the result goes.
@@ -68,6 +71,18 @@ impl LookUp {
             emptied: None,
             is_for_any_replica: false,
             is_repeated: false,
+            begins_late: false,
+        }
+    }
+
+    #[inline]
+    fn reader(&self) -> Reader {
+        match (self.is_of_follower(), self.is_for_any_replica) {
+            (false, _) => Reader::Consumer,
+            (true, false) => Reader::Follower {
+                is_repeated: self.is_repeated,
+            },
+            (true, true) => Reader::Repair,
         }
     }
 
@@ -182,23 +197,35 @@ impl Readers {
                     },
                 );
             }
-            Found::Slice(slice)
-                if lookup.is_of_follower()
-                    && (lookup.is_repeated
-                        || lookup.is_of_repair()
-                        || lookup.want.offset < partition.store.log().high_watermark()) =>
-            {
-                return self.verify_slice(partitions, slot, lookup, slice, out);
-            }
             Found::Slice(slice) => {
-                if !lookup.is_of_follower() {
-                    if slice.segment < partition.store.log().active_segment().base {
-                        self.sample(partition.id, lookup.want.offset);
-                    } else {
-                        self.sample_if_repeated(partition, lookup.want.offset);
+                let (reader, offset) = (lookup.reader(), lookup.want.offset);
+                let read = Read::Batches {
+                    offset,
+                    segment: slice.segment,
+                    begins_late: lookup.begins_late,
+                };
+                match partition.store.integrity().admit(reader, read) {
+                    Admission::Serve if reader != Reader::Consumer => {
+                        read_slice(partition, &lookup.want, slice)
                     }
+                    Admission::Serve => {
+                        if slice.segment < partition.store.log().active_segment().base {
+                            self.suspects.sample(partition.id, offset);
+                        } else {
+                            self.suspects.sample_if_repeated(
+                                partition.id,
+                                offset,
+                                &mut partition.last_read,
+                            );
+                        }
+                        read_slice(partition, &lookup.want, slice)
+                    }
+                    Admission::Verify => {
+                        lookup.begins_late = false;
+                        return self.verify_slice(partitions, slot, lookup, slice, out);
+                    }
+                    Admission::Refuse => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
                 }
-                read_slice(partition, &lookup.want, slice)
             }
             // Nothing follows them: with these a client gets to the end of the log.
             Found::End => match lookup.emptied.take() {
@@ -326,7 +353,7 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
-        let (lookup, scan) = self
+        let (mut lookup, scan) = self
             .awaiting_headers
             .remove(&(slot, operation))
             .expect("headers are asked for");
@@ -337,7 +364,7 @@ impl Readers {
             Ok(mut bytes) => {
                 let store = &mut partition.store;
                 let found = store.on_scanned(&scan, &bytes, &lookup.want, &mut out.operations);
-                let is_suspect = matches!(&found, Found::Slice(slice) if store.has_odd_gap(&scan, &bytes, &lookup.want, slice));
+                lookup.begins_late = matches!(&found, Found::Slice(slice) if store.has_odd_gap(&scan, &bytes, &lookup.want, slice));
                 if self.header_buffers.len() < SPARE_HEADER_BUFFERS_MAX {
                     bytes.clear();
                     self.header_buffers.push(bytes);
@@ -348,23 +375,27 @@ impl Readers {
                     | Found::Opening(segment) => *segment > scan.segment,
                     _ => false,
                 };
-                if has_left_segment
-                    && !lookup.is_of_repair()
-                    && store.integrity().suspects_gap_behind(scan.segment)
-                    && (lookup.is_of_follower() || !store.integrity().is_gap_overdue(scan.segment))
-                {
-                    return self.verify_gap(partitions, slot, lookup, scan.segment, out);
+                if has_left_segment {
+                    let segment = scan.segment;
+                    match store
+                        .integrity()
+                        .admit(lookup.reader(), Read::PastEnd { segment })
+                    {
+                        Admission::Serve => {}
+                        Admission::Verify => {
+                            return self.verify_gap(partitions, slot, lookup, segment, out);
+                        }
+                        Admission::Refuse => {
+                            let refused = ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+                            return self.read_done(partitions, &lookup, refused, out);
+                        }
+                    }
                 }
                 // The newest batches are found without a scan, and have hardly had time to rot.
                 if scan.segment == store.log().active_segment().base && !lookup.is_of_follower() {
-                    self.sample(partition.id, lookup.want.offset);
+                    self.suspects.sample(partition.id, lookup.want.offset);
                 }
-                match found {
-                    Found::Slice(slice) if is_suspect => {
-                        self.verify_slice(partitions, slot, lookup, slice, out)
-                    }
-                    found => self.go_on(partitions, slot, lookup, found, out),
-                }
+                self.go_on(partitions, slot, lookup, found, out);
             }
             Err(why) => self.storage_failed(partitions, slot, &lookup, &why, out),
         }

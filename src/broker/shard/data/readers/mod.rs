@@ -18,6 +18,7 @@ pub(super) use watches::{Watch, Watcher, Watches, wake};
 
 use super::gathers::Gathers;
 use super::partitions::Partitions;
+use crate::integrity::Suspects;
 use crate::job::Job;
 use crate::mail::{OffsetResult, Outbox, ReadResult};
 use crate::shard_env::ShardEnv;
@@ -25,7 +26,6 @@ use crate::sorted::SortedMap;
 use crate::store::Scan;
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use bytes::BytesMut;
-use std::collections::VecDeque;
 
 /// The read of a coordinator that loads its state, with its partition and the number of the load.
 type InternalRead = ((PartitionId, u64), ReadResult);
@@ -47,8 +47,8 @@ pub(crate) struct Readers {
     internal_reads: Vec<InternalRead>,
     /// Completed reads for share partitions, by the numbers in [`To::Share`].
     share_reads: Vec<((u64, u64), ReadResult)>,
-    suspects: VecDeque<suspects::Suspect>,
-    last_sample: Option<suspects::Suspect>,
+    /// Reads for the scrubber to take.
+    pub(crate) suspects: Suspects,
     remote: remote::RemoteReads,
 }
 

@@ -1,15 +1,11 @@
-//! Keeps corrupt batches from replicas, and names the reads that the scrubber is to check.
-//!
-//! Records go from the file to the socket unread. A follower that catches up gets only verified batches, because it could
-//! not tell a wrong base offset from a gap. Consumers check CRCs themselves, so a sample of what they read, other than
-//! the newest batches, is verified afterwards. The newest are verified when a reader keeps asking for them.
+//! Verifies what a read has found, where `integrity::reads` demands that before it is served.
 
 use super::Readers;
 use super::fetch::LookUp;
 use super::results::read_slice;
+use crate::integrity::Suspect;
 use crate::log::IntactPrefix;
 use crate::mail::{Outbox, ReadResult};
-use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
 use crate::store::Slice;
 use crate::store::integrity::{Verified, VerifyOffset, VerifySlice};
@@ -17,60 +13,10 @@ use crate::types::{Offset, PartitionId};
 use crate::wire::ErrorCode;
 use std::io;
 
-/// The newest reads that wait to be checked.
-const SUSPECTS_MAX: usize = 8;
-
-/// So many reads in a row of one offset are more than a few groups at the log's end account for.
-const REPEATED_READS_MIN: u32 = 16;
-
-/// A read that may have met corruption.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Suspect {
-    pub(crate) id: PartitionId,
-    pub(crate) offset: Offset,
-}
-
 impl Readers {
-    pub(crate) fn has_suspects(&self) -> bool {
-        !self.suspects.is_empty()
-    }
-
-    pub(crate) fn pop_suspect(&mut self) -> Option<Suspect> {
-        self.suspects.pop_front()
-    }
-
-    /// A consumer has read older batches. A repeated read is checked only once.
-    #[inline]
-    pub(super) fn sample(&mut self, id: PartitionId, offset: Offset) {
-        if self.last_sample != Some(Suspect { id, offset }) {
-            self.last_sample = Some(Suspect { id, offset });
-            self.suspect(id, offset);
-        }
-    }
-
-    /// A consumer has read the active segment. One that rejects a batch reads it again and again.
-    #[inline]
-    pub(super) fn sample_if_repeated(&mut self, partition: &mut Partition, offset: Offset) {
-        let (last, reads) = partition.last_read;
-        let reads = if last == offset {
-            reads.wrapping_add(1)
-        } else {
-            1
-        };
-        partition.last_read = (offset, reads);
-        if reads >= REPEATED_READS_MIN && reads.is_power_of_two() {
-            self.suspect(partition.id, offset);
-        }
-    }
-
-    pub(super) fn suspect(&mut self, id: PartitionId, offset: Offset) {
-        let suspect = Suspect { id, offset };
-        if self.suspects.back() != Some(&suspect) {
-            if self.suspects.len() == SUSPECTS_MAX {
-                self.suspects.pop_front();
-            }
-            self.suspects.push_back(suspect);
-        }
+    /// Has the scrubber verify the batches at that offset.
+    pub(crate) fn suspect(&mut self, id: PartitionId, offset: Offset) {
+        self.suspects.push(Suspect { id, offset });
     }
 
     /// Answers a reader with the intact batches at the start of a slice.
@@ -84,20 +30,6 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
-        // The replica that is being repaired would take the gap for compaction.
-        if lookup.is_of_repair()
-            && partition
-                .store
-                .integrity()
-                .has_passed_gap(lookup.want.offset, slice.segment)
-        {
-            return self.read_done(
-                partitions,
-                &lookup,
-                ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
-                out,
-            );
-        }
         let (id, range) = (partition.id, &slice.range);
         let job = VerifySlice {
             verifier: Box::new(partition.store.log().verifier(slice.segment)),
@@ -215,10 +147,6 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
-        let unavailable = || ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
-        if partition.store.integrity().is_gap_known(segment) {
-            return self.read_done(partitions, &lookup, unavailable(), out);
-        }
         // Signs of compaction may lie anywhere in the segment.
         let (id, offset) = (partition.id, lookup.want.offset.max(segment));
         let job = VerifyOffset {
@@ -242,7 +170,8 @@ impl Readers {
                     (Ok(None), None) => partition.store.repairs().accept_gap(segment),
                 }
             }
-            readers.read_done(partitions, &lookup, unavailable(), out);
+            let refused = ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
+            readers.read_done(partitions, &lookup, refused, out);
         };
         self.submit(env, (id, partition.log_dir), job, out, then);
     }

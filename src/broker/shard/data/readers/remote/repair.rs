@@ -6,7 +6,8 @@ use crate::mail::Outbox;
 use crate::shard::data::partitions::Partitions;
 use crate::shard::data::readers::Readers;
 use crate::tiers::History;
-use crate::types::{NodeId, PartitionId};
+use crate::types::{NodeId, Now, PartitionId};
+use bytes::Bytes;
 
 /// Stands for the remote tier among the brokers that a repair may come from.
 pub(crate) const REMOTE_TIER: NodeId = NodeId(-1);
@@ -26,13 +27,14 @@ pub(crate) fn may_repair_from_remote(partitions: &Partitions, id: PartitionId) -
 }
 
 impl Readers {
-    /// Tries to repair a range, unless the shard is downloading for another one.
+    /// Downloads the batches of a range for `repair`, unless the shard is downloading for another one.
     pub(crate) fn repair_from_remote(
         &mut self,
         partitions: &mut Partitions,
         id: PartitionId,
         corruption: Corruption,
         out: &mut Outbox,
+        repair: fn(&mut Partitions, Now, (PartitionId, Corruption), NodeId, Bytes, &mut Outbox),
     ) {
         let env = partitions.env();
         let (Some(partition), Some(segments), Some(storage), false) = (
@@ -66,7 +68,7 @@ impl Readers {
                 (remote.is_repairing, remote.cache.now_us) = (false, now.monotonic_us);
                 match batches {
                     Ok(batches) => {
-                        partitions.repair(now, (id, corruption), REMOTE_TIER, batches, out)
+                        repair(partitions, now, (id, corruption), REMOTE_TIER, batches, out)
                     }
                     Err(error) => {
                         remote.failed(&segment, &error);

@@ -6,14 +6,13 @@
 //!
 //! A follower also turns to its quarantine when its leader's copy is corrupt. The leader then repairs itself from the follower.
 
-use super::following::position;
+use super::{Repairer, Step};
 use crate::batch::Header;
 use crate::config::Address;
 use crate::io::Pieces;
 use crate::log::Continuation;
 use crate::mail::{Outbox, ReplicaNews};
 use crate::mutation::bug::Bug;
-use crate::shard::Shard;
 use crate::shard::data::{Activity, Partition, Partitions, Turn};
 use crate::sorted::SortedMap;
 use crate::store::quarantine::{QuarantinedTail, ReadTails};
@@ -21,9 +20,11 @@ use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
 use std::path::PathBuf;
 
 /// The partitions that have `damaged` entries in quarantine. Each has a claim of [`Activity::Salvage`].
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Salvages {
     partitions: SortedMap<PartitionId, Salvage>,
+    /// Set only between a continuation and [`Salvages::take_step`].
+    step: Option<Step>,
 }
 
 #[derive(Clone, Default)]
@@ -50,6 +51,14 @@ enum Phase {
 }
 
 impl Salvages {
+    /// What the start has told this shard, for [`Salvages::inherit`].
+    pub(crate) fn found(&self) -> Salvages {
+        Salvages {
+            partitions: self.partitions.clone(),
+            step: None,
+        }
+    }
+
     /// Takes over what the start has told another shard.
     pub(crate) fn inherit(&mut self, partitions: &mut Partitions, found: Salvages) {
         for (id, salvage) in found.partitions {
@@ -71,7 +80,7 @@ impl Salvages {
     }
 
     /// The partition has a leader.
-    pub(super) fn interrupt(&mut self, id: PartitionId) {
+    pub(crate) fn interrupt(&mut self, id: PartitionId) {
         if let Some(salvage) = self.partitions.get_mut(&id) {
             salvage.epoch = None;
         }
@@ -86,11 +95,11 @@ impl Salvages {
     }
 
     /// Whether the log may grow without another replica's help.
-    pub(super) fn is_under_way(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn is_under_way(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
         matches!(self.phase(id, epoch), Phase::Reading | Phase::Appending(_))
     }
 
-    pub(super) fn is_fetching(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn is_fetching(&self, id: PartitionId, epoch: LeaderEpoch) -> bool {
         matches!(self.phase(id, epoch), Phase::Fetching(_))
     }
 
@@ -108,113 +117,108 @@ impl Salvages {
             );
         }
     }
-}
 
-impl Shard {
-    pub(crate) fn note_damaged_entry(&mut self, id: PartitionId, entry: PathBuf) {
+    /// The quarantine has batches that recovery has truncated from this partition's log.
+    pub(crate) fn add_entry(
+        &mut self,
+        partitions: &mut Partitions,
+        id: PartitionId,
+        entry: PathBuf,
+    ) {
         if !Bug::TailNotSalvaged.is_planted() {
-            let salvage = self
-                .replication
-                .salvages
-                .get_or_begin(&mut self.partitions, id);
+            let salvage = self.get_or_begin(partitions, id);
             salvage.tails.push(QuarantinedTail::new(entry));
             salvage.epoch = None;
         }
     }
 
     /// Looks in the quarantine for the next batches of a leaderless log that is at rest.
-    pub(super) fn continue_salvage(&mut self, slot: u32, out: &mut Outbox) {
-        let (partition, env) = self.partitions.slot_with_env(slot);
-        let (id, epoch, log) = (
-            partition.id,
-            partition.epoch,
-            position(partition.store.log()),
-        );
-        let salvages = &mut self.replication.salvages;
-        let Some(salvage) = salvages
-            .partitions
-            .get_mut(&id)
-            .filter(|_| !env.is_stopping())
-        else {
+    pub(crate) fn resume(&mut self, partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
+        let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
+        let Some(salvage) = self.partitions.get_mut(&id).filter(|_| !env.is_stopping()) else {
             return;
         };
         if salvage.epoch.replace(epoch) != Some(epoch) {
             salvage.tails.iter_mut().for_each(QuarantinedTail::rewind);
-            salvage.unlogged_from = log.end;
-        } else if salvage.phase == Phase::Appending(log.end) {
+            salvage.unlogged_from = end;
+        } else if salvage.phase == Phase::Appending(end) {
             tracing::error!(
-                "failed to restore {}-{} from offset {}: the rest stays in quarantine",
+                "failed to restore {}-{} from offset {end}: the rest stays in quarantine",
                 partition.topic,
-                id.index,
-                log.end
+                id.index
             );
-            return salvages.enter(partition, Phase::Done);
+            return self.enter(partition, Phase::Done);
         }
         salvage.phase = Phase::Reading;
         let job = ReadTails {
             tails: salvage.tails.clone(),
-            end: log.end,
-            last_epoch: log.last_epoch,
+            end,
+            last_epoch,
         };
         env.submit_in(
             partition.log_dir,
             job,
             out,
-            move |shard: &mut Shard, _: &mut (), now, read, out: &mut Outbox| {
-                shard.tails_read(now, id, (epoch, log.end), read, out);
+            move |salvages: &mut Salvages, partitions: &mut Partitions, _, read, _: &mut Outbox| {
+                salvages.step = salvages.tails_read(partitions, id, (epoch, end), read);
             },
         );
     }
 
+    /// What the continuation that has just run leaves to replication.
+    pub(crate) fn take_step(&mut self) -> Option<Step> {
+        self.step.take()
+    }
+
     fn tails_read(
         &mut self,
-        now: Now,
+        partitions: &mut Partitions,
         id: PartitionId,
         (epoch, end): (LeaderEpoch, Offset),
         (tails, continuation): (Vec<QuarantinedTail>, Continuation),
-        out: &mut Outbox,
-    ) {
-        let salvages = &mut self.replication.salvages;
-        let (Some((slot, partition)), Some(salvage)) =
-            (self.partitions.find(id), salvages.partitions.get_mut(&id))
-        else {
-            return;
-        };
+    ) -> Option<Step> {
+        let ((slot, partition), salvage) = partitions.find(id).zip(self.partitions.get_mut(&id))?;
         if (partition.epoch, partition.store.log().next_offset()) != (epoch, end)
             || salvage.epoch != Some(epoch)
         {
-            return;
+            return None;
         }
         salvage.tails = tails;
         match continuation {
-            Continuation::Batches(batches) => {
-                return self.append_salvaged(now, slot, Pieces::from(&batches[..]), out);
-            }
+            Continuation::Batches(batches) => return self.append(partitions, slot, &batches),
             Continuation::Later => {
-                salvages.enter(partition, Phase::Fetching(None));
-                self.partitions.want_repair(id);
+                self.enter(partition, Phase::Fetching(None));
+                partitions.want_repair(id);
             }
             Continuation::None => {
-                salvages.enter(partition, Phase::Done);
-                salvages.forget(&mut self.partitions, id);
+                self.enter(partition, Phase::Done);
+                self.forget(partitions, id);
             }
         }
-        self.report_log(slot, epoch, None, out);
+        Some(Step::Report { slot, epoch })
     }
 
-    fn append_salvaged(&mut self, now: Now, slot: u32, batches: Pieces, out: &mut Outbox) {
-        let is_stopping = self.partitions.env().is_stopping();
-        let partition = self.partitions.slot(slot);
+    fn append(&mut self, partitions: &mut Partitions, slot: u32, batches: &[u8]) -> Option<Step> {
+        let (partition, env) = partitions.slot_with_env(slot);
         partition.state.set_pending_role(Turn::Report);
         // A log that is being opened again takes its turn afterwards.
-        if partition.state.is_serving() && !is_stopping {
-            let (id, end) = (partition.id, partition.store.log().log_end());
-            self.replication
-                .salvages
-                .enter(partition, Phase::Appending(end));
-            self.append_fetched(now, id, batches);
-            self.take_turn_if_due(now, slot, out);
+        if !partition.state.is_serving() || env.is_stopping() {
+            return None;
         }
+        self.enter(partition, Phase::Appending(partition.store.log().log_end()));
+        Some(Step::Append {
+            slot,
+            batches: Pieces::from(batches),
+        })
+    }
+}
+
+impl Repairer<'_> {
+    /// The start has found a `damaged` entry in the quarantine.
+    pub(crate) fn note_damaged_entry(&mut self, id: PartitionId, entry: PathBuf) {
+        self.service.salvages.add_entry(self.partitions, id, entry);
     }
 
     /// The leader cannot send the records at this follower's log end offset, because they are corrupt.
@@ -227,51 +231,65 @@ impl Shard {
     ) {
         let (Some(slot), Some(salvage)) = (
             self.partitions.slot_of(id),
-            self.replication.salvages.partitions.get_mut(&id),
+            self.service.salvages.partitions.get_mut(&id),
         ) else {
             return;
         };
         let (partition, env) = self.partitions.slot_with_env(slot);
-        let log = position(partition.store.log());
-        let place = (partition.epoch, log.end);
+        let log = partition.store.log();
+        let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
+        let place = (partition.epoch, end);
         if env.is_stopping() || salvage.refused_at.replace(place) == Some(place) {
             return;
         }
         salvage.tails.iter_mut().for_each(QuarantinedTail::rewind);
         let job = ReadTails {
             tails: salvage.tails.clone(),
-            end: log.end,
-            last_epoch: log.last_epoch,
+            end,
+            last_epoch,
         };
-        env.submit_in(partition.log_dir, job, out, move |shard: &mut Shard, _: &mut (), now, (_, continuation), out: &mut Outbox| {
+        let then = move |salvages: &mut Salvages,
+                         partitions: &mut Partitions,
+                         _: Now,
+                         (_, continuation): (Vec<QuarantinedTail>, Continuation),
+                         _: &mut Outbox| {
             if let Continuation::Batches(batches) = continuation
-                && let Some((slot, partition)) = shard.partitions.find(id)
+                && let Some((slot, partition)) = partitions.find(id)
                 && (partition.epoch, partition.store.log().next_offset()) == place
                 && partition.state.is_serving()
                 && !partition.state.has_pending_role()
                 && !partition.leadership.leads()
             {
-                tracing::warn!("restoring {}-{} from offset {} out of the quarantine: the leader's copy is corrupt", partition.topic, id.index, log.end);
+                tracing::warn!(
+                    "restoring {}-{} from offset {end} out of the quarantine: the leader's copy is corrupt",
+                    partition.topic,
+                    id.index
+                );
                 // The next fetch compares the logs again, and truncates what the leader does not have.
-                partition.state.set_pending_role(Turn::Follow(leader, Some(address)));
-                shard.partitions.env_mut().replica_news.push(ReplicaNews::Unfollow(id));
-                shard.append_fetched(now, id, Pieces::from(&batches[..]));
-                shard.take_turn_if_due(now, slot, out);
+                partition
+                    .state
+                    .set_pending_role(Turn::Follow(leader, Some(address)));
+                partitions
+                    .env_mut()
+                    .replica_news
+                    .push(ReplicaNews::Unfollow(id));
+                let batches = Pieces::from(&batches[..]);
+                salvages.step = Some(Step::Append { slot, batches });
             }
-        });
+        };
+        env.submit_in(partition.log_dir, job, out, then);
     }
 
     /// Whether the log waits for batches from another replica.
     pub(crate) fn is_salvage_fetching(&self, id: PartitionId) -> bool {
-        self.partitions
-            .by_id(id)
-            .is_some_and(|it| self.replication.salvages.is_fetching(id, it.epoch))
+        let partition = self.partitions.by_id(id);
+        partition.is_some_and(|it| self.service.salvages.is_fetching(id, it.epoch))
     }
 
     /// What to fetch from that replica: the log's last batch, to compare the logs, and then the next.
     pub(crate) fn salvage_offset(&self, id: PartitionId, source: NodeId) -> Option<Offset> {
         let partition = self.partitions.by_id(id)?;
-        let Phase::Fetching(matched) = self.replication.salvages.phase(id, partition.epoch) else {
+        let Phase::Fetching(matched) = self.service.salvages.phase(id, partition.epoch) else {
             return None;
         };
         let log = partition.store.log();
@@ -283,34 +301,31 @@ impl Shard {
     /// Takes a replica's records from that offset on. Returns whether it is to be asked again at once.
     pub(crate) fn salvage_fetched(
         &mut self,
-        now: Now,
         id: PartitionId,
         (source, offset): (NodeId, Offset),
         records: &[u8],
-        out: &mut Outbox,
-    ) -> bool {
+    ) -> (bool, Option<Step>) {
         let is_wanted = self.salvage_offset(id, source) == Some(offset);
         let Some((slot, partition)) = self.partitions.find(id).filter(|_| is_wanted) else {
-            return false;
+            return (false, None);
         };
-        let (log, first) = (position(partition.store.log()), Header::find(records));
-        let is_match = offset < log.end
-            && first
-                .is_some_and(|it| (it.next_offset(), it.leader_epoch) == (log.end, log.last_epoch));
-        self.replication
-            .salvages
-            .enter(partition, Phase::Fetching(is_match.then_some(source)));
+        let (log, first) = (partition.store.log(), Header::find(records));
+        let (end, last_epoch) = (log.log_end(), log.last_fetched_epoch());
+        let is_match = offset < end
+            && first.is_some_and(|it| (it.next_offset(), it.leader_epoch) == (end, last_epoch));
+        let salvages = &mut self.service.salvages;
+        salvages.enter(partition, Phase::Fetching(is_match.then_some(source)));
         // Only batches that continue the log without a gap can belong before the quarantined ones.
-        let intact = crate::batch::scan(records).scan(log.end, |next, (at, header)| {
+        let intact = crate::batch::scan(records).scan(end, |next, (at, header)| {
             let follows = std::mem::replace(next, header.next_offset()) == header.base_offset;
-            let is_possible = (log.last_epoch..partition.epoch).contains(&header.leader_epoch)
+            let is_possible = (last_epoch..partition.epoch).contains(&header.leader_epoch)
                 && first.is_some_and(|first| first.leader_epoch == header.leader_epoch);
             (follows && is_possible && header.crc_holds(&records[at..at + header.size()]))
                 .then_some(at + header.size())
         });
-        if let Some(length) = intact.last().filter(|_| offset == log.end) {
-            self.append_salvaged(now, slot, Pieces::from(&records[..length]), out);
-        }
-        is_match
+        let length = intact.last().filter(|_| offset == end);
+        let step =
+            length.and_then(|length| salvages.append(self.partitions, slot, &records[..length]));
+        (is_match, step)
     }
 }

@@ -74,10 +74,10 @@ jobs! {
 
 impl Scrubber {
     pub(crate) fn poll_timeout(&self, readers: &Readers) -> Option<u64> {
-        Some(if readers.has_suspects() {
-            self.budget_us
-        } else {
+        Some(if readers.suspects.is_empty() {
             self.budget_us.max(self.search_us)
+        } else {
+            self.budget_us
         })
     }
 
@@ -126,7 +126,7 @@ impl Scrubber {
         }
         let is_scrub_due = self.search_us <= now.monotonic_us;
         if !(is_scrub_due && std::mem::take(&mut self.has_checked_suspect))
-            && let Some(suspect) = readers.pop_suspect()
+            && let Some(suspect) = readers.suspects.pop()
         {
             self.has_checked_suspect = true;
             if let Some(partition) = partitions.by_id(suspect.id)

@@ -1,0 +1,23 @@
+//! What is known to be damaged in a replica's log, and what is done about it next. `shard/integrity` runs the repairs.
+//!
+//! | File | Decides |
+//! |---|---|
+//! | `ranges` | Which ranges are corrupt or missing |
+//! | `gaps` | When the other replicas have been asked enough about missing offsets |
+//! | `patch` | What another replica's records repair |
+//! | `reads` | Whether a read is served, verified first or refused |
+//! | `suspects` | Which reads are verified afterwards |
+//!
+//! A store holds its log's [`DamagedRanges`], so that they end with the files that they describe.
+
+mod gaps;
+mod patch;
+mod ranges;
+mod reads;
+mod suspects;
+
+pub(crate) use gaps::GapVerdict;
+pub(crate) use patch::Patch;
+pub(crate) use ranges::{DamagedRanges, Integrity, Repairs};
+pub(crate) use reads::{Admission, Read, Reader};
+pub(crate) use suspects::{Suspect, Suspects};

@@ -1,0 +1,119 @@
+//! Finds damage in a shard's logs and repairs it. [`crate::integrity`] decides, and `cluster::repairs` fetches the records.
+//!
+//! The data path only reports: suspect reads in [`Readers`], damaged ranges in [`Partitions`]. What needs a replica's role
+//! is left to `replication` as a [`Step`].
+
+mod repair;
+mod salvage;
+mod scrubber;
+
+pub(crate) use salvage::Salvages;
+pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
+
+use crate::io::Pieces;
+use crate::log::Corruption;
+use crate::mail::Outbox;
+use crate::shard::data::{Partitions, REMOTE_TIER, Readers, may_repair_from_remote};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset, PartitionId};
+use bytes::Bytes;
+
+#[derive(Default)]
+pub(crate) struct IntegrityService {
+    pub(crate) scrubber: Scrubber,
+    pub(crate) salvages: Salvages,
+    pub(crate) history: repair::History,
+}
+
+/// What replication has to do for a repair to continue.
+#[must_use]
+pub(crate) enum Step {
+    /// Tell the controller where the log ends in that leader epoch.
+    Report { slot: u32, epoch: LeaderEpoch },
+    /// Append these batches as a follower does, and then take up the pending role.
+    Append { slot: u32, batches: Pieces },
+    /// Open the log again, which ends at `end`, so that it takes in its new segments.
+    Reopen { id: PartitionId, end: Offset },
+}
+
+impl IntegrityService {
+    /// Begins to repair what opening a log has found.
+    pub(crate) fn on_log_opened(&mut self, partitions: &mut Partitions, slot: u32) {
+        let partition = partitions.slot(slot);
+        let (id, Some(damage)) = (partition.id, partition.store.take_damage()) else {
+            return;
+        };
+        for gap in damage.gaps {
+            partitions.slot(slot).store.repairs().add_corruption(gap);
+            partitions.want_repair(id);
+        }
+        if let Some(entry) = damage.quarantine_entry {
+            self.salvages.add_entry(partitions, id, entry);
+        }
+    }
+
+    /// The partition has left its slot.
+    pub(crate) fn forget(&mut self, partitions: &mut Partitions, id: PartitionId) {
+        self.scrubber.forget(id);
+        self.salvages.forget(partitions, id);
+    }
+}
+
+/// The service with what it works on, for callers outside the shard.
+pub(crate) struct Repairer<'a> {
+    pub(super) service: &'a mut IntegrityService,
+    pub(super) partitions: &'a mut Partitions,
+    pub(super) readers: &'a mut Readers,
+}
+
+impl Repairer<'_> {
+    /// The partitions that have come to need a repair since the last call.
+    pub(crate) fn take_wanted(&mut self) -> Vec<PartitionId> {
+        self.partitions.take_wanted_repairs()
+    }
+
+    pub(crate) fn corruptions(&self, id: PartitionId) -> Vec<Corruption> {
+        let partition = self.partitions.by_id(id).into_iter();
+        partition
+            .flat_map(|it| it.store.integrity().corruptions())
+            .cloned()
+            .collect()
+    }
+
+    /// What stands for the remote tier among the sources of the partition's repairs, if it is one.
+    pub(crate) fn remote_source(&self, id: PartitionId) -> Option<NodeId> {
+        may_repair_from_remote(self.partitions, id).then_some(REMOTE_TIER)
+    }
+
+    /// Ends the inquiries into a log's gaps that all `sources` have answered.
+    pub(crate) fn review_gaps(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        sources: &[NodeId],
+        out: &mut Outbox,
+    ) -> Option<Step> {
+        repair::review_gaps(self.partitions, now, id, sources, out)
+    }
+
+    /// Another replica has sent these records for a damaged range.
+    pub(crate) fn repair(
+        &mut self,
+        now: Now,
+        range: (PartitionId, Corruption),
+        source: NodeId,
+        records: Bytes,
+        out: &mut Outbox,
+    ) {
+        repair::repair(self.partitions, now, range, source, records, out);
+    }
+
+    pub(crate) fn repair_from_remote(
+        &mut self,
+        id: PartitionId,
+        range: Corruption,
+        out: &mut Outbox,
+    ) {
+        self.readers
+            .repair_from_remote(self.partitions, id, range, out, repair::repair);
+    }
+}

@@ -1,0 +1,194 @@
+//! Repairs a damaged range with what another replica has sent (`cluster::repairs`), and ends the inquiries into gaps.
+
+use super::{IntegrityService, Step};
+use crate::integrity::{GapVerdict, Patch};
+use crate::log::Corruption;
+use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
+use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
+use crate::store::gaps::{AddSegment, ForgetGap};
+use crate::store::integrity::Overwrite;
+use crate::types::{NodeId, Now, PartitionId};
+use bytes::Bytes;
+use millstream_client::internal::{OffsetRange, Repair};
+use std::collections::VecDeque;
+use std::io;
+
+/// The newest repairs that a shard remembers.
+const REPAIRS_MAX: usize = 100;
+
+#[derive(Default)]
+pub(crate) struct History {
+    pub(crate) recent: VecDeque<Repair>,
+    pub(crate) count: u64,
+}
+
+impl History {
+    fn push(&mut self, repair: Repair) {
+        self.count += 1;
+        if self.recent.len() == REPAIRS_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(repair);
+    }
+}
+
+/// Lets readers pass a gap that none of the `sources` can fill. A log whose gap has been filled is to be opened again.
+pub(super) fn review_gaps(
+    partitions: &mut Partitions,
+    now: Now,
+    id: PartitionId,
+    sources: &[NodeId],
+    out: &mut Outbox,
+) -> Option<Step> {
+    let env = partitions.env();
+    let (timeout_ms, is_stopping) = (env.config.unclean_recovery_timeout_ms(), env.is_stopping());
+    let (slot, partition) = partitions
+        .find(id)
+        .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
+    loop {
+        match partition
+            .store
+            .repairs()
+            .review_gaps(now, sources, timeout_ms)?
+        {
+            GapVerdict::Answered(gap) => {
+                forget_gap(partitions, slot, gap, out);
+                return None;
+            }
+            GapVerdict::Filled => {
+                let end = partition.store.log().next_offset();
+                return Some(Step::Reopen { id, end });
+            }
+            GapVerdict::Unfilled(gap) => tracing::warn!(
+                directory = %partition.store.directory().display(),
+                "offsets {} to {} of {}-{} are missing, and no other replica has sent them: consumers skip them. \
+                 Unless the topic was compacted once, a segment has been lost",
+                gap.offsets.start,
+                gap.offsets.end.0 - 1,
+                partition.topic,
+                id.index
+            ),
+        }
+    }
+}
+
+fn forget_gap(partitions: &mut Partitions, slot: u32, gap: Corruption, out: &mut Outbox) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    partition.state.begin(Activity::Repair);
+    let (id, directory) = (partition.id, partition.store.directory().to_owned());
+    // After a failure the next start only asks again.
+    env.submit_in(
+        partition.log_dir,
+        ForgetGap { directory, gap },
+        out,
+        move |partitions: &mut Partitions, _, _, _, _| {
+            partitions.end(slot, Activity::Repair);
+            partitions.want_repair(id);
+        },
+    );
+}
+
+/// Begins to repair a range with another replica's records, if those fit it.
+pub(super) fn repair(
+    partitions: &mut Partitions,
+    now: Now,
+    (id, corruption): (PartitionId, Corruption),
+    source: NodeId,
+    records: Bytes,
+    out: &mut Outbox,
+) {
+    let Some(slot) = partitions.slot_of(id) else {
+        return;
+    };
+    let (partition, env) = partitions.slot_with_env(slot);
+    if env.is_stopping() || !partition.may_begin(Activity::Repair) {
+        return;
+    }
+    let is_compacted = partition.config.cleanup_policy.compact;
+    let store = &mut partition.store;
+    let (is_gap, length, next) = match store.integrity().patch(&corruption, &records, is_compacted)
+    {
+        None => return,
+        Some(Patch::Lacking { has_later_records }) => {
+            return store
+                .repairs()
+                .gap_lacked_by(now, &corruption, source, has_later_records);
+        }
+        Some(Patch::Overwrite { length, next }) => (false, length, next),
+        Some(Patch::Fill { length, next }) => (true, length, next),
+    };
+    partition.state.begin(Activity::Repair);
+    // The source may still have values that later records here have replaced or deleted.
+    if is_gap && store.mark_dirty_from(corruption.offsets.start) {
+        out.send_control(ControlMessage::Cleaned {
+            log_dir: partition.log_dir,
+            topic: partition.topic.clone(),
+            partition: id,
+            cleaned: corruption.offsets.start,
+        });
+    }
+    let directory = store.directory().to_owned();
+    let (log_dir, batches, range) = (
+        partition.log_dir,
+        records.slice(..length),
+        corruption.clone(),
+    );
+    let then = move |service: &mut IntegrityService,
+                     partitions: &mut Partitions,
+                     now: Now,
+                     result: io::Result<()>,
+                     out: &mut Outbox| {
+        partitions.end(slot, Activity::Repair);
+        let partition = partitions.slot(slot);
+        let store = &mut partition.store;
+        // A replay would bring the old bytes back.
+        store.retire_marker(corruption.segment, &mut out.operations);
+        QuarantineEvent::Admitted.send(out);
+        let range = OffsetRange {
+            topic: partition.topic.to_string(),
+            partition: id.index.0,
+            first: corruption.offsets.start.0,
+            last: next.0 - 1,
+        };
+        if let Err(error) = result {
+            // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
+            tracing::error!("failed to repair {range}: {error}");
+            return;
+        }
+        partition.repairs += 1;
+        match is_gap {
+            true => store
+                .repairs()
+                .gap_filled_to(now, &corruption, next, source),
+            false => store.repairs().repaired(&corruption, length as u64, next),
+        }
+        store.segment_repaired(corruption.segment);
+        match source {
+            REMOTE_TIER => tracing::warn!("repaired {range} from tiered storage"),
+            _ => tracing::warn!("repaired {range} from broker {source}"),
+        }
+        partitions.want_repair(id);
+        service.history.push(Repair {
+            range,
+            source: source.0,
+            at_ms: now.wall.0,
+        });
+    };
+    if is_gap {
+        let job = AddSegment {
+            directory,
+            gap: range,
+            next,
+            batches,
+        };
+        env.submit_in(log_dir, job, out, then);
+    } else {
+        let job = Overwrite {
+            directory,
+            corruption: range,
+            batches,
+            now: now.wall,
+        };
+        env.submit_in(log_dir, job, out, then);
+    }
+}
