@@ -21,7 +21,7 @@ const STABLE_STEPS: usize = 4;
 const RISE: f64 = 1.03;
 /// The topic of a warm-up is recreated after this many bytes, before they have to be written to the disk.
 const TOPIC_BYTES_MAX: u64 = 1 << 30;
-/// Every step connects anew, and thousands of connections take minutes.
+/// Every step reconnects, and thousands of connections take minutes.
 const CONNECTIONS_MAX: usize = 512;
 /// After a pause, a broker gets up to this many steps of a second to regain this share of its warm rate.
 const RESUME_STEPS: usize = 5;

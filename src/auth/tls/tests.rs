@@ -4,7 +4,7 @@ use super::*;
 use bytes::Bytes;
 
 fn fixture(name: &str) -> String {
-    format!("{}/tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("tls/fixtures/{name}")
 }
 
 /// Parses `name=value` pairs separated by `;`. Names lack `ssl.`, and locations name fixtures.

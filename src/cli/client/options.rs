@@ -426,7 +426,7 @@ mod tests {
 
     #[test]
     fn librdkafkas_tls_properties_apply_and_errors_use_their_names() {
-        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../auth/tls/fixtures");
+        let fixtures = "../auth/tls/fixtures";
         let file = format!(
             "security.protocol=ssl\nssl.ca.location={fixtures}/root.crt\nssl.certificate.location={fixtures}/broker.pem\n\
              ssl.key.location={fixtures}/broker.pem\nssl.endpoint.identification.algorithm=none\n\

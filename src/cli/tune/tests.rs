@@ -277,7 +277,7 @@ fn a_good_machine_has_nothing_to_do() {
 
 #[test]
 fn the_packages_sysctls_are_as_advised() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../package/sysctl.conf");
+    let path = Path::new("../package/sysctl.conf");
     let file = std::fs::read_to_string(path).unwrap();
     // Those that only some machines need are commented out.
     let settings = file
@@ -475,7 +475,7 @@ fn this_machine_can_be_judged() {
 const COLUMNS: [&str; 5] = ["Setting", "Set it to", "Why", "Check", "Source"];
 
 fn manual() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tuning.md");
+    let path = Path::new("../../tuning.md");
     std::fs::read_to_string(path).unwrap()
 }
 
@@ -512,7 +512,7 @@ fn the_manual_has_every_property_of_our_own() {
         .filter(|it| it.doc.starts_with("Millstream:"));
     let ours: Vec<&str> = ours.map(|property| property.name).collect();
     assert!(ours.len() >= 5, "{ours:?}");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new("../../docs/configuration.md");
     let page = std::fs::read_to_string(path).unwrap();
     for name in ours {
         assert!(page.contains(&format!("`{name}`")), "{name} is missing");

@@ -210,7 +210,7 @@ fn requests(folder: &Path) -> BTreeSet<(String, PathBuf)> {
 
 #[test]
 fn tools_do_not_build_the_requests_of_the_admin_client() {
-    let client = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let client = std::env::current_dir().unwrap();
     let own = requests(&client.join("admin_client"));
     let own: BTreeSet<String> = own.into_iter().map(|(name, _)| name).collect();
     assert!(own.contains(stringify!(OffsetFetchRequest)) && own.len() > 20);

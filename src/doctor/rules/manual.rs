@@ -5,7 +5,7 @@ use super::DESCRIPTIONS;
 use crate::report::Check;
 use std::collections::BTreeSet;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md");
+const PAGE: &str = "../../docs/troubleshooting.md";
 const BEGIN: &str = "<!-- findings -->\n";
 const END: &str = "<!-- end of findings -->\n";
 

@@ -6,7 +6,7 @@ use crate::metrics::table::{Family, Table};
 use crate::server::Worker;
 use crate::sorted::{SortedMap, SortedSet};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/monitoring.md");
+const PAGE: &str = "../../docs/monitoring.md";
 /// A section's name follows.
 const BEGIN: &str = "<!-- metrics: ";
 const END: &str = "<!-- end of metrics -->\n";
