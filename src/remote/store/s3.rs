@@ -2,17 +2,24 @@
 //!
 //! A call borrows a session: a client with a single-threaded runtime, which the calling thread drives. So a download's
 //! bytes go from the socket to the sink without a hand-over between threads, and an idle store has no thread.
+//!
+//! A status of success alone proves nothing: an upload needs its checksum back, and a deletion S3's own response.
 
+mod checksums;
+mod connection;
 pub(crate) mod credentials;
 mod crypto;
 mod errors;
 mod limit;
+mod listing;
 #[cfg(test)]
 mod tests;
 
 use super::{ObjectInfo, ObjectStore, Page, check_key, read_source};
 use crate::{Error, ErrorKind, Result};
 use bytes::{Bytes, BytesMut};
+use checksums::{Checksums, has_md5, is_same_e_tag};
+use connection::{Connection, KmsEncrypted};
 use credentials::{CredentialSource, Credentials};
 use errors::Failure;
 use futures_util::StreamExt;
@@ -23,8 +30,8 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, BackoffConfig, ClientOptions, GetOptions, GetResult, ObjectStore as _,
-    ObjectStoreExt, RetryConfig,
+    Attribute, Attributes, BackoffConfig, ClientOptions, GetOptions, GetResult, HeaderMap,
+    ObjectStore as _, ObjectStoreExt, RetryConfig,
 };
 use std::fmt;
 use std::io::{Read, Write};
@@ -78,6 +85,13 @@ pub(crate) struct S3Config {
     pub(crate) attempt_timeout: Option<Duration>,
 }
 
+impl S3Config {
+    fn is_plaintext(&self) -> bool {
+        let endpoint = self.endpoint.as_ref();
+        endpoint.is_some_and(|url| url.starts_with("http:"))
+    }
+}
+
 pub(crate) struct S3Store {
     config: S3Config,
     probe_timeout: Duration,
@@ -95,6 +109,8 @@ enum Purpose {
 
 struct Session {
     client: AmazonS3,
+    /// Builds more clients with the same connections and credentials.
+    builder: AmazonS3Builder,
     runtime: Runtime,
     call_timeout: Option<Duration>,
     probe_timeout: Duration,
@@ -104,6 +120,12 @@ struct Session {
 }
 
 impl Session {
+    /// A client that signs and sends these headers, which `object_store` does not take for a single request.
+    fn client_with(&self, headers: HeaderMap) -> Attempt<AmazonS3> {
+        let options = ClientOptions::new().with_default_headers(headers);
+        Ok(self.builder.clone().with_client_options(options).build()?)
+    }
+
     fn call<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> Attempt<T> {
         self.runtime.block_on(self.limited(request))
     }
@@ -207,6 +229,58 @@ impl Session {
             Err(Failure::WrongLength)
         }
     }
+
+    /// Confirms an upload whose ETag is not its checksum.
+    ///
+    /// A store that has verified each part only has to show that it holds the object. It has done so if it returned the
+    /// parts' checksums, or if it encrypts with KMS, which hides them. From any other store the object is read back.
+    fn confirm_upload(
+        &self,
+        path: &Path,
+        size: u64,
+        e_tag: &str,
+        checksums: &Checksums,
+        are_parts_confirmed: bool,
+    ) -> Attempt<()> {
+        let is_stored = || {
+            if size > 0 && has_md5() {
+                let last_byte = self.get(path, Some(size - 1..size))?;
+                let stored_e_tag = last_byte.meta.e_tag.as_deref();
+                if last_byte.meta.size == size
+                    && stored_e_tag.is_some_and(|stored| is_same_e_tag(stored, e_tag))
+                    && (are_parts_confirmed || last_byte.extensions.get::<KmsEncrypted>().is_some())
+                {
+                    return Ok(true);
+                }
+            }
+            // One byte more shows an object that is too long.
+            let range = (size > 0).then_some(0..size + 1);
+            checksums.matches_download(|sink| self.download(path, range, sink))
+        };
+        match is_stored() {
+            Ok(true) => Ok(()),
+            Err(failure) if failure.is_missing_object() => {
+                Err(Failure::Unconfirmed("the object does not exist"))
+            }
+            Err(failure) if !failure.is_range_beyond_end() => Err(failure),
+            _ => Err(Failure::Unconfirmed("the object has another checksum")),
+        }
+    }
+
+    fn delete(&self, path: &Path) -> Attempt<()> {
+        let deleted = match self.call(self.client.delete(path)) {
+            Err(failure) if failure.is_unconfirmed_deletion() => match self.get(path, Some(0..1)) {
+                Err(failure) if !failure.is_range_beyond_end() => Err(failure),
+                _ => Err(Failure::Unconfirmed("the object still exists")),
+            },
+            deleted => deleted,
+        };
+        match deleted {
+            // S3 reports success for a missing object, but some compatible servers do not.
+            Err(failure) if failure.is_missing_object() => Ok(()),
+            deleted => deleted,
+        }
+    }
 }
 
 type Attempt<T> = std::result::Result<T, Failure>;
@@ -292,8 +366,9 @@ impl S3Store {
             }
             (current, _) => current.map_err(|why| (ErrorKind::Denied, why))?,
         };
-        let client = credentials.apply(self.builder(purpose)).build();
-        let client = client
+        let (client, builder) = self
+            .builder(purpose, &credentials)
+            .and_then(|builder| Ok((builder.clone().build()?, builder)))
             .map_err(|error| (ErrorKind::Retriable, credentials.redact(error.to_string())))?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -301,6 +376,7 @@ impl S3Store {
             .build();
         Ok(Session {
             client,
+            builder,
             runtime: runtime.map_err(|error| (ErrorKind::Retriable, error.to_string()))?,
             call_timeout: self.config.call_timeout,
             probe_timeout: self.probe_timeout,
@@ -310,45 +386,59 @@ impl S3Store {
         })
     }
 
-    fn builder(&self, purpose: Purpose) -> AmazonS3Builder {
+    fn builder(
+        &self,
+        purpose: Purpose,
+        credentials: &Credentials,
+    ) -> object_store::Result<AmazonS3Builder> {
         let config = &self.config;
-        let is_plaintext = config
-            .endpoint
-            .as_ref()
-            .is_some_and(|url| url.starts_with("http:"));
         let silence = match purpose {
             Purpose::Upload => {
                 WRITE_TIMEOUT + Duration::from_secs(config.part_size / UPLOAD_RATE_MIN)
             }
             Purpose::Other => READ_TIMEOUT,
         };
-        let options = ClientOptions::new()
-            .with_allow_http(is_plaintext)
-            .with_allow_invalid_certificates(!config.check_certificate)
-            .with_pool_idle_timeout(IDLE_TIMEOUT)
-            .with_read_timeout(config.attempt_timeout.unwrap_or(silence))
-            .with_timeout_disabled();
+        let read_timeout = config.attempt_timeout.unwrap_or(silence);
         let retry = RetryConfig {
             backoff: BackoffConfig::default(),
             max_retries: RETRIES,
             retry_timeout: RETRY_TIME,
         };
-        let builder = AmazonS3Builder::new()
+        let mut builder = credentials
+            .apply(AmazonS3Builder::new())
             .with_bucket_name(&config.bucket)
             .with_region(&config.region)
             .with_virtual_hosted_style_request(!config.path_style)
             .with_crypto_provider(Arc::new(crypto::OpenSsl))
-            .with_http_connector(limit::LimitedConnector)
-            .with_client_options(options)
             .with_retry(retry)
             // Every compatible server has DeleteObject; not all have DeleteObjects.
             .with_disable_bulk_delete(true)
-            // The server verifies a signed payload's SHA-256. TLS already protects it on the way.
-            .with_unsigned_payload(!is_plaintext && !config.check_checksum);
-        match &config.endpoint {
-            Some(endpoint) => builder.with_endpoint(endpoint),
-            None => builder,
+            // The server verifies a signed payload's SHA-256. With TLS, `Content-MD5` is enough.
+            .with_unsigned_payload(!config.is_plaintext() && !config.check_checksum && has_md5());
+        if let Some(endpoint) = &config.endpoint {
+            builder = builder.with_endpoint(endpoint);
         }
+        if let Credentials::Service(_) = credentials {
+            // The session's clients share one provider, which caches its credentials and has connections of its own.
+            let options = ClientOptions::new()
+                .with_allow_invalid_certificates(!config.check_certificate)
+                .with_pool_idle_timeout(IDLE_TIMEOUT)
+                .with_read_timeout(read_timeout)
+                .with_timeout_disabled();
+            let issuer = builder
+                .clone()
+                .with_http_connector(limit::LimitedConnector)
+                .with_client_options(options)
+                .build()?;
+            builder = builder.with_credentials(issuer.credentials().clone());
+        }
+        let connection = Connection::new(config, read_timeout).map_err(|error| {
+            object_store::Error::Generic {
+                store: "S3",
+                source: error.into(),
+            }
+        })?;
+        Ok(builder.with_http_connector(connection))
     }
 
     fn attributes(&self) -> Attributes {
@@ -356,6 +446,24 @@ impl S3Store {
         class
             .map(|class| (Attribute::StorageClass, class.clone()))
             .collect()
+    }
+
+    fn put_whole(
+        &self,
+        session: &Session,
+        path: &Path,
+        size: u64,
+        source: &mut dyn Read,
+    ) -> Attempt<()> {
+        let payload = read_part(source, Bytes::new(), size)?;
+        let mut checksums = Checksums::new(self.config.part_size);
+        let client = session.client_with(checksums.add(&payload)?)?;
+        let request = client.put_opts(path, payload.into(), self.attributes().into());
+        let e_tag = session.write(path, request)?.e_tag.unwrap_or_default();
+        if checksums.matches_last_part(&e_tag) {
+            return Ok(());
+        }
+        session.confirm_upload(path, size, &e_tag, &checksums, false)
     }
 
     /// Holds one part in memory. An upload that fails is aborted, since S3 charges for its parts.
@@ -372,21 +480,22 @@ impl S3Store {
             path,
             client.create_multipart_opts(path, self.attributes().into()),
         )?;
+        let mut checksums = Checksums::new(part_size);
+        let mut are_parts_confirmed = true;
         let mut upload = || {
             let mut parts = Vec::new();
             let mut part = Bytes::new();
             for position in (0..size).step_by(part_size as usize) {
                 part = read_part(source, part, part_size.min(size - position))?;
-                parts.push(session.write(
-                    path,
-                    client.put_part(path, &id, parts.len(), part.clone().into()),
-                )?);
+                let client = session.client_with(checksums.add(&part)?)?;
+                let request = client.put_part(path, &id, parts.len(), part.clone().into());
+                let uploaded = session.write(path, request)?;
+                are_parts_confirmed &= checksums.matches_last_part(&uploaded.content_id);
+                parts.push(uploaded);
             }
-            session
-                .write(path, client.complete_multipart(path, &id, parts))
-                .map(drop)
+            session.write(path, client.complete_multipart(path, &id, parts))
         };
-        upload().inspect_err(|failure| {
+        let completed = upload().inspect_err(|failure| {
             let abort = client.abort_multipart(path, &id);
             if matches!(failure, Failure::Silent(_)) {
                 // A timer can only be created inside the runtime.
@@ -395,7 +504,12 @@ impl S3Store {
             } else {
                 drop(session.write(path, abort));
             }
-        })
+        })?;
+        let e_tag = completed.e_tag.unwrap_or_default();
+        if checksums.matches_all_parts(&e_tag) {
+            return Ok(());
+        }
+        session.confirm_upload(path, size, &e_tag, &checksums, are_parts_confirmed)
     }
 }
 
@@ -419,15 +533,7 @@ impl ObjectStore for S3Store {
             if size > self.config.part_size {
                 return self.put_parts(session, &path, size, source);
             }
-            let payload = read_part(source, Bytes::new(), size)?.into();
-            session
-                .write(
-                    &path,
-                    session
-                        .client
-                        .put_opts(&path, payload, self.attributes().into()),
-                )
-                .map(drop)
+            self.put_whole(session, &path, size, source)
         })
     }
 
@@ -444,20 +550,17 @@ impl ObjectStore for S3Store {
 
     fn delete(&self, key: &str) -> Result<()> {
         let path = path(key)?;
-        match self.with_session(Purpose::Other, "delete", key, |session| {
-            session.call(session.client.delete(&path))
-        }) {
-            // S3 reports success for a missing object, but some compatible servers do not.
-            Err(error) if error.kind() == ErrorKind::MissingObject => Ok(()),
-            deleted => deleted,
-        }
+        self.with_session(Purpose::Other, "delete", key, |session| {
+            session.delete(&path)
+        })
     }
 
     fn list(&self, prefix: &str, page: Option<&str>) -> Result<Page> {
-        let options = PaginatedListOptions {
+        let mut options = PaginatedListOptions {
             page_token: page.map(str::to_owned),
             ..PaginatedListOptions::default()
         };
+        options.extensions.insert(connection::List);
         let page = self.with_session(Purpose::Other, "list", prefix, |session| {
             session.call(session.client.list_paginated(Some(prefix), options))
         })?;

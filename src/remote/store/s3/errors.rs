@@ -2,6 +2,7 @@
 //!
 //! Only a response's `Code` and `Message` are quoted. The rest can repeat the access key and the session token.
 
+use super::connection::UnconfirmedDeletion;
 use crate::{Error, ErrorKind};
 use object_store::RetryError;
 use std::time::Duration;
@@ -17,6 +18,8 @@ pub(super) enum Failure {
     Silent(Duration),
     /// The body's length differs from that in the headers.
     WrongLength,
+    /// A write was answered with success, but the store's state contradicts that.
+    Unconfirmed(&'static str),
     /// The source or the sink failed.
     Caller(Error),
 }
@@ -30,6 +33,14 @@ impl From<object_store::Error> for Failure {
 impl Failure {
     pub(super) fn is_range_beyond_end(&self) -> bool {
         matches!(self, Failure::Request(error) if matches!(response(error), Some((416, _))))
+    }
+
+    pub(super) fn is_missing_object(&self) -> bool {
+        self.classify().0 == ErrorKind::MissingObject
+    }
+
+    pub(super) fn is_unconfirmed_deletion(&self) -> bool {
+        matches!(self, Failure::Request(error) if causes(error).any(|cause| cause.is::<UnconfirmedDeletion>()))
     }
 
     pub(super) fn classify(&self) -> (ErrorKind, String) {
@@ -49,6 +60,10 @@ impl Failure {
             Failure::WrongLength => (
                 ErrorKind::Retriable,
                 "the response has the wrong length".into(),
+            ),
+            Failure::Unconfirmed(why) => (
+                ErrorKind::Retriable,
+                format!("the request was acknowledged, but {why}"),
             ),
             Failure::Caller(error) => (error.kind(), error.to_string()),
         }
@@ -111,6 +126,7 @@ fn classify_response(status: u16, body: &str) -> (ErrorKind, String) {
         ErrorKind::Denied => "access denied: ",
         ErrorKind::MissingBucket => "the bucket does not exist: ",
         ErrorKind::MissingObject => "the object does not exist: ",
+        _ if (300..400).contains(&status) => "redirects are not followed: ",
         _ => "",
     };
     let message = element("Message")

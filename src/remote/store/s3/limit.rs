@@ -17,6 +17,7 @@ pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone)]
 pub(super) struct Download;
 
+/// Connects to the services that issue credentials.
 #[derive(Debug)]
 pub(super) struct LimitedConnector;
 
@@ -28,7 +29,7 @@ impl HttpConnector for LimitedConnector {
 }
 
 #[derive(Debug)]
-struct LimitedClient(HttpClient);
+pub(super) struct LimitedClient(pub(super) HttpClient);
 
 impl HttpService for LimitedClient {
     // The signature that `async_trait` gives the trait's method.
@@ -53,7 +54,7 @@ impl HttpService for LimitedClient {
     }
 }
 
-async fn read_limited(body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
+pub(super) async fn read_limited(body: HttpResponseBody) -> Result<Vec<u8>, HttpError> {
     let mut chunks = body.bytes_stream();
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {

@@ -57,6 +57,51 @@ fn failure(status: u16, code: &str) -> String {
     response(status, "", &format!("<Error><Code>{code}</Code></Error>"))
 }
 
+const MD5_OF_0: &str = "cfcd208495d565ef66e7dff9f98764da";
+const MD5_OF_0123: &str = "eb62f6b9306db575c2d596b1279627a4";
+const MD5_OF_4: &str = "a87ff679a2f3e71d9181a67b7542122c";
+const CREATED: &str =
+    "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>";
+const PAGE: &str = "<html><body>Back soon</body></html>";
+
+/// The response to an upload.
+fn stored(e_tag: &str) -> String {
+    response(200, "", "").replace("\"e\"", &format!("\"{e_tag}\""))
+}
+
+fn completed(e_tag: &str) -> String {
+    let root = "CompleteMultipartUploadResult";
+    response(
+        200,
+        "",
+        &format!("<{root}><ETag>\"{e_tag}\"</ETag></{root}>"),
+    )
+}
+
+/// The response for the bytes of an object from `start` on.
+fn tail(object: &str, start: usize, headers: &str) -> String {
+    let (last, size) = (object.len() - 1, object.len());
+    let headers = format!("Content-Range: bytes {start}-{last}/{size}\r\n{headers}");
+    response(206, &headers, &object[start..])
+}
+
+/// Uploads an object, and checks that this takes all responses.
+fn upload(object: &str, responses: Vec<String>) -> (Result<()>, Vec<String>) {
+    let count = responses.len();
+    let (store, requests) = scripted(responses);
+    let result = store.put("key", object.len() as u64, &mut object.as_bytes());
+    let requests: Vec<String> = requests.try_iter().collect();
+    assert_eq!(requests.len(), count, "{result:?}");
+    (result, requests)
+}
+
+#[track_caller]
+fn assert_retriable<T: fmt::Debug>(result: Result<T>, cause: &str) {
+    let error = result.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Retriable, "{error}");
+    assert!(error.to_string().ends_with(cause), "{error}");
+}
+
 /// The response for the bytes of `0123456789` from `start` on, whose connection breaks at `end`.
 fn digits(start: usize, end: usize) -> String {
     let range = format!("Content-Range: bytes {start}-9/10\r\n");
@@ -144,10 +189,8 @@ fn rejected_download_is_not_damage() {
 
 #[test]
 fn upload_whose_completion_fails_with_status_200_is_aborted() {
-    let created =
-        "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>";
     let (store, requests) = scripted(vec![
-        response(200, "", created),
+        response(200, "", CREATED),
         response(200, "", ""),
         response(200, "", ""),
         failure(200, "InvalidPart"),
@@ -201,9 +244,168 @@ fn slow_upload_continues_while_the_store_answers_probes() {
         let mut upload = upload.unwrap();
         upload
             .get_mut()
-            .write_all(response(200, "", "").as_bytes())
+            .write_all(stored(MD5_OF_0).as_bytes())
             .unwrap();
     });
     assert_eq!(store.put("key", 1, &mut &b"0"[..]), Ok(()));
     server.join().unwrap();
+}
+
+#[test]
+fn upload_sends_signed_checksums_and_is_confirmed_by_its_e_tag() {
+    let (whole, mut requests) = upload("0", vec![stored(MD5_OF_0)]);
+    let (in_parts, part_requests) = upload(
+        "01234",
+        vec![
+            response(200, "", CREATED),
+            stored(MD5_OF_0123),
+            stored(MD5_OF_4),
+            completed("5b4b9c1f881365267ec1ccf2e7be8380-2"),
+        ],
+    );
+    assert_eq!((whole, in_parts), (Ok(()), Ok(())));
+    requests.extend_from_slice(&part_requests[1..3]);
+    let digests = [
+        "z80ghJXVZe9m59/5+Ydk2g==",
+        "62L2uTBttXXC1ZaxJ5YnpA==",
+        "qH/2eaLz5x2RgaZ7dUISLA==",
+    ];
+    for (request, digest) in requests.iter().zip(digests) {
+        assert!(
+            request.contains(&format!("content-md5: {digest}")),
+            "{request}"
+        );
+        assert!(request.contains("SignedHeaders=content-md5;"), "{request}");
+    }
+}
+
+#[test]
+fn upload_with_an_opaque_e_tag_is_read_back() {
+    let whole = |held| {
+        upload(
+            "0123",
+            vec![stored("e"), tail(held, 3, ""), tail(held, 0, "")],
+        )
+        .0
+    };
+    let in_parts = |held| {
+        let responses = vec![
+            response(200, "", CREATED),
+            stored("other"),
+            stored(MD5_OF_4),
+            completed("e"),
+            tail(held, 4, ""),
+            tail(held, 0, ""),
+        ];
+        upload("01234", responses).0
+    };
+    assert_eq!((whole("0123"), in_parts("01234")), (Ok(()), Ok(())));
+    for damaged in [whole("0x23"), in_parts("0x234"), in_parts("0123x")] {
+        assert_retriable(damaged, "the object has another checksum");
+    }
+}
+
+#[test]
+fn upload_whose_parts_the_store_has_verified_is_only_looked_up() {
+    let kms = "x-amz-server-side-encryption: aws:kms\r\n";
+    assert_eq!(
+        upload("0123", vec![stored("e"), tail("0123", 3, kms)]).0,
+        Ok(())
+    );
+    let responses = vec![
+        response(200, "", CREATED),
+        stored(MD5_OF_0123),
+        stored(MD5_OF_4),
+        completed("e"),
+        tail("01234", 4, ""),
+    ];
+    assert_eq!(upload("01234", responses).0, Ok(()));
+
+    let older = vec![stored("new"), tail("abcd", 3, kms), tail("abcd", 0, kms)];
+    assert_retriable(upload("0123", older).0, "the object has another checksum");
+}
+
+#[test]
+fn redirects_are_not_followed() {
+    for status in [302, 303, 307] {
+        let (store, _requests) = scripted(vec![response(status, "Location: /page\r\n", ""); 4]);
+        for result in [
+            store.put("key", 1, &mut &b"0"[..]),
+            store.get("key", Some(0..1), &mut Vec::new()).map(drop),
+            store.delete("key"),
+            store.list("", None).map(drop),
+        ] {
+            assert_retriable(
+                result,
+                &format!("redirects are not followed: HTTP {status}"),
+            );
+        }
+    }
+}
+
+#[test]
+fn page_of_a_gateway_is_no_upload_object_or_listing() {
+    let html = "Content-Type: text/html\r\n";
+    let page = response(200, html, PAGE);
+    let responses = vec![page.clone(), failure(404, "NoSuchKey")];
+    assert_retriable(upload("0", responses).0, "but the object does not exist");
+
+    let (store, _requests) = scripted(vec![tail(PAGE, 0, html), response(416, html, PAGE), page]);
+    for range in [0..100, 100..200] {
+        let read = store.get("key", Some(range), &mut Vec::new());
+        assert_retriable(read, "is a web page, not an object");
+    }
+    assert_retriable(store.list("", None), "the response is not a listing");
+}
+
+#[test]
+fn deletion_with_status_200_counts_only_if_the_object_is_gone() {
+    let ok = || response(200, "", "");
+    let (store, _requests) = scripted(vec![
+        ok(),
+        tail("0", 0, ""),
+        ok(),
+        failure(404, "NoSuchKey"),
+        response(204, "", ""),
+    ]);
+    assert_retriable(store.delete("key"), "the object still exists");
+    assert_eq!((store.delete("key"), store.delete("key")), (Ok(()), Ok(())));
+}
+
+#[test]
+fn listing_skips_foreign_keys_and_is_never_silently_incomplete() {
+    let keys = [
+        "a//b",
+        "/a.log",
+        "a&amp;&#39;.log",
+        "a.log/",
+        "a.log ",
+        "a/../b",
+        "a&#x1;",
+        "a&#0;",
+        "a\tb",
+        "z",
+        "z/.",
+    ];
+    let objects = keys.map(|key| {
+        let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";
+        format!("<Contents><Key>{key}</Key><Size>1</Size>{time}</Contents>")
+    });
+    let page = |token: &str| {
+        let (objects, root) = (objects.concat(), "ListBucketResult");
+        response(
+            200,
+            "",
+            &format!("<{root}><IsTruncated>true</IsTruncated>{objects}{token}</{root}>"),
+        )
+    };
+    let token = "<NextContinuationToken>t</NextContinuationToken>";
+    let (store, _requests) = scripted(vec![page(token), page("")]);
+    let listed = store.list("", None).unwrap();
+    let keys: Vec<&str> = listed.objects.iter().map(|it| it.key.as_str()).collect();
+    assert_eq!(
+        (keys, listed.next.as_deref()),
+        (vec!["a&'.log", "z"], Some("t"))
+    );
+    assert_retriable(store.list("", None), "has no continuation token");
 }
