@@ -83,6 +83,7 @@ mod http_listener;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod initialize_share_group_state;
+mod internal_topics;
 mod join_group;
 mod journal;
 mod lagging_broker;

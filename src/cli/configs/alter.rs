@@ -6,9 +6,10 @@ use crate::failure::{Failure, warn};
 use crate::key_value;
 use crate::output::Out;
 use crate::size;
+use crate::topics::guard::Guard;
 use clap::Args;
 use millstream::internal::unknown_own_property;
-use millstream_client::internal::ConfigChange;
+use millstream_client::internal::{ConfigChange, InternalTopic};
 use serde_json::json;
 
 /// Changes the named properties and leaves the others unchanged.
@@ -41,6 +42,9 @@ pub(super) struct Alter {
     /// Validate the request without changing anything.
     #[arg(long)]
     validate_only: bool,
+
+    #[command(flatten)]
+    guard: Guard,
 }
 
 impl Alter {
@@ -48,6 +52,11 @@ impl Alter {
         if self.kind == Kind::Broker {
             let names = self.changes().into_iter().map(|(name, _)| name);
             names.filter_map(unknown_own_property).for_each(warn);
+        }
+        if self.kind == Kind::Topic {
+            for topic in self.name.iter().filter(|topic| self.endangers(topic)) {
+                self.guard.check(topic, self.name.len())?;
+            }
         }
         let mut client = Client::new(connect);
         let mut out = Out::new(connect.json);
@@ -72,6 +81,13 @@ impl Alter {
             out.document(&json!({ "configs": done }))?;
         }
         out.flush()
+    }
+
+    fn endangers(&self, topic: &str) -> bool {
+        InternalTopic::named(topic).is_some_and(|internal| {
+            let mut changes = self.changes().into_iter();
+            changes.any(|(property, change)| internal.is_endangered_by(property, change))
+        })
     }
 
     fn changes<'a>(&'a self) -> Vec<(&'a str, ConfigChange<'a>)> {

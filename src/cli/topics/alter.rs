@@ -1,6 +1,7 @@
 //! `topics alter` and `topics delete-records`.
 
 use super::change::{conclude, refused};
+use super::guard::Guard;
 use crate::client::{At, Client, Connect, Partitions, To, is_stale};
 use crate::failure::Failure;
 use crate::output::{Out, Table, plural};
@@ -79,6 +80,9 @@ pub(super) struct DeleteRecords {
     /// Only these partitions.
     #[arg(short, long, value_name = "NUMBER", value_delimiter = ',')]
     partition: Vec<i32>,
+
+    #[command(flatten)]
+    guard: Guard,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +93,7 @@ enum Before {
 
 impl DeleteRecords {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
+        self.guard.check(&self.topic, 1)?;
         let mut client = Client::new(connect);
         let mut topic = client.topic(&self.topic, false)?;
         let mut left: Vec<i32> = match self.partition.is_empty() {

@@ -1,6 +1,7 @@
 //! `topics create` and `topics delete`.
 
 use super::Names;
+use super::guard::Guard;
 use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::output::{Out, known, known_json};
@@ -108,12 +109,24 @@ pub(super) struct Delete {
     /// Ignore topics that do not exist.
     #[arg(long)]
     if_exists: bool,
+
+    #[command(flatten)]
+    guard: Guard,
 }
 
 impl Delete {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
+        let mut names = self.names.all();
+        let (named, mut failures) = (names.len(), Vec::new());
+        names.retain(|name| {
+            let checked = self.guard.check(name, named);
+            checked.map_err(|failure| failures.push(failure)).is_ok()
+        });
+        if names.is_empty() {
+            return conclude(Out::new(connect.json), Vec::new(), failures);
+        }
         let mut client = Client::new(connect);
-        let results = client.delete_topics(&self.names.all())?;
+        let results = client.delete_topics(&names)?;
         let deleted = results.iter().filter(|(_, result)| result.code.is_none());
         let (names, ids): (Vec<&str>, Vec<_>) =
             deleted.map(|(name, it)| (name.as_str(), it.value)).unzip();
@@ -122,7 +135,6 @@ impl Delete {
             topic.is_none_or(|topic| !ids.contains(&topic.id))
         });
         let mut out = Out::new(connect.json);
-        let mut failures = Vec::new();
         let mut done = Vec::new();
         for (name, result) in &results {
             let missing = result.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;

@@ -2,6 +2,7 @@
 
 mod alter;
 mod change;
+pub(crate) mod guard;
 mod offsets;
 mod retention;
 mod show;

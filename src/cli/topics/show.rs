@@ -22,7 +22,7 @@ pub(super) struct List {
 impl List {
     pub(super) fn run(self, connect: &Connect) -> Result<(), Failure> {
         let mut topics = Client::new(connect).topics(None, false)?;
-        topics.retain(|topic| !(self.exclude_internal && topic.internal));
+        topics.retain(|topic| !(self.exclude_internal && topic.holds_broker_state()));
         let mut out = Out::new(connect.json);
         if out.json {
             let topics: Vec<Value> = topics
@@ -31,7 +31,7 @@ impl List {
                     json!({
                         "name": topic.name,
                         "id": topic.id.to_string(),
-                        "internal": topic.internal,
+                        "internal": topic.holds_broker_state(),
                         "partitions": topic.partitions.len(),
                         "replication_factor": replication_factor(topic),
                     })
@@ -151,7 +151,7 @@ fn describe_json(
     json!({
         "name": topic.name,
         "id": topic.id.to_string(),
-        "internal": topic.internal,
+        "internal": topic.holds_broker_state(),
         "partitions": partitions,
         "configs": configs,
     })
@@ -164,7 +164,7 @@ fn describe_text(
     eligible: Option<&Eligible>,
 ) -> Result<(), Failure> {
     let mut heading = format!("{}  id {}", topic.name, topic.id);
-    if topic.internal {
+    if topic.holds_broker_state() {
         heading.push_str("  internal");
     }
     out.line(heading)?;

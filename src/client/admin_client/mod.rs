@@ -24,6 +24,7 @@ mod coordinators;
 mod deadline;
 mod groups;
 mod health;
+mod internal_topics;
 mod log_dirs;
 mod marks;
 mod offsets;
@@ -54,6 +55,7 @@ pub use health::{
     DamagedSegment, ExtendedDiagnostics, HEALTH_SECTION, Health, OffsetRange, RemoteHealth, Repair,
     SickReplica, UploadBacklog,
 };
+pub use internal_topics::InternalTopic;
 pub use log_dirs::LogDir;
 pub use marks::{DECOMMISSION, MAINTENANCE, Marks};
 pub(crate) use offsets::list_offsets_request;

@@ -41,6 +41,11 @@ pub struct CreatedTopic {
 }
 
 impl TopicState {
+    /// Whether brokers keep their own state in it, which they do not always mark as [`TopicState::internal`].
+    pub fn holds_broker_state(&self) -> bool {
+        self.internal || super::InternalTopic::named(&self.name).is_some()
+    }
+
     /// How one of its partitions is named among those of other topics.
     pub fn part(&self, index: i32) -> Part {
         (self.name.clone(), index)

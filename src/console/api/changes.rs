@@ -10,7 +10,8 @@ use millstream::wire::ErrorCode;
 use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{
-    AdminClient, Committer, ConfigChange, GroupKind, To, TopicState, check_all, resource,
+    AdminClient, Committer, ConfigChange, GroupKind, InternalTopic, To, TopicState, check_all,
+    resource,
 };
 use millstream_client::partitioner::partition_for_key;
 use serde::Deserialize;
@@ -20,7 +21,7 @@ use std::slice;
 /// A topic that is not one of those in which the brokers keep their own state.
 pub fn users_topic<'v>(view: &'v View<'_>, name: &str) -> Result<&'v TopicState> {
     let topic = view.topic(name)?;
-    if topic.internal {
+    if topic.holds_broker_state() {
         return Err(Failure::invalid(format!(
             "Topic {name} is internal: the brokers keep their own state in it."
         )));
@@ -93,6 +94,14 @@ pub fn alter_setting(context: &Context, body: &[u8]) -> Result<Output> {
     let change = value
         .as_deref()
         .map_or(ConfigChange::Delete, ConfigChange::Set);
+    if let Some(internal) = InternalTopic::named(&topic)
+        && internal.is_endangered_by(&name, change)
+    {
+        return Err(Failure::invalid(format!(
+            "Topic {topic} is internal: this change can delete {}.",
+            internal.contents()
+        )));
+    }
     let mut admin = context.viewer.client.for_change(None);
     let result =
         admin.alter_configs(To::Any, resource::TOPIC, &topic, &[(&name, change)], false)?;
@@ -115,7 +124,7 @@ pub fn produce(context: &Context, body: &[u8]) -> Result<Output> {
     let record: Request = parse(body)?;
     let topic = record.topic.as_str();
     let view = context.view(Some(&[topic]))?;
-    let count = view.topic(topic)?.partitions.len().max(1);
+    let count = users_topic(&view, topic)?.partitions.len().max(1);
     let key = record.key.as_deref().map(str::as_bytes);
     let partition = record.partition.unwrap_or_else(|| {
         let random = millstream::sys::random_bytes::<8>();

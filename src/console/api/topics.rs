@@ -36,7 +36,7 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     let mut view = context.view(None)?;
     let all_sizes = (paging.sort == "size").then(|| view.sizes(None));
     let mut topics: Vec<&TopicState> = view.snapshot.topics.values().collect();
-    topics.retain(|topic| (internal || !topic.internal) && paging.matches(&topic.name));
+    topics.retain(|topic| (internal || !topic.holds_broker_state()) && paging.matches(&topic.name));
     let rate = |name: &str| {
         lock(&context.viewer.history)
             .topics
@@ -147,7 +147,7 @@ fn summary(
     json!({
         "name": name,
         "id": topic.id.to_string(),
-        "internal": topic.internal,
+        "internal": topic.holds_broker_state(),
         "partitions": topic.partitions.len(),
         "replication_factor": partitions().map(|partition| partition.replicas.len()).min(),
         "offline": partitions().filter(|partition| partition.is_offline()).count(),

@@ -1,0 +1,82 @@
+//! The topics in which brokers keep their own state, and the changes that would delete it.
+
+use super::ConfigChange;
+
+/// A topic that the tools guard. Brokers do not mark all of them as internal in the metadata.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum InternalTopic {
+    Offsets,
+    Transactions,
+    ShareState,
+    /// Brokers treat it as any other topic, because Apache Kafka writes it with an ordinary producer.
+    RemoteMetadata,
+}
+
+impl InternalTopic {
+    pub fn named(topic: &str) -> Option<InternalTopic> {
+        match topic {
+            "__consumer_offsets" => Some(InternalTopic::Offsets),
+            "__transaction_state" => Some(InternalTopic::Transactions),
+            "__share_group_state" => Some(InternalTopic::ShareState),
+            "__remote_log_metadata" => Some(InternalTopic::RemoteMetadata),
+            _ => None,
+        }
+    }
+
+    /// What its records are, for messages.
+    pub fn contents(self) -> &'static str {
+        match self {
+            InternalTopic::Offsets => "the committed offsets of all groups",
+            InternalTopic::Transactions => "the state of all transactions",
+            InternalTopic::ShareState => "the progress of all share groups",
+            InternalTopic::RemoteMetadata => "the list of all remote segments",
+        }
+    }
+
+    /// Whether this change of a property lets brokers delete records that they need. A property that is reset follows
+    /// the brokers' default, which is meant for other topics.
+    pub fn is_endangered_by(self, property: &str, change: ConfigChange<'_>) -> bool {
+        let is_compacted = matches!(self, InternalTopic::Offsets | InternalTopic::Transactions);
+        let wrong_policy = if is_compacted { "delete" } else { "compact" };
+        match (property, change) {
+            ("cleanup.policy", ConfigChange::Set(policies) | ConfigChange::Append(policies)) => {
+                policies.split(',').any(|it| it.trim() == wrong_policy)
+            }
+            ("cleanup.policy", ConfigChange::Delete) => is_compacted,
+            ("retention.ms" | "retention.bytes", ConfigChange::Set(limit)) => {
+                !is_compacted && limit.trim().parse().is_ok_and(|limit: i64| limit >= 0)
+            }
+            ("retention.ms" | "retention.bytes", ConfigChange::Delete) => !is_compacted,
+            // Brokers load their state from the local log.
+            ("remote.storage.enable", ConfigChange::Set(value)) => {
+                value.trim().eq_ignore_ascii_case("true")
+            }
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConfigChange::{Append, Delete, Set, Subtract};
+    use super::InternalTopic::{Offsets, RemoteMetadata};
+
+    #[test]
+    fn only_changes_that_can_delete_state_endanger_a_topic() {
+        for (property, change, compacted, uncompacted) in [
+            ("cleanup.policy", Set("compact"), false, true),
+            ("cleanup.policy", Set("compact, delete"), true, true),
+            ("cleanup.policy", Append("delete"), true, false),
+            ("cleanup.policy", Subtract("delete"), false, false),
+            ("cleanup.policy", Delete, true, false),
+            ("retention.ms", Set("0"), false, true),
+            ("retention.ms", Set("-1"), false, false),
+            ("retention.bytes", Delete, false, true),
+            ("remote.storage.enable", Set("TRUE"), true, true),
+            ("flush.messages", Set("1"), false, false),
+        ] {
+            let found = [Offsets, RemoteMetadata].map(|it| it.is_endangered_by(property, change));
+            assert_eq!(found, [compacted, uncompacted], "{property}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The commands do not delete the records of an internal topic by accident.
+
+use crate::broker::{Broker, Directory};
+use crate::tiers_command::{Bucket, archived, run};
+use millstream_remote::METADATA_TOPIC;
+
+#[test]
+fn remote_metadata_is_deleted_only_with_force() {
+    let (directory, bucket) = (Directory::new(), Bucket::new());
+    let broker = Broker::start(&directory, &bucket.settings());
+    archived(&broker, "events", 1);
+    let listed = run(&broker, "topics list --exclude-internal").ok();
+    assert!(
+        listed.contains("events") && !listed.contains(METADATA_TOPIC),
+        "{listed}"
+    );
+    let commands = [
+        format!("configs alter topic {METADATA_TOPIC} --set retention.ms=86400000"),
+        format!("topics delete-records {METADATA_TOPIC} --before end"),
+        format!("topics delete {METADATA_TOPIC}"),
+    ];
+    for command in &commands {
+        let error = run(&broker, command).failed(1);
+        assert!(
+            error.contains("is internal") && error.contains("--force"),
+            "{error}"
+        );
+    }
+    run(
+        &broker,
+        &format!("configs alter topic {METADATA_TOPIC} --set retention.ms=-1"),
+    )
+    .ok();
+    for command in &commands {
+        run(&broker, &format!("{command} --force")).ok();
+    }
+}
+
+#[test]
+fn program_deletes_a_coordinators_topic_only_by_naming_it_alone() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    run(
+        &broker,
+        "topics create orders __consumer_offsets -c cleanup.policy=compact",
+    )
+    .ok();
+    let alter = "configs alter topic orders __consumer_offsets --set cleanup.policy=delete";
+    let error = run(&broker, alter).failed(1);
+    assert!(
+        error.contains("the committed offsets of all groups"),
+        "{error}"
+    );
+    let among = run(&broker, "topics delete orders __consumer_offsets");
+    assert_eq!((among.code, among.out.as_str()), (1, "deleted 'orders'\n"));
+    let alone = run(&broker, "topics delete __consumer_offsets");
+    assert!(
+        alone.code == 0 && alone.err.contains("is internal"),
+        "{alone:?}"
+    );
+}
