@@ -13,6 +13,7 @@ pub(crate) struct BalancerConfig {
     excluded_topics: Vec<String>,
     pub(crate) copies_per_broker: usize,
     pub(crate) latency_ratio: f64,
+    /// At most the maximum.
     pub(crate) bytes_per_second_min: u64,
     pub(crate) bytes_per_second_max: u64,
 }
@@ -33,6 +34,8 @@ impl BrokerConfig {
         let excluded = list_elements(text("millstream.balancer.excluded.topics"));
         let timeout_ms: i64 = self.number("millstream.balancer.rebuild.timeout.ms");
         let percent: u32 = self.number("millstream.balancer.disk.max.percent");
+        let rate_min: u64 = self.number("millstream.balancer.min.bytes.per.second");
+        let rate_max = self.number("millstream.balancer.max.bytes.per.second");
         BalancerConfig {
             is_enabled: text("millstream.balancer.enable") == "true",
             rebuild_timeout_ms: timeout_ms.try_into().ok(),
@@ -42,8 +45,8 @@ impl BrokerConfig {
             latency_ratio: text("millstream.balancer.latency.ratio")
                 .parse()
                 .expect("normalised"),
-            bytes_per_second_min: self.number("millstream.balancer.min.bytes.per.second"),
-            bytes_per_second_max: self.number("millstream.balancer.max.bytes.per.second"),
+            bytes_per_second_min: rate_min.min(rate_max),
+            bytes_per_second_max: rate_max,
         }
     }
 
@@ -51,5 +54,18 @@ impl BrokerConfig {
     pub(crate) fn returns_leaders_promptly(&self) -> bool {
         let interval = self.explicit("leader.imbalance.check.interval.seconds");
         self.replication.balance_interval_ms.is_some() && interval.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maximum_rate_below_the_minimum_lowers_that_too() {
+        let config = BrokerConfig::of(&[("millstream.balancer.max.bytes.per.second", "2048")]);
+        let balancer = config.unwrap().balancer();
+        let rates = (balancer.bytes_per_second_min, balancer.bytes_per_second_max);
+        assert_eq!(rates, (2048, 2048));
     }
 }

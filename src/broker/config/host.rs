@@ -48,6 +48,11 @@ impl BrokerConfig {
         if !layers.iter().any(|settings| settings.contains_key(DEDUPE)) {
             cleaner.dedupe_bytes = self.fitted_budget(cleaner.dedupe_bytes as usize) as u64;
         }
+        // A default for the whole cluster may not fit this host, and an allocation that fails ends the process.
+        if let Some(memory) = self.host.memory_bytes {
+            cleaner.dedupe_bytes = cleaner.dedupe_bytes.min(memory / 2);
+        }
+        cleaner.io_buffer_bytes = self.fitted_budget(cleaner.io_buffer_bytes as usize) as u32;
         cleaner
     }
 }
@@ -62,6 +67,19 @@ mod tests {
             io_backend: None,
             memory_bytes: Some(mebibytes << 20),
         })
+    }
+
+    #[test]
+    fn compaction_never_asks_for_more_memory_than_the_host_has() {
+        let huge = [
+            (DEDUPE, "1099511627776"),
+            ("log.cleaner.io.buffer.size", "2147483647"),
+        ];
+        let cluster = huge.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let config =
+            with_memory(256, &[]).with_dynamic(&cluster.into_iter().collect(), &SortedMap::new());
+        let buffers = (config.cleaner.dedupe_bytes, config.cleaner.io_buffer_bytes);
+        assert_eq!(buffers, (128 << 20, 32 << 20));
     }
 
     #[test]
