@@ -6,7 +6,7 @@ use crate::command_line::run_at;
 use crate::members::until;
 use crate::records::{batch, builder, large, now_ms, values};
 use crate::settings::{BROKER, DELETE, SET, TOPIC, alter, described, set, value};
-use crate::three::Three;
+use crate::three::{Three, reassign};
 use millstream::types::Timestamp;
 use millstream::wire::*;
 use millstream_remote::METADATA_TOPIC;
@@ -235,11 +235,24 @@ fn single_node_without_its_store_leaves_a_tiered_topic_alone() {
     let first_segment = broker.partition(&topic, 0).join("00000000000000000000.log");
     until(|| first_segment.exists(), |exists| !exists);
     broker.stop();
-    let log = refusal(&directory, &[]);
+    let broker = Broker::start(&directory, &[]);
+    let other = broker.topic_with("other", 1, &[]);
+    broker.client().append(&other, 0, batch(&["served"]));
+    let fetched = broker.client().fetch(&topic, 0, 0);
+    assert!(fetched.records.is_empty() && !fetched.response.error_code.is_none());
     assert!(
-        log.contains("topic archive has remote.storage.enable=true") && log.contains(IGNORE),
-        "{log}"
+        broker
+            .said()
+            .contains("topic archive has remote.storage.enable=true")
     );
+    let health = run_at(&broker, &["cluster", "health"], b"").out;
+    assert!(
+        health.contains("broker 1 has no tiered storage for 'archive'"),
+        "{health}"
+    );
+    let report = run_at(&broker, &["doctor", "-i", "1", "--json"], b"").out;
+    assert!(report.contains("missing_remote_storage"), "{report}");
+    broker.stop();
     // Apache Kafka leaves this folder.
     fs::create_dir_all(directory.data().join("remote-log-index-cache")).expect("writable");
     let broker = Broker::start(&directory, &tiering(&store));
@@ -248,6 +261,37 @@ fn single_node_without_its_store_leaves_a_tiered_topic_alone() {
         |fetched| !fetched.records.is_empty(),
     );
     assert_eq!(values(fetched.records)[0], "first");
+}
+
+#[test]
+fn controller_gives_no_tiered_replica_to_a_broker_without_a_store() {
+    let store = Directory::new();
+    let mut three = Three::start(&tiering(&store));
+    three.take(3).stop();
+    three.start_broker_with(3, &["remote.log.storage.system.enable=false"]);
+    three.topic_on("local", &[1, 3]);
+    let create = "topics create -c remote.storage.enable=true --replica-assignment";
+    three.run(&format!("{create} 1:2 tiered"), "").ok();
+    for command in [
+        &format!("{create} 1:3 other"),
+        "configs alter topic local --set remote.storage.enable=true",
+        "topics alter tiered -p 3",
+    ] {
+        let error = three.run(command, "").failed(1);
+        assert!(error.contains("Broker 3 has no tiered storage"), "{error}");
+    }
+    let tiered = three.topic_on("later", &[1, 2]);
+    set(
+        &mut three.client(1),
+        TOPIC,
+        "later",
+        "remote.storage.enable",
+        "true",
+    );
+    assert_eq!(
+        reassign(&mut three.client(1), &tiered, Some(&[1, 3])),
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A broker refuses a cluster that uses a feature it would ignore, unless `millstream.ignore.unsupported` names it.
+//! A broker serves nothing that needs a feature which it lacks, unless `millstream.ignore.unsupported` names that.
 
 use crate::broker::{Broker, Directory, Topic, free_port, wait_until_closed};
 use crate::create_acls::{AUTHORIZER, create, topic_acl};
@@ -6,6 +6,8 @@ use crate::members::until;
 use crate::metadata_history::written_topic;
 use crate::records::values;
 use crate::registration::Quorum;
+use crate::three::Three;
+use crate::tiers_command::run;
 use millstream::metadata::{self, Acl, Resource, State};
 use millstream::security::Operation;
 use millstream::wire::{ConfigRecord, ErrorCode, MetadataRecord};
@@ -99,17 +101,52 @@ impl Cluster {
 }
 
 #[test]
-fn a_replica_of_a_tiered_topic_is_refused_until_the_override_is_set() {
+fn replica_of_a_tiered_topic_is_offline_until_the_override_is_set_or_tiering_ends() {
     let cluster = Cluster::new();
     let topic = cluster.with_broker(&[], |broker| written_topic(broker, "archive"));
     cluster.enable_tiered_storage(&topic);
     let cause = "topic archive has remote.storage.enable=true";
-    let log = cluster.refusal(&[], &topic);
-    assert!(
-        log.contains(cause) && log.contains(IGNORE_TIERED_STORAGE),
-        "{log}"
-    );
     cluster.assert_serves_with(IGNORE_TIERED_STORAGE, &topic, cause);
+    cluster.with_broker(&[], |broker| {
+        assert!(broker.said().contains(cause));
+        written_topic(broker, "other");
+        let mut client = broker.client();
+        assert!(client.fetch(&topic, 0, 0).records.is_empty());
+        let off = "configs alter topic archive -s remote.storage.enable=false -s remote.log.delete.on.disable=true";
+        run(broker, off).ok();
+        let fetched = until(|| client.fetch(&topic, 0, 0), |it| !it.records.is_empty());
+        assert_eq!(values(fetched.records), ["first"]);
+    });
+}
+
+#[test]
+fn open_replica_goes_offline_when_a_controller_makes_its_topic_tiered() {
+    let cluster = Cluster::new();
+    let controller = cluster.start_controller();
+    let broker = cluster.quorum.start(2, &cluster.broker_disk, &[]);
+    let topic = written_topic(&broker, "archive");
+    controller.stop();
+    cluster.enable_tiered_storage(&topic);
+    let controller = cluster.start_controller();
+    until(
+        || run(&broker, "cluster health").out,
+        |health| health.contains("broker 2 has no tiered storage for 'archive'"),
+    );
+    assert!(broker.client().fetch(&topic, 0, 0).records.is_empty());
+    written_topic(&broker, "other");
+    broker.stop();
+    controller.stop();
+    cluster.assert_serves_with(IGNORE_TIERED_STORAGE, &topic, "topic archive");
+}
+
+#[test]
+fn controller_creates_no_acl_while_a_broker_has_no_authorizer() {
+    let mut three = Three::start(&AUTHORIZER);
+    three.take(3).stop();
+    three.start_broker_with(3, &["authorizer.class.name="]);
+    let acls = [topic_acl("closed", Operation::All, Acl::DENY)];
+    let refused = create(&mut three.client(1), 3, &acls);
+    assert_eq!(refused, [ErrorCode::SECURITY_DISABLED]);
 }
 
 #[test]

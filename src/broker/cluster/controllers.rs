@@ -437,6 +437,9 @@ impl Controllers {
                         shard.open_files_max(),
                     ));
                 request.features.push(log_reports_feature());
+                request
+                    .features
+                    .extend(crate::controller::lacking_features(shard.config()));
                 (Question::Registration, Request::Register(request))
             }
             Some(Said::Beat(mut request)) => {

@@ -1,8 +1,9 @@
 //! Features of Apache Kafka that this node lacks or has turned off, and that cannot be ignored without harm to data
 //! or access.
 //!
-//! A node of a cluster stops before it applies metadata that uses one, unless `millstream.ignore.unsupported` names
-//! the feature. A single node does the same for tiered topics, and else warns and serves.
+//! A node of a cluster stops before it applies ACLs without an authorizer, and a single node warns and serves. Without a
+//! store, only the replicas of tiered topics are offline (`shard/lifecycle/unserved.rs`). A node that names the feature
+//! in `millstream.ignore.unsupported` warns and serves.
 
 use crate::config::{
     BrokerConfig, Controllers, IGNORE_UNSUPPORTED, TIERED_STORAGE_FEATURE, enables_remote_storage,
@@ -57,9 +58,7 @@ fn refuse(config: &BrokerConfig, image: &Image, findings: &[Finding]) -> Result<
     let refused = findings
         .iter()
         .filter(|finding| !config.ignores_unsupported(finding.feature))
-        .filter(|finding| {
-            finding.feature == TIERED_STORAGE_FEATURE || !is_single_node(config, image)
-        });
+        .filter(|_| !is_single_node(config, image));
     let reasons: Vec<String> = refused
         .map(|finding| {
             format!(
@@ -94,7 +93,7 @@ fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
 }
 
 fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    if config.has_tiered_storage() {
+    if config.has_tiered_storage() || !config.ignores_unsupported(TIERED_STORAGE_FEATURE) {
         return None;
     }
     let tiered = image.configs().filter(|(resource, settings)| {
@@ -173,43 +172,39 @@ mod tests {
     }
 
     #[test]
-    fn each_feature_is_refused_in_a_cluster_unless_it_is_named() {
+    fn acls_are_refused_in_a_cluster_unless_they_are_named() {
         let mut with_acl = Image::new();
         with_acl
             .replay(&MetadataRecord::AccessControlEntry(
                 AccessControlEntryRecord::default(),
             ))
             .unwrap();
-        for (image, cause, feature, others) in [
-            (
-                with_topic("old", 1, "TRUE"),
-                "topic old",
-                "tiered-storage",
-                "acls,transactions",
-            ),
-            (with_acl, "has ACLs", "acls", "tiered-storage,transactions"),
-        ] {
-            let check = |config| FeatureGate::new(&config).check(&image);
-            let refusal = check(member((IGNORE_UNSUPPORTED, others))).unwrap_err();
-            assert!(refusal.contains(cause), "{refusal}");
-            assert!(
-                refusal.ends_with(&format!("{IGNORE_UNSUPPORTED}={feature}")),
-                "{refusal}"
-            );
-            assert_eq!(check(member((IGNORE_UNSUPPORTED, feature))), Ok(()));
-            assert_eq!(
-                check(BrokerConfig::of(&[]).unwrap()).is_ok(),
-                feature == "acls",
-                "a single node"
-            );
-        }
+        let check = |config| FeatureGate::new(&config).check(&with_acl);
+        let refusal = check(member((IGNORE_UNSUPPORTED, "tiered-storage"))).unwrap_err();
+        assert!(
+            refusal.contains("has ACLs")
+                && refusal.ends_with(&format!("{IGNORE_UNSUPPORTED}=acls")),
+            "{refusal}"
+        );
+        assert_eq!(check(member((IGNORE_UNSUPPORTED, "acls"))), Ok(()));
+        assert_eq!(
+            check(BrokerConfig::of(&[]).unwrap()),
+            Ok(()),
+            "a single node"
+        );
     }
 
     #[test]
-    fn tiered_topic_of_other_brokers_is_no_obstacle() {
-        let config = member((IGNORE_UNSUPPORTED, ""));
-        for image in [with_topic("t", 2, "true"), with_topic("t", 1, "false")] {
-            assert_eq!(FeatureGate::new(&config).check(&image), Ok(()));
+    fn tiered_topic_stops_no_node_and_is_warned_of_where_it_is_served() {
+        for (ignored, replica, is_tiered, is_warned) in [
+            ("", 1, "true", false),
+            ("tiered-storage", 1, "TRUE", true),
+            ("tiered-storage", 2, "true", false),
+            ("tiered-storage", 1, "false", false),
+        ] {
+            let mut gate = FeatureGate::new(&member((IGNORE_UNSUPPORTED, ignored)));
+            assert_eq!(gate.check(&with_topic("t", replica, is_tiered)), Ok(()));
+            assert_eq!(!gate.warned.is_empty(), is_warned);
         }
     }
 }

@@ -102,8 +102,9 @@ impl ActiveController {
     ) -> (Vec<Record>, Then) {
         let is_from_client = !matches!(ask, AdminAsk::Broker(_));
         let (records, then) = self.decide(now, config, from, ask);
-        // Replicas that their brokers could not open are refused, and so is what can wait for a full disk.
+        // Replicas that their brokers could not open or serve are refused, and so is what can wait for a full disk.
         let mut checked = self.cluster().check_capacity(&records);
+        checked = checked.and_then(|()| self.cluster().check_support(&records));
         if is_from_client {
             checked = checked.and_then(|()| self.shortage.admit(now, &self.state, &records));
         }

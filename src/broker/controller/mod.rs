@@ -39,6 +39,7 @@ mod sessions;
 pub(crate) mod settings;
 pub(crate) mod shortage;
 mod status;
+mod support;
 #[cfg(test)]
 mod tests;
 mod uncompared;
@@ -53,6 +54,7 @@ pub use sessions::{Observer, Sessions};
 pub(crate) use status::{
     BrokerStatus, LOGS_PER_HEARTBEAT_MAX, StatusResponse, log_reports_feature,
 };
+pub(crate) use support::{cannot_serve, lacking_features};
 
 use crate::metadata::{BrokerEvent, Decision, Image, Refusal, Resource, Topic};
 use crate::types::NodeId;

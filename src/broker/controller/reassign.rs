@@ -4,6 +4,7 @@
 //! are in sync, an AlterPartition of the leader ends the move ([`super::in_sync`]). A move that is called off
 //! drops the replicas that it added; one that is replaced keeps those that both moves want.
 
+use super::support::{check_stores, is_tiered};
 use super::{Cluster, Draft, Record, Sessions};
 use crate::limits;
 use crate::metadata::{
@@ -92,6 +93,13 @@ impl Draft {
         match &wanted.replicas {
             Some(replicas) => {
                 check_replicas(&self.image, replicas)?;
+                if is_tiered(&self.image, topic) {
+                    let added = replicas
+                        .iter()
+                        .filter(|id| !partition.replicas.contains(id));
+                    let code = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
+                    check_stores(&self.image, topic, added.copied(), code)?;
+                }
                 if !may_change_factor {
                     check_factor(partition, replicas.len())?;
                 }

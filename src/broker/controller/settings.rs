@@ -1,5 +1,6 @@
 //! Settings that change while the broker runs: which are allowed.
 
+use super::support::{check_stores, is_tiered};
 use crate::config::{self, BrokerConfig, Unfit};
 use crate::metadata::{self, ConfigChange, ConfigRules, Decision, Image, Refusal, Resource};
 use crate::sorted::SortedMap;
@@ -47,6 +48,13 @@ fn check(
             metadata::check_topic_name(name)
                 .map_err(|why| Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, why))?;
             config::validate_topic(config, settings).map_err(invalid)?;
+            if config::enables_remote_storage(settings)
+                && !is_tiered(image, name)
+                && let Some(topic) = image.topic(name)
+            {
+                let replicas = topic.partitions.values().flat_map(|it| &it.replicas);
+                check_stores(image, name, replicas.copied(), ErrorCode::INVALID_CONFIG)?;
+            }
             let before = image.config(resource);
             before.map_or(Ok(()), |before| {
                 config::check_tiering_change(before, settings).map_err(invalid)

@@ -7,13 +7,13 @@ use super::check::{PROBE_TIMEOUT, Reason, live_brokers};
 use super::overview::{degraded_document, load_degraded};
 use super::quorum;
 use super::selection::name_partitions;
-use crate::client::{Client, Connect, Deadline, Part, Parts, Snapshot, accepted, required};
+use crate::client::{Client, Connect, Deadline, Part, Parts, Snapshot, To, accepted, required};
 use crate::failure::Failure;
 use crate::output::{Out, list, plural};
 use crate::time;
 use clap::Args;
 use millstream::sorted::SortedSet;
-use millstream::types::Timestamp;
+use millstream::types::{NodeId, Timestamp};
 use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{Availability, Degraded, present};
@@ -138,6 +138,7 @@ impl Verdict {
         }
         load_degraded(client, &mut snapshot)?;
         verdict.judge_partitions(&snapshot, excused);
+        verdict.judge_stores(client, &snapshot);
         // It takes DescribeConfigs on the cluster, which the verdict does not.
         snapshot.load_marks(client);
         verdict.add_notes(&snapshot);
@@ -254,6 +255,38 @@ impl Verdict {
             let documents = found.map(|it| degraded_document(snapshot, it)).collect();
             self.reasons
                 .extend(partitions_are(kind, state, &parts, documents));
+        }
+    }
+
+    /// Explains the replicas that responsive brokers keep offline for lack of a store. Only brokers with an offline
+    /// replica are asked, because Apache Kafka logs the request as an error.
+    fn judge_stores(&mut self, client: &mut Client, snapshot: &Snapshot) {
+        let suspects = snapshot.partitions().flat_map(|(_, partition)| {
+            // A single node lists no offline replica.
+            let idle = partition.in_sync.iter().filter(|_| partition.is_offline());
+            partition.offline.iter().chain(idle).copied()
+        });
+        for id in suspects.collect::<SortedSet<i32>>() {
+            if present(snapshot.log_dirs.get(&id)).is_none() {
+                continue;
+            }
+            let diagnostics = client.extended_diagnostics(To::Node(NodeId(id)));
+            let health = diagnostics.ok().and_then(|it| it.health);
+            let topics = health.unwrap_or_default().remote.unserved_topics;
+            let Some(first) = topics.first() else {
+                continue;
+            };
+            let others = match topics.len() - 1 {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            let message = format!(
+                "broker {id} has no tiered storage for '{first}'{others}: set remote.log.storage.system.enable=true and \
+                 rsm.config.* there, and restart it"
+            );
+            let details = json!({"broker": id, "topics": topics});
+            self.reasons
+                .push(reason("missing_remote_storage", message, details));
         }
     }
 

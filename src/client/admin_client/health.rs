@@ -57,6 +57,8 @@ pub struct RemoteHealth {
     pub damaged: Vec<DamagedSegment>,
     /// An entry for each tiered topic and each shard that leads partitions of it.
     pub backlogs: Vec<UploadBacklog>,
+    /// The topics, sorted, whose replicas it keeps offline because it has no store.
+    pub unserved_topics: Vec<String>,
 }
 
 /// A remote segment that cannot be read although the store responds.
@@ -164,6 +166,11 @@ impl Health {
         remote.read_errors += other.read_errors;
         remote.damaged.extend_from_slice(&other.damaged);
         remote.backlogs.extend_from_slice(&other.backlogs);
+        remote
+            .unserved_topics
+            .extend_from_slice(&other.unserved_topics);
+        remote.unserved_topics.sort_unstable();
+        remote.unserved_topics.dedup();
     }
 }
 

@@ -107,6 +107,8 @@ kinds! {
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
     /// A replica's disk is [stalled or full](recovery.md#a-disk-is-stalled-or-full)\*
     StalledOrFullDisk "stalled_or_full_disk" UnavailableReplicas Warning "broker";
+    /// A broker without a store keeps its replicas of tiered topics offline\*
+    MissingRemoteStorage "missing_remote_storage" UnavailableReplicas Critical "broker";
     /// Transfers to or from [tiered storage](tiered-storage.md) fail\*
     FailingRemoteStorage "failing_remote_storage" UnavailableReplicas Warning "broker";
     /// Over two segments per partition wait for their upload, and the backlog does not shrink\*
@@ -149,6 +151,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     shares::failing_dead_letters,
     shares::unfetched_partitions,
     tiers::remote_storage,
+    tiers::missing_stores,
 ];
 
 pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {

@@ -40,6 +40,24 @@ pub(super) fn remote_storage(seen: &Observation) -> Vec<Finding> {
     findings.chain(damage).collect()
 }
 
+pub(super) fn missing_stores(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.brokers.iter().filter_map(|(node, broker)| {
+        let topics = &broker.health.remote.unserved_topics;
+        if topics.is_empty() {
+            return None;
+        }
+        let problem = format!(
+            "Broker {node} has no tiered storage, and keeps its replicas of {} offline.",
+            count(topics.len(), "topic")
+        );
+        let fix = "Set remote.log.storage.system.enable=true and the store's rsm.config.* properties on that broker, and \
+                   restart it. Its replicas then return with their records.";
+        let finding = Finding::new(Kind::MissingRemoteStorage, &node.to_string(), problem);
+        Some(finding.evidence(topics.iter().cloned()).fix(fix, &[]))
+    });
+    findings.collect()
+}
+
 /// A finding for each partition.
 fn damaged_objects(node: i32, broker: &Broker) -> Vec<Finding> {
     let mut damaged = Vec::from_iter(&broker.health.remote.damaged);

@@ -6,6 +6,7 @@ use super::planner::{self, Goal, Mobility, Obstacle, Options, Role};
 use super::survey::{Member, State, Survey};
 use crate::config::BalancerConfig;
 use crate::controller::reassign::is_moving;
+use crate::controller::support::is_tiered;
 use crate::metadata::{Image, NO_LEADER, Partition, PartitionChange, Topic};
 use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
@@ -111,6 +112,7 @@ impl PlanRequest {
                 rack: *racks.entry(member.rack.as_deref()).or_insert(next),
                 role: Role::Unavailable,
                 replicas_max: member.replicas_max * usize::from(load.disk_bytes > 0),
+                lacks_store: member.lacks_store,
                 disk_bytes: load.disk_bytes,
                 used_bytes: load.disk_bytes - load.free_bytes,
                 releasing_bytes: *released_bytes,
@@ -123,8 +125,14 @@ impl PlanRequest {
         };
         for topic in self.image.topics() {
             let is_excluded = self.config.excludes(&topic.name);
+            let is_tiered = is_tiered(&self.image, &topic.name);
             for (index, partition) in &topic.partitions {
-                self.add_partition(&mut model, (&**topic, *index, partition), is_excluded);
+                self.add_partition(
+                    &mut model,
+                    (&**topic, *index, partition),
+                    is_excluded,
+                    is_tiered,
+                );
             }
         }
         model
@@ -135,6 +143,7 @@ impl PlanRequest {
         model: &mut Model<'a>,
         source: (&'a Topic, PartitionIndex, &'a Partition),
         is_excluded: bool,
+        is_tiered: bool,
     ) {
         let (topic, index, partition) = source;
         let id = PartitionId {
@@ -171,6 +180,7 @@ impl PlanRequest {
                 false if is_excluded || !is_healthy => Mobility::Excluded,
                 false => Mobility::Free,
             },
+            is_tiered,
             rank: Random::new(topic_hash ^ index.0 as u64).draw(),
         });
     }
@@ -254,7 +264,7 @@ impl PlanRequest {
                 "every available broker has a replica of it: add or start a broker, or lower the replication factor"
             }
             Obstacle::NoRoom => {
-                "no broker can take it: the others are full, cordoned, out of file descriptors, or do not report their load"
+                "no broker can take it: the others are full, cordoned, out of file descriptors, lack its tiered storage, or do not report their load"
             }
             Obstacle::Fixed => "an operator's reassignment of it is in progress",
         }

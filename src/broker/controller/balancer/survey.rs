@@ -3,6 +3,7 @@
 use super::loads::{Loads, Reporting};
 use super::planner::Goal;
 use crate::controller::capacity::replicas_max;
+use crate::controller::support::lacks_store;
 use crate::metadata::Image;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now};
@@ -37,6 +38,7 @@ pub(super) struct Member {
     pub(super) reporting: Reporting,
     /// 0 if it takes no copies. A broker that does not report would not throttle them.
     pub(super) replicas_max: usize,
+    pub(super) lacks_store: bool,
 }
 
 /// A plan holds for as long as this does not change.
@@ -116,6 +118,7 @@ impl Survey {
                     false => State::Away,
                 },
                 reporting,
+                lacks_store: broker.is_some_and(|it| lacks_store(it)),
                 replicas_max: broker
                     .filter(|it| it.takes_partitions() && reporting == Reporting::Current)
                     .map_or(0, |it| replicas_max(it).unwrap_or(usize::MAX)),

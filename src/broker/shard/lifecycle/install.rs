@@ -236,6 +236,7 @@ impl Shard {
         let config = self.topic_config(image, &topic.name);
         let tiering = topic_tiering(&self.partitions.env().config, image, &topic.name);
         let before = self.partitions.env().image.topic_by_id(topic.id).cloned();
+        let cannot_serve = self.cannot_serve(&topic.name);
         let mut missing = 0;
         for (index, assigned) in &topic.partitions {
             let id = PartitionId {
@@ -256,6 +257,9 @@ impl Shard {
                 continue;
             }
             if let Some(slot) = self.partitions.slot_of(id) {
+                if cannot_serve {
+                    self.review_open_replica(slot, out);
+                }
                 let partition = self.partitions.slot(slot);
                 let is_current = partition.epoch == assigned.leader_epoch
                     && Arc::ptr_eq(&partition.config, &config)
@@ -270,6 +274,7 @@ impl Shard {
                 }
                 continue;
             }
+            let is_unserved = self.review_closed_replica(id, &topic.name);
             if self.lifecycle.missing.has(id) {
                 continue;
             }
@@ -347,6 +352,7 @@ impl Shard {
                 },
             };
             if self.lifecycle.opening.over_limit.remove(&id)
+                || is_unserved
                 || self.partitions.env().failed_dirs.contains(&log_dir)
             {
                 self.keep_offline(now, creation.partition, image, out);
@@ -537,6 +543,7 @@ impl Shard {
         let partition = self.partitions.slot(slot);
         partition.state.enter(Life::Dying { install });
         let id = partition.id;
+        self.lifecycle.unserved.remove(id);
         self.partitions
             .env_mut()
             .replica_news

@@ -71,6 +71,11 @@ impl Missing {
         self.required_ends.insert(id, end);
     }
 
+    /// Ends the pause: one of them has become usable.
+    pub(super) fn retry_now(&mut self) {
+        self.due_us = Some(0);
+    }
+
     /// Whether it is one of them.
     pub(super) fn has(&self, id: PartitionId) -> bool {
         self.trying.is_some_and(|(trying, _)| trying == id)
@@ -220,15 +225,16 @@ impl Shard {
         {
             return self.lifecycle.missing.pause(now);
         }
-        let waiting = &mut self.lifecycle.missing.waiting;
-        let usable = waiting.iter().position(|partition| {
+        let usable = self.lifecycle.missing.waiting.iter().position(|partition| {
             !self
                 .partitions
                 .env()
                 .failed_dirs
                 .contains(&partition.log_dir)
                 && !self.lifecycle.missing.damaged.contains(&partition.id)
+                && !self.cannot_serve(&partition.topic)
         });
+        let waiting = &mut self.lifecycle.missing.waiting;
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
             return;
         };
@@ -278,6 +284,10 @@ impl Shard {
         }
         if self.partitions.env().is_stopping() {
             return self.lifecycle.missing.waiting.push_back(partition);
+        }
+        if self.cannot_serve(&partition.topic) {
+            self.lifecycle.missing.waiting.push_back(partition);
+            return self.lifecycle.missing.pause(now);
         }
         let directory = partition.directory.display();
         let opened = match self
@@ -347,6 +357,7 @@ impl Shard {
     fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
         self.lifecycle.missing.required_ends.remove(&partition.id);
         self.lifecycle.missing.damaged.remove(&partition.id);
+        self.lifecycle.unserved.remove(partition.id);
         tell_of_missing(partition.id, false, out);
         self.put_aside(
             install,

@@ -10,6 +10,7 @@ mod settings;
 mod shard_moves;
 mod stop;
 mod strays;
+mod unserved;
 
 pub use install::FoundPartition;
 pub(crate) use install::Install;
@@ -26,11 +27,13 @@ use missing::Missing;
 use opening::Opening;
 use settings::Common;
 use strays::Inventory;
+use unserved::Unserved;
 
 #[derive(Default)]
 pub(super) struct Lifecycle {
     installs: SortedMap<u64, Install>,
     pub(super) missing: Missing,
+    unserved: Unserved,
     opening: Opening,
     /// Partitions whose directories the start has found, until the first image says which are this broker's.
     found: Inventory,

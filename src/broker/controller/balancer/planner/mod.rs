@@ -57,6 +57,8 @@ pub(crate) struct Broker {
     pub(crate) role: Role,
     /// 0 if it takes no new replica.
     pub(crate) replicas_max: usize,
+    /// It takes no replica of a tiered topic.
+    pub(crate) lacks_store: bool,
     pub(crate) disk_bytes: u64,
     /// Includes what running copies have yet to write.
     pub(crate) used_bytes: u64,
@@ -79,6 +81,7 @@ pub(crate) struct Partition {
     pub(crate) bytes: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) mobility: Mobility,
+    pub(crate) is_tiered: bool,
     /// A hash of its identity. Candidates are tried in this order, so that a broker gets a fair sample of all topics.
     pub(crate) rank: u64,
 }

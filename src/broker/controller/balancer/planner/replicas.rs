@@ -309,6 +309,7 @@ impl Placement<'_> {
         let used_bytes = broker.used_bytes + load.gained_bytes + self.partitions[index].bytes;
         load.replicas + load.lost_replicas < broker.replicas_max
             && used_bytes as f64 <= broker.disk_bytes as f64 * (self.options.disk_limit - headroom)
+            && !(broker.lacks_store && self.partitions[index].is_tiered)
             && !self.has_had(index, to)
     }
 

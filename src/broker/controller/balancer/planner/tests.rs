@@ -35,6 +35,7 @@ impl Cluster {
             rack: index % racks,
             role: Role::Active,
             replicas_max: usize::MAX,
+            lacks_store: false,
             disk_bytes: 1 << 50,
             used_bytes: 0,
             releasing_bytes: 0,
@@ -55,6 +56,7 @@ impl Cluster {
             bytes,
             bytes_per_second,
             mobility: Mobility::Free,
+            is_tiered: false,
             rank: self.random.below(u64::MAX),
         });
     }
@@ -221,6 +223,20 @@ fn drain_without_a_target_names_the_obstacle() {
         hinder(&mut cluster.brokers[3]);
         assert_eq!(cluster.run(ALL).blocked, [(0, Goal::Rebuild, obstacle)]);
     }
+}
+
+#[test]
+fn broker_without_a_store_gets_no_tiered_replica() {
+    let mut cluster = Cluster::new(2, 1, 0);
+    cluster.add(&[0], GIB, 0);
+    cluster.add(&[0], GIB, 0);
+    cluster.partitions[1].is_tiered = true;
+    cluster.brokers[0].role = Role::Draining(Goal::Rebuild);
+    cluster.brokers[1].lacks_store = true;
+    assert_eq!(
+        cluster.run(ALL).blocked,
+        [(1, Goal::Rebuild, Obstacle::NoRoom)]
+    );
 }
 
 #[test]
