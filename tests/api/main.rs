@@ -124,6 +124,7 @@ mod recover;
 mod refused_brokers;
 mod registration;
 mod released;
+mod released_bucket;
 mod released_cluster;
 mod released_voters;
 mod remote_copy;

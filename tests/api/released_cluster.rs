@@ -96,9 +96,18 @@ fn released_directories() -> ([Directory; 3], Value) {
 
 /// The three log directories of an archive, and its expected output by command.
 pub fn unpack_nodes(archive: &[u8]) -> ([Directory; 3], Value) {
+    take_nodes(&unpack_archive(archive))
+}
+
+pub fn unpack_archive(archive: &[u8]) -> Directory {
     let unpacked = Directory::new();
     let archive = zstd::decode_all(archive);
     unpack(&archive.expect("valid zstd"), unpacked.path());
+    unpacked
+}
+
+/// Moves the log directories out of an unpacked archive, and reads its expected output.
+pub fn take_nodes(unpacked: &Directory) -> ([Directory; 3], Value) {
     let directories = ["1", "2", "3"].map(|node| {
         let directory = Directory::new();
         fs::rename(unpacked.path().join(node), directory.data()).expect("the node is archived");
