@@ -160,6 +160,10 @@ pub(crate) mod bug {
         ShareLeaderNotFenced,
         /// A share coordinator's log is pruned of snapshots that are still needed.
         ShareSnapshotPruned,
+        /// A controller responds to a request that changes nothing without proving that it still leads.
+        LeadershipNotConfirmed,
+        /// A damaged last frame of a voter's journal passes for a torn write.
+        DamagedFrameTruncated,
     }
 
     #[cfg(feature = "mutations")]

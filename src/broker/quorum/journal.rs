@@ -2,12 +2,17 @@
 //!
 //! The file is a sequence of frames: a 32-bit length, the CRC-32C of the body, and a [`QuorumJournalFrame`]. Each is
 //! synced before the next is written, so only the last one can be torn.
+//!
+//! Nothing in a torn frame was acknowledged, but a damaged one may hold a vote or a committed entry. Two things tell them
+//! apart. After each sync, the journal's length is written to a second file, which is not synced and so is a lower bound.
+//! Beyond that bound, and in journals of 0.1.3, a torn frame is short or has a sector that was never written.
 
 use super::codec;
 use super::members::{Member, MemberId};
 use super::storage::{self, Applied};
 use crate::batch::{self, crc32c};
 use crate::metadata::{LogFault, LogPosition, QuorumState, State};
+use crate::mutation::bug::Bug;
 use crate::types::{NodeId, Offset, Uuid};
 use crate::wire::QuorumJournalFrame;
 use raft::eraftpb::{Entry, HardState};
@@ -15,7 +20,12 @@ use raft::eraftpb::{Entry, HardState};
 /// The journal's name in the directory of the metadata log.
 pub const JOURNAL_NAME: &str = "millstream.quorum";
 
+/// The file beside it that records how much of it was synced.
+pub(crate) const JOURNAL_END_NAME: &str = "millstream.quorum.end";
+
 const HEADER_BYTES: usize = 8;
+/// The least that a disk writes whole or not at all.
+const SECTOR_BYTES: usize = 512;
 
 /// What a journal holds.
 #[derive(Debug)]
@@ -28,10 +38,12 @@ pub struct Journal {
     pub(super) entries: Vec<Entry>,
     /// The length of the intact frames.
     pub(super) bytes: u64,
+    /// A frame after them was synced.
+    pub(super) is_damaged: bool,
 }
 
 impl Journal {
-    /// Reads the file. `None` if it is damaged other than by a torn last write.
+    /// Reads the intact frames. `None` if the first one is damaged, or any other than the last.
     pub fn parse(bytes: &[u8]) -> Option<Journal> {
         let first: QuorumJournalFrame<'_> = codec::decode(intact_body(bytes)?)?;
         let checkpoint = if first.checkpoint.is_empty() {
@@ -77,7 +89,22 @@ impl Journal {
             hard_state,
             entries,
             bytes: (bytes.len() - rest.len()) as u64,
+            is_damaged: is_whole_frame(rest, bytes.len() - rest.len())
+                && !Bug::DamagedFrameTruncated.is_planted(),
         })
+    }
+
+    /// Compares it with the content of [`JOURNAL_END_NAME`], unless that is torn or of another member.
+    pub(crate) fn check_end(&mut self, record: &[u8]) {
+        let Some(([member, index, bytes], [])) = intact_body(record).map(|it| it.as_chunks::<8>())
+        else {
+            return;
+        };
+        let [member, index, bytes] = [*member, *index, *bytes].map(u64::from_be_bytes);
+        let base = self.checkpoint.as_ref().map_or(0, |it| it.index);
+        self.is_damaged |= member == self.member
+            && (base, self.bytes) < (index, bytes)
+            && !Bug::DamagedFrameTruncated.is_planted();
     }
 
     /// Whether it was written for that node and directory, and not copied from another.
@@ -113,13 +140,13 @@ impl Journal {
     }
 
     /// Whether Apache Kafka or a single controller has continued the log since. A voter's own `quorum-state` names no
-    /// leader, no vote, and no epoch that the journal lacks.
+    /// leader, no vote, and no epoch that an intact journal lacks.
     pub fn is_superseded(&self, quorum_state: Option<&QuorumState>) -> bool {
         self.checkpoint.is_some()
             && quorum_state.is_some_and(|state| {
                 state.leader.is_some()
                     || state.voted.is_some()
-                    || i64::from(state.epoch) > self.hard_state.term as i64
+                    || (i64::from(state.epoch) > self.hard_state.term as i64 && !self.is_damaged)
             })
     }
 }
@@ -131,7 +158,7 @@ pub(super) fn frame<'a>(
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Vec<u8> {
     let checkpoint = checkpoint.map_or_else(Vec::new, |checkpoint| checkpoint.encode(&[]));
-    let body = codec::encode(&QuorumJournalFrame {
+    with_header(&codec::encode(&QuorumJournalFrame {
         member_id: member.id as i64,
         node_id: member.node.0,
         directory: member.directory,
@@ -140,13 +167,39 @@ pub(super) fn frame<'a>(
         vote: hard_state.vote as i64,
         commit: hard_state.commit as i64,
         entries: entries.map(codec::entry_to_wire).collect(),
-    });
+    }))
+}
+
+/// Records that a member's journal, which begins with the checkpoint at that index, is synced up to that length.
+pub(super) fn end_record(member: MemberId, index: u64, bytes: u64) -> Vec<u8> {
+    with_header([member, index, bytes].map(u64::to_be_bytes).as_flattened())
+}
+
+fn with_header(body: &[u8]) -> Vec<u8> {
     [
         &(body.len() as u32).to_be_bytes()[..],
-        &crc32c(&body).to_be_bytes(),
-        &body,
+        &crc32c(body).to_be_bytes(),
+        body,
     ]
     .concat()
+}
+
+/// Whether the bytes from that position to the end of the file are one frame, of which every sector was written.
+fn is_whole_frame(tail: &[u8], position: usize) -> bool {
+    let Some((header, body @ [_, ..])) = tail.split_first_chunk::<HEADER_BYTES>() else {
+        return false;
+    };
+    let length = (body.len() as u32).to_be_bytes();
+    if header[..4] != length && header[4..] != crc32c(body).to_be_bytes() {
+        return false;
+    }
+    // The high bytes of a length and the last byte of a body are zero anyway.
+    let first = length.iter().take_while(|byte| **byte == 0).count();
+    let telling = &tail[first..tail.len() - 1];
+    let to_boundary = SECTOR_BYTES - (position + first) % SECTOR_BYTES;
+    let (head, others) = telling.split_at(to_boundary.min(telling.len()));
+    let mut sectors = [head].into_iter().chain(others.chunks(SECTOR_BYTES));
+    sectors.all(|sector| sector.iter().any(|byte| *byte != 0))
 }
 
 fn body(bytes: &[u8]) -> Option<&[u8]> {
@@ -234,10 +287,63 @@ mod tests {
                 }
                 let journal = Journal::parse(torn).unwrap();
                 assert_eq!(
-                    (terms(&journal), journal.bytes),
-                    (vec![2, 2], intact as u64)
+                    (terms(&journal), journal.bytes, journal.is_damaged),
+                    (vec![2, 2], intact as u64, false)
                 );
             }
+        }
+    }
+
+    #[test]
+    fn last_frame_without_one_of_its_sectors_is_torn() {
+        let frame = with_header(&[&[0xab; 1100][..], &[0]].concat());
+        for position in 0..SECTOR_BYTES {
+            assert!(is_whole_frame(&frame, position), "{position}");
+            for sector in 0..4 {
+                let mut file = [&vec![0; position][..], &frame].concat();
+                if let Some(lost) = file.chunks_mut(SECTOR_BYTES).nth(sector) {
+                    lost.fill(0);
+                }
+                let tail = &file[position..];
+                assert!(
+                    tail == frame || !is_whole_frame(tail, position),
+                    "{position}, {sector}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn flipped_bit_in_the_last_frame_is_damage_without_an_end_record() {
+        let whole = frames().concat();
+        assert!(!Journal::parse(&whole).unwrap().is_damaged);
+        for bit in 8 * (whole.len() - frames()[2].len())..8 * whole.len() {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(Journal::parse(&bytes).unwrap().is_damaged, "{bit}");
+        }
+    }
+
+    #[test]
+    fn journal_that_ends_before_its_end_record_is_damaged() {
+        let whole = frames().concat();
+        let (end, intact) = (whole.len() as u64, whole.len() - frames()[2].len());
+        let is_damaged = |length: usize, record: &[u8]| {
+            let mut journal = Journal::parse(&whole[..length]).unwrap();
+            journal.check_end(record);
+            journal.is_damaged
+        };
+        let record = end_record(7, 1, end);
+        assert!(!is_damaged(whole.len(), &record));
+        assert!((intact..whole.len()).all(|length| is_damaged(length, &record)));
+        // Records from before the last sync, of an earlier journal, of another member, and a torn one.
+        for other in [
+            end_record(7, 1, intact as u64),
+            end_record(7, 0, end),
+            end_record(9, 1, end),
+            record[..20].to_vec(),
+        ] {
+            assert!(!is_damaged(intact + 9, &other));
         }
     }
 

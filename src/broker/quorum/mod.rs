@@ -15,6 +15,7 @@
 //!   therefore another member, which cannot vote until the leader has refilled and admitted it ([`admission`]).
 //! - A quorum is founded only when all of its voters report that they belong to none ([`founding`]).
 //! - A voter stops rather than follow a leader whose log lacks what it has committed ([`history`]).
+//! - A leader proves that it still leads before it responds to a request that changes nothing ([`read_index`]).
 
 mod admission;
 mod codec;
@@ -26,6 +27,7 @@ mod members;
 mod peers;
 #[cfg(feature = "mutations")]
 mod probe;
+mod read_index;
 mod storage;
 mod voter;
 mod writer;
@@ -34,6 +36,7 @@ pub use admission::{ReplicaView, VoterChange};
 pub use codec::Reassembly;
 pub(crate) use founding::FOUND_ALONE;
 pub use founding::{Format, FoundLog, duplicate_id};
+pub(crate) use journal::JOURNAL_END_NAME;
 pub use journal::{JOURNAL_NAME, Journal};
 pub use members::{Member, MemberId};
 pub use peers::Status;

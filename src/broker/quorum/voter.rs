@@ -3,9 +3,10 @@
 use super::codec::{self, Received};
 use super::founding::{self, FoundLog};
 use super::history::EpochHistory;
-use super::journal::Journal;
+use super::journal::{JOURNAL_NAME, Journal};
 use super::members::{self, Member, MemberId, Role};
 use super::peers::{Peers, Probe, Status};
+use super::read_index::ReadIndex;
 use super::storage::{self, Applied, MemoryLog};
 use super::writer::{CheckpointRules, DiskWrite, Released, Writer};
 use crate::batch;
@@ -76,6 +77,7 @@ pub struct Voter {
     /// The checkpoint that Raft is about to install.
     incoming: Option<Applied>,
     outgoing: Vec<Message>,
+    read_index: ReadIndex,
     events: Vec<Event>,
     tick_us: u64,
     /// Drawn from the seed, in place of the library's own random timeout.
@@ -84,6 +86,10 @@ pub struct Voter {
     early_campaign: Option<(u64, u64)>,
     /// The leader has shown that this journal lacks entries that it once had.
     is_outdated: bool,
+    /// The journal has lost frames that were synced. The voter neither sends nor writes anything under this member id.
+    is_damaged: bool,
+    /// Raft's state and the applied state disagree after a failure, so neither may reach the files.
+    is_inconsistent: bool,
     /// The journal is about to grow into its reserve, or does.
     is_disk_full: bool,
     /// The last warning, and when it is next logged.
@@ -93,6 +99,10 @@ pub struct Voter {
 
 impl Voter {
     pub fn new(mut seed: Seed, now: Now) -> Voter {
+        // Outside a quorum, a journal has nothing to keep but its member id.
+        seed.journal
+            .take_if(|journal| journal.is_damaged && journal.checkpoint.is_none());
+        let is_damaged = seed.journal.as_ref().is_some_and(|it| it.is_damaged);
         let journal_bytes = seed.journal.as_ref().map(|journal| journal.bytes);
         let (id, checkpoint, hard_state, entries) = match seed.journal {
             Some(journal) => (
@@ -135,11 +145,14 @@ impl Voter {
             random: seed.random,
             incoming: None,
             outgoing: Vec::new(),
+            read_index: ReadIndex::default(),
             events: Vec::new(),
             tick_us: 0,
             election_ticks: ELECTION_TICKS,
             early_campaign: None,
             is_outdated: false,
+            is_damaged,
+            is_inconsistent: false,
             is_disk_full: false,
             warning: None,
             failure: None,
@@ -202,6 +215,16 @@ impl Voter {
     /// Whether it leads, and is not handing that over.
     pub fn can_propose(&self) -> bool {
         self.leader_epoch().is_some() && self.node.raft.lead_transferee.is_none()
+    }
+
+    /// Asks for a proof that this node still leads. It is there once [`Voter::confirmed_round`] reaches the result, in the
+    /// same epoch.
+    pub(crate) fn request_round(&mut self) -> u64 {
+        self.read_index.request()
+    }
+
+    pub(crate) fn confirmed_round(&self) -> u64 {
+        self.read_index.confirmed()
     }
 
     /// Whether so many voters are known to be down that there can be no leader.
@@ -465,6 +488,7 @@ impl Voter {
             || sender.member.id == self.own.id
             || self.writer.is_failing()
             || self.is_outdated
+            || self.is_frozen()
         {
             return;
         }
@@ -478,7 +502,13 @@ impl Voter {
             );
         };
         for mut received in messages {
-            if received.message.to == self.own.id && self.may_step(&mut received) {
+            let message = &received.message;
+            if message.to != self.own.id
+                || message.term == self.node.raft.term && self.read_index.on_message(message)
+            {
+                continue;
+            }
+            if self.may_step(&mut received) {
                 self.step(now, received.message, received.checkpoint);
             }
         }
@@ -651,7 +681,9 @@ impl Voter {
             return;
         }
         self.tick_us = now_us + self.election_timeout_us() / ELECTION_TICKS as u64;
-        if self.node.raft.state == StateRole::Leader {
+        if self.is_damaged {
+            self.await_refill(now);
+        } else if self.node.raft.state == StateRole::Leader {
             let is_stalled = self.writer.waited_us(now)
                 > STALL_TIMEOUTS * self.election_timeout_us()
                 && !self.node.raft.prs().is_singleton();
@@ -671,6 +703,7 @@ impl Voter {
                 );
             }
             self.node.tick();
+            self.read_index.on_tick();
             self.admit(now);
             if self.voters().count() == 2 {
                 self.warn(
@@ -827,6 +860,30 @@ impl Voter {
             && self.peers.current(now).any(is_elsewhere)
     }
 
+    /// Rejoins once the other voters have a leader, which has every committed entry. Until then the files stay as they
+    /// are, for `cluster recover`.
+    fn await_refill(&mut self, now: Now) {
+        let why =
+            format!("the end of {JOURNAL_NAME} is damaged or missing, although it was synced");
+        let quorum_id = Some(self.node.store().applied.quorum_id);
+        let leads = |status: &Status| {
+            status.quorum_id == quorum_id
+                && status.epoch >= self.node.raft.term
+                && !status.leader.is_empty()
+                && status.leader == status.member.endpoints
+        };
+        if self.peers.current(now).any(leads) {
+            self.rejoin(now, &why);
+        } else if self.voters().all(|voter| voter.id == self.own.id) {
+            self.failure = Some(format!("{why}: run `millstream cluster recover`"));
+        } else {
+            self.warn(now, format!(
+                "{why}, so this voter waits for the others to elect a leader: start them, or if no majority is intact, run \
+                 `millstream cluster recover`"
+            ));
+        }
+    }
+
     /// Gives up this member's identity: votes and acknowledgements that it has forgotten must not count twice.
     fn rejoin(&mut self, now: Now, why: &str) {
         if self.writer.is_writing() {
@@ -845,7 +902,7 @@ impl Voter {
         self.writer = Writer::new(checkpoint_rules(&self.config, self.own.id), &log, None, now);
         self.node = raft_node(self.own.id, log);
         self.outgoing.clear();
-        self.is_outdated = false;
+        (self.is_outdated, self.is_damaged) = (false, false);
     }
 
     /// Applies what Raft has decided since the last call.
@@ -858,10 +915,9 @@ impl Voter {
                     .take()
                     .expect("a stepped message has brought it");
                 if let Err(refused) = metadata::check_features(&checkpoint.state) {
-                    self.failure = Some(format!(
+                    return self.halt(format!(
                         "failed to install the leader's metadata snapshot: {refused}"
                     ));
-                    return;
                 }
                 tracing::info!(
                     "installing the leader's metadata snapshot at offset {}",
@@ -892,10 +948,9 @@ impl Voter {
             self.node.advance_append_async(ready);
             for entry in &committed {
                 if let Err(why) = self.apply(entry) {
-                    self.failure = Some(format!(
+                    return self.halt(format!(
                         "failed to apply a committed change of the metadata: {why}"
                     ));
-                    return;
                 }
             }
             self.report_applied();
@@ -904,6 +959,24 @@ impl Voter {
             }
         }
         self.note_role(now);
+        if self.leader_epoch().is_some() {
+            let members = self.node.store().applied.members.iter();
+            let voters = members.filter(|member| member.is_voter());
+            self.read_index.poll(
+                (self.own.id, self.node.raft.term),
+                voters.map(|voter| voter.id),
+                &mut self.outgoing,
+            );
+        }
+    }
+
+    fn halt(&mut self, why: String) {
+        (self.failure, self.is_inconsistent) = (Some(why), true);
+    }
+
+    /// Whether the files have to stay as they are.
+    fn is_frozen(&self) -> bool {
+        self.is_damaged || self.is_inconsistent
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), String> {
@@ -988,6 +1061,7 @@ impl Voter {
             return;
         }
         self.role_since_us = now.monotonic_us;
+        self.read_index = ReadIndex::default();
         self.draw_election_timeout();
         if let Some(leader) = self.leader() {
             tracing::info!(
@@ -1042,6 +1116,9 @@ impl Voter {
 
     /// The next write to submit, if any. Call it after [`Voter::process_ready`].
     pub fn poll_write(&mut self, now: Now) -> Option<DiskWrite> {
+        if self.is_frozen() {
+            return None;
+        }
         let hard_state = self.node.raft.hard_state();
         self.writer
             .poll(now, &self.own, &hard_state, self.node.mut_store())
@@ -1049,12 +1126,13 @@ impl Voter {
 
     /// Whether the files have everything, or cannot be brought that far.
     pub fn is_settled(&self) -> bool {
-        self.writer.is_idle() || (self.writer.is_failing() && !self.writer.is_writing())
+        self.writer.is_idle()
+            || ((self.writer.is_failing() || self.is_frozen()) && !self.writer.is_writing())
     }
 
     /// The last write of a clean shutdown, once [`Voter::is_settled`].
     pub fn last_write(&mut self) -> Option<DiskWrite> {
-        self.writer.is_idle().then(|| {
+        (self.writer.is_idle() && !self.is_frozen()).then(|| {
             self.writer
                 .last_write(self.node.raft.term, self.node.store())
         })?
@@ -1136,3 +1214,6 @@ fn describe(members: &[Member]) -> String {
     };
     format!("voters {:?} and observers {:?}", list(true), list(false))
 }
+
+#[cfg(test)]
+mod tests;

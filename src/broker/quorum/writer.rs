@@ -25,6 +25,8 @@ const QUORUM_STATE_DELAY_US: u64 = 1_000_000;
 pub struct DiskWrite {
     pub snapshot: Option<State>,
     pub journal: Option<JournalWrite>,
+    /// The content of the file that records the journal's end, to be written once the journal is synced.
+    pub(crate) journal_end: Option<Vec<u8>>,
     pub quorum_state: Option<QuorumState>,
     /// Writes `quorum-state` before the journal instead: Kafka's own would mark the first checkpoint as superseded.
     pub is_first_checkpoint: bool,
@@ -298,6 +300,8 @@ impl Writer {
                 self.batches.clear();
             }
         }
+        write.journal_end = (write.journal.is_some())
+            .then(|| journal::end_record(member.id, self.checkpoint.0, self.journal_bytes));
         if matches!(need, Need::Append | Need::Checkpoint) {
             self.entries.clear();
             released = std::mem::take(&mut self.staged);

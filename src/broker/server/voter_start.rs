@@ -9,7 +9,7 @@ use super::metadata_log::read_state;
 use crate::config::{BrokerConfig, VoterConfig};
 use crate::io::Disk;
 use crate::metadata::{self, Endpoint, QuorumState, Refused, State};
-use crate::quorum::{Format, FoundLog, JOURNAL_NAME, Journal, Seed};
+use crate::quorum::{Format, FoundLog, JOURNAL_END_NAME, JOURNAL_NAME, Journal, Seed};
 use crate::random::Random;
 use crate::store::files;
 use crate::types::{NodeId, Offset, Uuid};
@@ -203,8 +203,11 @@ fn read_journal(
     else {
         return Ok(None);
     };
-    let journal =
+    let mut journal =
         Journal::parse(&bytes).ok_or_else(|| format!("{JOURNAL_NAME} is damaged: {REJOIN}"))?;
+    if let Ok(end) = files::read_whole(disk, &path.join(JOURNAL_END_NAME)) {
+        journal.check_end(&end);
+    }
     Ok(Some(journal).filter(|journal| !journal.is_superseded(quorum_state)))
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct VoterWrite {
     /// A journal that is truncated to that length and synced.
     pub(crate) recover: Option<(&'static str, u64)>,
     pub(crate) journal: Option<VoterAppend>,
+    /// A small file that is overwritten once the journal is durable. It is not synced, and a failure is ignored.
+    pub(crate) journal_end: Option<VoterAppend>,
     pub(crate) segment: Option<VoterAppend>,
     /// If set, all other files are deleted.
     pub(crate) keep: Option<Vec<String>>,
@@ -160,6 +162,9 @@ impl VoterWrite {
         } else {
             return Ok(());
         };
+        if let Some(journal_end) = &self.journal_end {
+            let _ = journal_end.run(disk, directory);
+        }
         reserve::top_up(disk, directory, &file, end, self.reserve_bytes);
         Ok(())
     }

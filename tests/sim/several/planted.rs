@@ -146,7 +146,7 @@ const HEALTH: &[Search] = &[
 ];
 
 const QUORUM: &[Search] = &[
-    search(Released(Mutation::VoteNotSynced), Theme::Elections, 221).with_harm("two leaders"),
+    search(Released(Mutation::VoteNotSynced), Theme::Elections, 244).with_harm("two leaders"),
     search(
         Released(Mutation::AppendAcknowledgedBeforeSync),
         Theme::Commits,
@@ -156,7 +156,7 @@ const QUORUM: &[Search] = &[
     search(
         Released(Mutation::EmptyVoterVotes),
         Theme::ErasedVoters,
-        385,
+        477,
     )
     .with_harm("history"),
     search(
@@ -165,13 +165,14 @@ const QUORUM: &[Search] = &[
         292,
     )
     .with_harm("second quorum"),
-    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 36).with_harm("acknowledged"),
+    search(Released(Mutation::ResponseBeforeCommit), Theme::Voters, 59).with_harm("acknowledged"),
     search(
         Released(Mutation::DeposedControllerResponds),
         Theme::Voters,
-        36,
+        59,
     )
     .with_harm("acknowledged"),
+    search(Bug::DamagedFrameTruncated, Theme::ErasedVoters, 454).with_harm("history"),
 ];
 
 const BALANCER: &[Search] = &[search(Bug::ReplicaRemovedBeforeCopy, Theme::Machines, 92)

@@ -1,8 +1,12 @@
 //! The active controller of a quorum, for one epoch.
 //!
 //! It decides on a state that includes everything it has proposed, so changes follow each other without waiting for
-//! a commit, and share Raft's syncs. A response waits until the state that it was decided on is committed, also if it
-//! changed nothing. When the node is deposed, whatever waits gets NOT_CONTROLLER.
+//! a commit, and share Raft's syncs. A response waits until the state that it was decided on is committed, and until a
+//! majority has followed this leader since the request arrived: otherwise a successor may have changed that state. The
+//! commit of a request's own records proves both. A refusal, or a change that changes nothing, waits for a round of the
+//! read index. When the node is deposed, whatever waits gets NOT_CONTROLLER.
+//!
+//! Only the heartbeat of an unfenced broker is answered at once: the response repeats a commit, and grants no lease.
 
 use crate::config::BrokerConfig;
 use crate::controller::active::{ActiveController, Then, all_refused, refused, unclean_election};
@@ -12,6 +16,7 @@ use crate::controller::{Record, Rules, Sessions};
 use crate::limits;
 use crate::mail::{Answer, Outbox, QuorumAnswer};
 use crate::metadata::{self, Refusal, versions};
+use crate::mutation::bug::Bug;
 use crate::mutation::{Mutation, planted};
 use crate::quorum::{Status, Voter, VoterChange};
 use crate::types::{LeaderEpoch, NodeId, Now, Offset, ReturnTo};
@@ -25,6 +30,7 @@ const UNCOMMITTED_RECORDS_MAX: i64 = 5 * limits::METADATA_BATCH_RECORDS_MAX as i
 /// What happens at a commit.
 enum Held {
     Response(ReturnTo, AdminAnswer),
+    VoterChanged(ReturnTo, Result<(), Refusal>),
     Fenced(String),
     UncleanElection(String),
 }
@@ -34,8 +40,8 @@ pub(crate) struct Leadership {
     pub(super) active: ActiveController,
     /// Requests of brokers, and of clients, that are not decided yet.
     queues: [VecDeque<(ReturnTo, AdminAsk)>; 2],
-    /// Each with the end offset that has to be committed first.
-    held: VecDeque<(Offset, Held)>,
+    /// Each with the end offset that has to be committed first, and the round that has to be confirmed, or 0.
+    held: VecDeque<(Offset, u64, Held)>,
     /// Each with its deadline in microseconds.
     voter_changes: Vec<(ReturnTo, VoterChange, u64)>,
     /// Since when a broker has been reporting metadata that this leader lacks, in microseconds.
@@ -87,8 +93,18 @@ impl Leadership {
         self.queues[usize::from(!matches!(ask, AdminAsk::Broker(_)))].push_back((from, ask));
     }
 
-    pub(super) fn change_voter(&mut self, from: ReturnTo, change: VoterChange, deadline_us: u64) {
-        self.voter_changes.push((from, change, deadline_us));
+    pub(super) fn change_voter(
+        &mut self,
+        now: Now,
+        voter: &mut Voter,
+        from: ReturnTo,
+        change: VoterChange,
+        deadline_us: u64,
+    ) {
+        match voter.check_change(now, change) {
+            Ok(()) => self.voter_changes.push((from, change, deadline_us)),
+            refusal => self.hold_for_round(voter, Held::VoterChanged(from, refusal)),
+        }
     }
 
     /// Decides and proposes what is due and what waits. Nothing is, while the leadership is being handed over.
@@ -145,14 +161,16 @@ impl Leadership {
             else {
                 unreachable!("every request has a response")
             };
-            let is_routine = records.is_empty()
-                && broker
-                    .is_some_and(|broker| self.is_committed_heartbeat(voter, broker, &response));
+            let has_records = !records.is_empty();
+            let is_routine = !has_records
+                && broker.is_some_and(|broker| self.is_routine_heartbeat(voter, broker, &response));
             self.propose(now, voter, records);
             if is_routine || planted(Mutation::ResponseBeforeCommit) {
                 out.answer(from, Answer::Admin(response));
-            } else {
+            } else if has_records || Bug::LeadershipNotConfirmed.is_planted() {
                 self.hold(Held::Response(from, response));
+            } else {
+                self.hold_for_round(voter, Held::Response(from, response));
             }
         }
     }
@@ -165,14 +183,10 @@ impl Leadership {
             .or_else(|| clients.pop_front_if(|_| uncommitted < UNCOMMITTED_RECORDS_MAX))
     }
 
-    /// Whether the response to a heartbeat tells nothing that is not committed.
-    fn is_committed_heartbeat(
-        &self,
-        voter: &Voter,
-        broker: NodeId,
-        response: &AdminAnswer,
-    ) -> bool {
-        matches!(response, AdminAnswer::Broker(BrokerAnswer::Beaten(response)) if !response.should_shut_down)
+    /// Whether the response to a heartbeat tells only that the broker is unfenced, and that is committed.
+    fn is_routine_heartbeat(&self, voter: &Voter, broker: NodeId, response: &AdminAnswer) -> bool {
+        matches!(response, AdminAnswer::Broker(BrokerAnswer::Beaten(response))
+            if response.error_code == ErrorCode::NONE && !response.is_fenced && !response.should_shut_down)
             && voter.state().image.broker(broker) == self.active.state.image.broker(broker)
     }
 
@@ -241,16 +255,27 @@ impl Leadership {
     }
 
     fn hold(&mut self, held: Held) {
-        self.held.push_back((self.active.state.position.end, held));
+        self.held
+            .push_back((self.active.state.position.end, 0, held));
     }
 
-    /// The log is committed up to `end`. Returns the number of unclean elections that this includes.
-    pub(crate) fn on_commit(&mut self, end: Offset, out: &mut Outbox) -> u64 {
+    fn hold_for_round(&mut self, voter: &mut Voter, held: Held) {
+        let end = self.active.state.position.end;
+        self.held.push_back((end, voter.request_round(), held));
+    }
+
+    /// Releases what is committed and confirmed. Returns the number of unclean elections that this includes.
+    pub(super) fn release(&mut self, voter: &Voter, out: &mut Outbox) -> u64 {
+        let (committed, confirmed) = (voter.state().position.end, voter.confirmed_round());
         let mut unclean_elections = 0;
-        while let Some((_, held)) = self.held.pop_front_if(|(needed, _)| *needed <= end) {
+        while let Some((.., held)) = self
+            .held
+            .pop_front_if(|(end, round, _)| *end <= committed && *round <= confirmed)
+        {
             unclean_elections += u64::from(matches!(held, Held::UncleanElection(_)));
             match held {
                 Held::Response(to, response) => out.answer(to, Answer::Admin(response.audited())),
+                Held::VoterChanged(to, result) => answer_voter_change(out, to, result),
                 Held::Fenced(line) | Held::UncleanElection(line) => tracing::warn!("{line}"),
             }
         }
@@ -258,44 +283,59 @@ impl Leadership {
     }
 
     fn advance_voter_changes(&mut self, now: Now, voter: &mut Voter, out: &mut Outbox) {
-        self.voter_changes.retain(|(from, change, deadline_us)| {
+        for (from, change, deadline_us) in std::mem::take(&mut self.voter_changes) {
             let node = change.node;
-            let result = if voter.advance_change(now, *change) {
-                Ok(())
-            } else if now.monotonic_us < *deadline_us {
-                return true;
-            } else if voter.members().iter().all(|member| member.node != node) {
-                Err(format!("Controller {node} has not contacted the quorum: start it with the voters in controller.quorum.bootstrap.servers."))
+            if voter.advance_change(now, change) {
+                // The change may have been proposed for an earlier request.
+                self.hold_for_round(voter, Held::VoterChanged(from, Ok(())));
+            } else if now.monotonic_us < deadline_us {
+                self.voter_changes.push((from, change, deadline_us));
             } else {
-                Err(format!("The change of voter {node} was not committed in time: check its directory id, and that it is caught up."))
-            };
-            let result = result.map_err(|why| Refusal::new(ErrorCode::REQUEST_TIMED_OUT, why));
-            out.answer(*from, Answer::Quorum(Box::new(QuorumAnswer::VoterChanged(result))));
-            false
-        });
+                let why = if voter.members().iter().all(|member| member.node != node) {
+                    format!(
+                        "Controller {node} has not contacted the quorum: start it with the voters in controller.quorum.bootstrap.servers."
+                    )
+                } else {
+                    format!(
+                        "The change of voter {node} was not committed in time: check its directory id, and that it is caught up."
+                    )
+                };
+                answer_voter_change(
+                    out,
+                    from,
+                    Err(Refusal::new(ErrorCode::REQUEST_TIMED_OUT, why)),
+                );
+            }
+        }
     }
 
     /// Ends the epoch. A held change may still be committed by the successor, so its outcome is unknown.
     pub(super) fn resign(self, out: &mut Outbox) {
         let why = not_controller();
-        for (_, held) in self.held {
-            if let Held::Response(to, response) = held {
-                let response = if planted(Mutation::DeposedControllerResponds) {
-                    response
-                } else {
-                    all_refused(response, &why)
-                };
-                out.answer(to, Answer::Admin(response));
+        for (.., held) in self.held {
+            match held {
+                Held::Response(to, response) if planted(Mutation::DeposedControllerResponds) => {
+                    out.answer(to, Answer::Admin(response));
+                }
+                Held::Response(to, response) => {
+                    out.answer(to, Answer::Admin(all_refused(response, &why)))
+                }
+                Held::VoterChanged(to, _) => answer_voter_change(out, to, Err(why.clone())),
+                Held::Fenced(_) | Held::UncleanElection(_) => {}
             }
         }
         for (from, ask) in self.queues.into_iter().flatten() {
             out.answer(from, Answer::Admin(refused(&ask, &why)));
         }
         for (from, ..) in self.voter_changes {
-            out.answer(
-                from,
-                Answer::Quorum(Box::new(QuorumAnswer::VoterChanged(Err(why.clone())))),
-            );
+            answer_voter_change(out, from, Err(why.clone()));
         }
     }
+}
+
+fn answer_voter_change(out: &mut Outbox, to: ReturnTo, result: Result<(), Refusal>) {
+    out.answer(
+        to,
+        Answer::Quorum(Box::new(QuorumAnswer::VoterChanged(result))),
+    );
 }

@@ -10,7 +10,9 @@ use crate::controller::{BrokerStatus, Rules, StatusResponse};
 use crate::log::{self, FileKind};
 use crate::mail::{Answer, Outbox, QuorumAnswer, QuorumAsk, QuorumView, ReplicaNews};
 use crate::metadata::{self, Acl, Image, QuorumState, State};
-use crate::quorum::{DiskWrite, Event, JOURNAL_NAME, JournalWrite, Reassembly, Seed, Voter};
+use crate::quorum::{
+    DiskWrite, Event, JOURNAL_END_NAME, JOURNAL_NAME, JournalWrite, Reassembly, Seed, Voter,
+};
 use crate::random::Random;
 use crate::security::{CLUSTER_NAME, Operation, ResourceType};
 use crate::shard_env::ShardEnv;
@@ -208,14 +210,11 @@ impl VoterHost {
                 return Ok(());
             }
             QuorumAsk::ChangeVoter(change, deadline_us) => {
-                match (&mut self.leadership, self.voter.check_change(now, change)) {
-                    (None, _) => QuorumAnswer::VoterChanged(Err(not_controller())),
-                    (Some(_), Err(why)) => QuorumAnswer::VoterChanged(Err(why)),
-                    (Some(leadership), Ok(())) => {
-                        leadership.change_voter(from, change, deadline_us);
-                        return Ok(());
-                    }
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.change_voter(now, &mut self.voter, from, change, deadline_us);
+                    return Ok(());
                 }
+                QuorumAnswer::VoterChanged(Err(not_controller()))
             }
         };
         out.answer(from, Answer::Quorum(Box::new(answer)));
@@ -336,9 +335,7 @@ impl VoterHost {
             }
         }
         match (&mut self.leadership, epoch) {
-            (Some(leadership), _) => {
-                self.unclean_elections += leadership.on_commit(self.voter.state().position.end, out)
-            }
+            (Some(leadership), _) => self.unclean_elections += leadership.release(&self.voter, out),
             (None, Some(epoch)) => {
                 let mut leadership = Leadership::new(
                     epoch,
@@ -575,6 +572,12 @@ fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
             .quorum_state
             .map(|state| (QuorumState::NAME, state.format())),
         is_quorum_state_early: write.is_first_checkpoint,
+        journal_end: write.journal_end.map(|record| VoterAppend {
+            name: JOURNAL_END_NAME.into(),
+            position: 0,
+            bytes: record.into(),
+            sync: false,
+        }),
         ..VoterWrite::default()
     };
     match write.journal {
@@ -592,7 +595,13 @@ fn file_operations(metadata_log_dir: &Path, write: DiskWrite) -> VoterWrite {
     }
     if let Some(segment) = write.segment {
         let name = log::file_name(segment.snapshot.end, FileKind::Log);
-        let fixed = [JOURNAL_NAME, QuorumState::NAME, files::PARTITION_METADATA].map(str::to_owned);
+        let fixed = [
+            JOURNAL_NAME,
+            JOURNAL_END_NAME,
+            QuorumState::NAME,
+            files::PARTITION_METADATA,
+        ]
+        .map(str::to_owned);
         operations.keep = segment.is_new.then(|| {
             [
                 &fixed[..],

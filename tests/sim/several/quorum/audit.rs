@@ -81,6 +81,11 @@ impl Audit {
         }
     }
 
+    /// A machine's journal has lost its last frame, whose vote or acknowledgement may still be under way.
+    pub fn keep_journal(&mut self, machine: usize) {
+        self.erased.push(self.journals[machine].clone());
+    }
+
     pub fn read_journals(&mut self, world: &World<Round>) {
         let ledger = self.ledger.borrow();
         for (machine, journal) in self.journals.iter_mut().enumerate() {

@@ -1,16 +1,23 @@
 //! Scripted scenes in which a voter returns to a quorum that has gone on without it, with or without its commits.
 
-use super::writer::Writer;
+use super::journal;
+use super::writer::{Writer, needless_removal};
+use crate::conversation::Conversation;
 use crate::disk::Crash;
-use crate::several::cluster::{self, LOG_DIRS};
+use crate::history::History;
+use crate::network::Told;
+use crate::several::cluster::{self, CONTROLLER_PORT, LOG_DIRS, host};
 use crate::several::plan::{Plan, Theme};
 use crate::trace::{Detail, Trace};
 use crate::weather::Weather;
-use crate::world::{Clock, World};
-use millstream::internal::Round;
+use crate::world::{Actor, Clock, Stage, World};
+use millstream::internal::{Bug, Round};
+use millstream::io::{Disk, OpenMode};
 use millstream::metadata::LogPosition;
 use millstream::server::{VoterProbe, VoterProgress};
-use std::cell::RefCell;
+use millstream::wire::{AlterClientQuotasResponse, ErrorCode};
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -108,6 +115,49 @@ impl Scene {
         let index = applied.max().expect("some voter runs") + entries;
         assert_eq!(self.run_to(machines, index), None);
         index
+    }
+}
+
+/// A client that sends one change without effect to one controller.
+struct NeedlessChange {
+    address: SocketAddr,
+    conversation: Conversation<()>,
+    result: Rc<Cell<Option<ErrorCode>>>,
+}
+
+impl Actor for NeedlessChange {
+    fn told(&mut self, told: Told, stage: &mut Stage<'_>) {
+        let mut answers = Vec::new();
+        self.conversation
+            .told(told, stage, &History::new(), &mut answers);
+        for answer in &answers {
+            let response: AlterClientQuotasResponse<'_> = answer.body();
+            self.result.set(Some(response.entries[0].error_code));
+        }
+    }
+
+    fn timer(&mut self, _name: u64, stage: &mut Stage<'_>) {
+        self.conversation.open_to(self.address, stage);
+        if self.conversation.is_open() {
+            self.conversation.ask(stage, 1, &needless_removal(), 0, ());
+        } else {
+            stage.after(TIMEOUT_US / 100, 0);
+        }
+    }
+}
+
+impl Scene {
+    fn change_nothing_at(&mut self, machine: usize) -> ErrorCode {
+        let (result, now_us) = (Rc::new(Cell::new(None)), self.0.now_us());
+        let client = NeedlessChange {
+            address: SocketAddr::new(host(machine), CONTROLLER_PORT),
+            conversation: Conversation::new("needless".into()),
+            result: result.clone(),
+        };
+        self.0.add_actor(Box::new(client), now_us);
+        self.0
+            .run_while(now_us + 100 * TIMEOUT_US, |_| result.get().is_none());
+        result.get().expect("the controller responds")
     }
 }
 
@@ -223,4 +273,55 @@ fn a_long_absent_voter_catches_up_by_snapshot_across_elections() {
         assert_eq!(after.member, before.member, "seed {seed}");
         assert!(after.applied_term >= before.term + 5, "seed {seed}");
     }
+}
+
+#[test]
+fn a_deposed_leader_does_not_confirm_a_change_that_looks_like_none() {
+    for (bug, expected) in [
+        (None, ErrorCode::NOT_CONTROLLER),
+        (Some(Bug::LeadershipNotConfirmed), ErrorCode::NONE),
+    ] {
+        Bug::plant(bug);
+        let mut scene = Scene::new(0, false);
+        let [deposed, second, third] = scene.roles();
+        assert_eq!(scene.change_nothing_at(deposed), ErrorCode::NONE);
+        let term = scene.progress(deposed).term;
+        scene.0.pause(deposed, 10 * TIMEOUT_US);
+        for other in [second, third] {
+            let way = (host(other), host(deposed));
+            scene.0.change_ways(|network, _| network.cut_way(way));
+        }
+        scene.0.run_until(scene.0.now_us() + 9 * TIMEOUT_US);
+        assert!(scene.progress(second).applied_term > term);
+        assert_eq!(scene.change_nothing_at(deposed), expected, "{bug:?}");
+        Bug::plant(None);
+    }
+}
+
+#[test]
+fn a_voter_whose_journal_has_lost_its_end_elects_nobody_and_is_refilled() {
+    let mut scene = Scene::new(0, false);
+    let [survivor, damaged, lagging] = scene.roles();
+    scene.kill(&[lagging]);
+    let disk = scene.0.machines[damaged].disk.clone();
+    let (member, length) = (
+        scene.progress(damaged).member,
+        disk.content(&journal::path()).unwrap().len(),
+    );
+    let index = scene.commit(&[survivor, damaged], 5);
+    scene.kill(&[survivor, damaged]);
+    let file = disk.open(&journal::path(), OpenMode::Write).unwrap();
+    disk.truncate(&file, length as u64).unwrap();
+
+    // The first start leaves the evidence for the second.
+    scene.start(&[lagging]);
+    for _ in 0..2 {
+        scene.start(&[damaged]);
+        scene.0.run_until(scene.0.now_us() + 5 * TIMEOUT_US);
+        assert!(!scene.progress(damaged).is_leader && !scene.progress(lagging).is_leader);
+        scene.kill(&[damaged]);
+    }
+    scene.start(&[damaged, survivor]);
+    assert_eq!(scene.run_to(&[0, 1, 2], index + 5), None);
+    assert_ne!(scene.progress(damaged).member, member);
 }

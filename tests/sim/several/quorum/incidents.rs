@@ -299,6 +299,8 @@ impl Script<'_> {
     fn lost_disk(&mut self) {
         self.begin(Trigger::Time);
         let (erasure, voters) = (self.erasure(), self.plan.voters);
+        let damage = Fault::Mistake(Mistake::LastFrame);
+        let erasure = *self.random.pick(&[erasure, erasure, damage]);
         if self.random.one_in(2) {
             let (role, us) = (self.any_voter(), self.outage());
             let faults = [Fault::Stop(us), Fault::Crash(self.how(), us)];

@@ -3,6 +3,7 @@
 use crate::disk::SimDisk;
 use crate::several::cluster::LOG_DIRS;
 use millstream::batch::crc32c;
+use millstream::io::{Disk, OpenMode};
 use millstream::metadata::DIRECTORY;
 use millstream::wire::{
     Message, QuorumCheckpoint, QuorumJournalFrame, QuorumMember, QuorumMembers, Reader,
@@ -16,6 +17,29 @@ pub fn path() -> PathBuf {
     Path::new(LOG_DIRS[0])
         .join(DIRECTORY)
         .join("millstream.quorum")
+}
+
+/// Flips a bit in the last frame, if that is durable and not the first. Returns whether it has.
+pub fn damage_last_frame(disk: &SimDisk) -> bool {
+    let bytes = disk.content(&path()).unwrap_or_default();
+    let (mut start, mut end) = (0, 0);
+    while let Some(body) = intact_body(&bytes[end..]) {
+        (start, end) = (end, end + HEADER_BYTES + body.len());
+    }
+    // Zeros alone in their sector look unwritten, and a power failure may have taken the record of the journal's end.
+    let may_look_torn = (1..8).contains(&(end % 512));
+    if start == 0 || end < bytes.len() || may_look_torn || bytes != disk.durable_from(&path(), 0) {
+        return false;
+    }
+    let noise = crc32c(&bytes) as usize;
+    let position = start + noise / 8 % (end - start);
+    let flipped = [bytes[position] ^ (1 << (noise % 8))];
+    // A sick disk may refuse either.
+    let _ = disk.open(&path(), OpenMode::Write).and_then(|file| {
+        disk.write_at(&file, position as u64, &flipped)?;
+        disk.sync(&file)
+    });
+    disk.content(&path()).is_ok_and(|now| now != bytes)
 }
 
 /// All zero where there is no journal.

@@ -19,6 +19,8 @@ pub enum Mistake {
     Directory,
     /// Only the journal is.
     Journal,
+    /// A bit flips in the journal's last frame.
+    LastFrame,
     Backup,
     /// For so long, the machine runs another cluster on another disk.
     OtherCluster {
@@ -139,6 +141,11 @@ impl Mistakes {
                 removed.expect("a file is removed");
                 "erased journals"
             }
+            Mistake::LastFrame if audit.committed > 1 && journal::damage_last_frame(disk) => {
+                audit.keep_journal(machine);
+                "damaged journals"
+            }
+            Mistake::LastFrame => return Outcome::Start,
             Mistake::Backup => {
                 let current: Vec<_> = audit.voters.iter().map(|(member, _)| *member).collect();
                 let backup = self.backups.get(&machine);

@@ -4,6 +4,7 @@
 //! # Invariants
 //!
 //! - An acknowledged change is committed, and stays so (`ledger.rs`).
+//! - A controller neither confirms nor refuses a change by a state that its successor has left behind (`writer.rs`).
 //! - Every state that a voter applies or serves belongs to one history, whose epochs only grow.
 //! - An epoch has one leader, and a cluster one quorum (`audit.rs`).
 //! - The votes for a leader, and every committed entry, are durable on a majority at that instant.
@@ -16,7 +17,7 @@
 //!
 //! **Machines**, disks and links fail as the parent module describes, any number at once. In the quorum's own themes many
 //! faults wait for a vote, an election, a commit or a change of the voters, and follow it within milliseconds. Half of
-//! those seeds have no records, which makes them cheap.
+//! those seeds have no records, which makes them cheap. A bit may flip in a journal's last frame, which counts as its loss.
 //!
 //! **The operator** erases a voter's disk, its metadata directory or only its journal, also during the founding and
 //! while other voters are down; restores a voter from a backup; starts a second process with a voter's id, beside it or

@@ -41,6 +41,7 @@ struct Item {
 struct Change {
     created: Option<Item>,
     removed: Option<Item>,
+    is_forwarded: bool,
 }
 
 /// The acknowledged items that are not being removed yet.
@@ -83,7 +84,11 @@ impl Writer {
             name: format!("item-{}-{}", self.id, self.requests),
             is_forwarded: !connection.is_controller(),
         };
-        let (conversation, mut change) = (&mut connection.conversation, Change::default());
+        let conversation = &mut connection.conversation;
+        let mut change = Change {
+            is_forwarded: item.is_forwarded,
+            ..Change::default()
+        };
         let timeout_ms = (2 * self.timeout_us / 1_000) as i32;
         let broker = ledger
             .head()
@@ -121,8 +126,18 @@ impl Writer {
                 change.created = Some(item);
                 conversation.ask(stage, 7, &request, 0, change);
             }
+            // At a deposed leader that lacks the item, this looks like no change.
+            (2, _) if !self.items.quotas.is_empty() => {
+                let newest = self.items.quotas.pop_back().expect("just counted");
+                ledger.removing(&newest.name);
+                let request = AlterClientQuotasRequest {
+                    entries: vec![quota_entry(&newest, true)],
+                    validate_only: false,
+                };
+                change.removed = Some(newest);
+                conversation.ask(stage, 1, &request, 0, change);
+            }
             _ => {
-                // A removal alone changes nothing at a deposed leader that lacks the item, and succeeds, as in Kafka.
                 let mut entries = vec![quota_entry(&item, false)];
                 if self.items.quotas.len() > QUOTAS_KEPT {
                     let oldest = self.items.quotas.pop_front().expect("just counted");
@@ -138,6 +153,18 @@ impl Writer {
                 conversation.ask(stage, 1, &request, 0, change);
             }
         }
+    }
+}
+
+/// A request that removes a quota which never existed.
+pub fn needless_removal() -> AlterClientQuotasRequest<'static> {
+    let item = Item {
+        name: "absent".into(),
+        is_forwarded: false,
+    };
+    AlterClientQuotasRequest {
+        entries: vec![quota_entry(&item, true)],
+        validate_only: false,
     }
 }
 
@@ -174,7 +201,13 @@ impl Items {
             }
             ApiKey::DELETE_TOPICS => {
                 let response: DeleteTopicsResponse<'_> = answer.body();
-                (response.responses[0].error_code, &mut self.topics)
+                let error = response.responses[0].error_code;
+                assert!(
+                    answer.asked.what.is_forwarded
+                        || error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    "a controller does not know a topic whose creation was acknowledged"
+                );
+                (error, &mut self.topics)
             }
             _ => {
                 let response: AllocateProducerIdsResponse = answer.body();

@@ -1,0 +1,148 @@
+//! Tests of single voters, whose messages are passed by hand.
+
+use super::*;
+use crate::quorum::journal;
+use crate::types::Timestamp;
+
+const NOW: Now = Now {
+    monotonic_us: 0,
+    wall: Timestamp(0),
+};
+
+fn member(id: MemberId) -> Member {
+    Member {
+        id,
+        node: NodeId(id as i32),
+        directory: Uuid::ZERO,
+        endpoints: Vec::new(),
+        role: Role::Voter,
+    }
+}
+
+/// Of three voters. It has no `metadata.version`, so no voter installs it.
+fn checkpoint(index: u64) -> Applied {
+    let mut applied = Applied {
+        quorum_id: Uuid([1; 16]),
+        index,
+        term: 1,
+        members: (1..=3).map(member).collect(),
+        ..Applied::default()
+    };
+    applied.state.position = LogPosition {
+        end: Offset(5),
+        epoch: LeaderEpoch(1),
+    };
+    applied
+}
+
+fn start(id: MemberId) -> Voter {
+    let hard_state = HardState {
+        term: 1,
+        commit: 1,
+        ..HardState::default()
+    };
+    let frame = journal::frame(&member(id), Some(&checkpoint(1)), &hard_state, [].iter());
+    let seed = Seed {
+        config: VoterConfig {
+            static_voters: Vec::new(),
+            servers: Vec::new(),
+            listener: String::new(),
+            election_timeout_ms: 1000,
+            auto_join: false,
+            has_shared_name: false,
+            bytes_between_snapshots: 1 << 20,
+            snapshot_interval_ms: 0,
+        },
+        node: member(id).node,
+        directory: Uuid::ZERO,
+        endpoints: Vec::new(),
+        incarnation: Uuid::ZERO,
+        journal: Journal::parse(&frame),
+        state: checkpoint(1).state,
+        found: FoundLog::default(),
+        random: Box::new(|| 4),
+    };
+    let mut voter = Voter::new(seed, NOW);
+    write(&mut voter);
+    voter
+}
+
+/// Completes all writes. Returns whether there was any.
+fn write(voter: &mut Voter) -> bool {
+    let mut has_written = false;
+    loop {
+        voter.process_ready(NOW);
+        if voter.poll_write(NOW).is_none() {
+            return has_written;
+        }
+        voter.on_written();
+        has_written = true;
+    }
+}
+
+/// Passes messages between two voters until they have none, and drops those for the third. Returns whether either wrote.
+fn exchange(one: &mut Voter, other: &mut Voter) -> bool {
+    let mut has_written = false;
+    let (mut from, mut to) = (one, other);
+    loop {
+        has_written |= write(from) | write(to);
+        if !from.has_messages() && !to.has_messages() {
+            return has_written;
+        }
+        let status = from.status().unwrap();
+        for bundle in from.take_bundles() {
+            to.on_bundle(NOW, &status, &bundle.bytes);
+        }
+        (from, to) = (to, from);
+    }
+}
+
+fn elect(candidate: &mut Voter, other: &mut Voter) {
+    candidate.node.campaign().unwrap();
+    exchange(candidate, other);
+    assert!(candidate.can_propose());
+}
+
+#[test]
+fn a_follower_confirms_the_leader_without_a_write() {
+    let (mut leader, mut follower) = (start(1), start(2));
+    elect(&mut leader, &mut follower);
+    let round = leader.request_round();
+    leader.process_ready(NOW);
+    assert!(leader.confirmed_round() < round);
+    assert!(!exchange(&mut leader, &mut follower));
+    assert_eq!(leader.confirmed_round(), round);
+}
+
+#[test]
+fn a_deposed_leader_is_not_confirmed() {
+    let (mut deposed, mut follower, mut third) = (start(1), start(2), start(3));
+    elect(&mut deposed, &mut follower);
+    elect(&mut follower, &mut third);
+    assert!(deposed.can_propose());
+    let round = deposed.request_round();
+    exchange(&mut deposed, &mut third);
+    assert!(deposed.confirmed_round() < round && deposed.leader_epoch().is_none());
+}
+
+#[test]
+fn nothing_is_written_after_a_refused_snapshot() {
+    let mut voter = start(2);
+    // A write is staged, which would record the snapshot's commit index without the snapshot.
+    voter.writer.stage(&[]);
+    let offered = checkpoint(9);
+    let mut snapshot = offered.raft_snapshot();
+    snapshot.data = offered.encode(&offered.state.snapshot()).into();
+    let mut message = Message {
+        msg_type: MessageType::MsgSnapshot,
+        term: 1,
+        ..Message::default()
+    };
+    message.set_snapshot(snapshot);
+    let bundle = codec::encode_bundle(2, &[message], &EpochHistory::default());
+    voter.on_bundle(NOW, &start(1).status().unwrap(), &bundle);
+    let failure = voter.failure().unwrap();
+    assert!(failure.starts_with("failed to install"), "{failure}");
+    assert!(voter.poll_write(NOW).is_none());
+    assert!(voter.is_settled() && voter.last_write().is_none());
+}
