@@ -164,6 +164,8 @@ pub(crate) mod bug {
         LeadershipNotConfirmed,
         /// A damaged last frame of a voter's journal passes for a torn write.
         DamagedFrameTruncated,
+        /// A share consumer is sent batches whose CRC and offsets were not checked.
+        ShareBatchNotVerified,
     }
 
     #[cfg(feature = "mutations")]

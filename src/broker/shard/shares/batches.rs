@@ -1,23 +1,24 @@
 //! Where the batches of a share partition's window lie, and those just after it.
 //!
-//! A read of the log yields bytes, but records are acquired by offset. The boundaries of the newest batches are in the
-//! log's memory. Others are found by a job that reads only headers, ahead of the members. Redeliveries need neither.
+//! A read of the log yields bytes, but records are acquired by offset. A job finds the boundaries of the batches, ahead
+//! of the members. It verifies them too, because a client rejects a corrupt batch for good. Only batches that were appended
+//! while a fetch waited are taken from the log's memory.
 
-use crate::batch::{HEADER_BYTES, Header};
-use crate::io::{Disk, File, FileRange};
+use crate::batch::Header;
+use crate::io::FileRange;
 use crate::job::jobs;
-use crate::log::{Aborted, Log};
+use crate::log::{Aborted, Log, Source, Walk};
 use crate::mutation::bug::Bug;
 use crate::share::{AcquiredRange, Extent};
+use crate::store::files::FileSource;
 use crate::types::{Few, Offset};
 use std::collections::VecDeque;
 use std::io;
 
 /// One read finds at most so many batches.
 const BATCHES_PER_READ_MAX: usize = 2048;
-/// After a batch of less than [`SMALL_BATCH_BYTES`], so much is read at once. After a larger one, only the next header.
-const DENSE_READ_BYTES: usize = 64 * 1024;
-const SMALL_BATCH_BYTES: usize = 4 * 1024;
+/// How much a scan reads at once.
+const CHUNK_BYTES: usize = 128 * 1024;
 /// The size of a batch that holds a transaction marker.
 const MARKER_BATCH_BYTES: u32 = 78;
 
@@ -37,39 +38,94 @@ pub(crate) struct Span {
     batch: Option<FileRange>,
 }
 
+/// What a scan is to find.
+#[derive(Debug)]
+pub(crate) struct ScanPlan {
+    /// The offset whose batch, or the next one, begins the range.
+    pub(super) from: Offset,
+    /// No batch but the first is begun at or beyond this offset.
+    pub(super) until: Offset,
+    pub(super) readable_to: Offset,
+    pub(super) aborted: Box<[Aborted]>,
+    pub(super) expects_gaps: bool,
+    /// The first batch has been compared with its predecessor, so its offsets are right.
+    pub(super) trusts_first: bool,
+}
+
 jobs! {
-    /// Finds the batches in a range that begins with the one for the offset `from`.
-    ScanBatches(disk, range: FileRange, from: Offset, readable_to: Offset, aborted: Box<[Aborted]>, expects_gaps: bool)
-        in Disk -> io::Result<Vec<Span>>
-    {
-        let mut headers = HeaderReader { disk, file: &range.file, position: range.position, bytes: Vec::new() };
-        let (mut spans, mut next) = (Vec::new(), from);
-        let (mut position, end) = (range.position, range.position + range.length);
-        let mut read_bytes = HEADER_BYTES;
-        while position < end && spans.len() < BATCHES_PER_READ_MAX {
-            let is_first = position == range.position;
-            let Some(header) = headers.at(position, read_bytes)?.filter(|header| header.last_offset() >= next) else {
-                if is_first {
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, "there is no batch where one should be"));
-                }
-                break;
+    /// Finds the intact batches at the start of a range. `None` if the first is in doubt.
+    ScanBatches(disk, range: FileRange, plan: ScanPlan) in Disk -> io::Result<Option<Vec<Span>>> {
+        let source = FileSource::new(disk, range.file.clone())?;
+        let end = source.length().min(range.position + range.length);
+        plan.scan(&mut Walk::in_chunks(&source, end, CHUNK_BYTES), &range)
+    }
+}
+
+impl ScanPlan {
+    fn scan(&self, walk: &mut Walk<'_>, range: &FileRange) -> io::Result<Option<Vec<Span>>> {
+        let (mut spans, mut next, mut position) = (Vec::new(), self.from, range.position);
+        while spans.is_empty() || next < self.until && spans.len() < BATCHES_PER_READ_MAX {
+            let Some(header) = self.check(walk, position, next, spans.is_empty())? else {
+                return Ok((!spans.is_empty()).then_some(spans));
             };
             let (last, length) = (header.last_offset(), header.size() as u64);
-            // The header of an old message names only its last offset.
-            let follows_gap = header.base_offset > next && !header.is_legacy();
-            // No CRC covers a base offset. After an unexpected gap the next read starts there, and the store checks it.
-            if position + length > end || last >= readable_to || follows_gap && !is_first && !expects_gaps {
+            if last >= self.readable_to {
                 break;
             }
-            if follows_gap {
-                spans.push(Span { last: header.base_offset.plus(-1), batch: None });
+            // The header of an old message names only its last offset.
+            if header.base_offset > next && !header.is_legacy() {
+                spans.push(Span {
+                    last: header.base_offset.plus(-1),
+                    batch: None,
+                });
             }
-            let batch = is_delivered(&header, &aborted).then(|| FileRange { file: range.file.clone(), position, length });
+            let batch = is_delivered(&header, &self.aborted).then(|| FileRange {
+                file: range.file.clone(),
+                position,
+                length,
+            });
             spans.push(Span { last, batch });
             (next, position) = (last.plus(1), position + length);
-            read_bytes = if header.size() < SMALL_BATCH_BYTES { DENSE_READ_BYTES } else { HEADER_BYTES };
         }
-        Ok(spans)
+        Ok(Some(spans))
+    }
+
+    /// The header at that position, if its batch is intact and the next for the offset `next`. No CRC covers a base offset,
+    /// so one that is not `next` needs a witness.
+    fn check(
+        &self,
+        walk: &mut Walk<'_>,
+        position: u64,
+        next: Offset,
+        is_first: bool,
+    ) -> io::Result<Option<Header>> {
+        let Some(header) = walk.header(position)?.filter(|it| it.last_offset() >= next) else {
+            return Ok(None);
+        };
+        if Bug::ShareBatchNotVerified.is_planted() {
+            return Ok(Some(header));
+        }
+        if !walk.crc_holds(position, &header)? {
+            return Ok(None);
+        }
+        if header.base_offset == next || header.is_legacy() || is_first && self.trusts_first {
+            return Ok(Some(header));
+        }
+        let following = walk.header(position + header.size() as u64)?;
+        let following = following.map(|it| it.base_offset);
+        let is_witnessed = match (is_first, header.base_offset < next) {
+            // The read begins within the batch.
+            (true, true) => following.unwrap_or(self.readable_to) == header.next_offset(),
+            (false, false) => self.expects_gaps && following >= Some(header.next_offset()),
+            (true, false) | (false, true) => false,
+        };
+        Ok(is_witnessed.then_some(header))
+    }
+}
+
+impl Span {
+    pub(super) fn last(&self) -> Offset {
+        self.last
     }
 }
 
@@ -82,39 +138,6 @@ fn is_delivered(header: &Header, aborted: &[Aborted]) -> bool {
         && aborted.iter().any(holds_it)
         && !Bug::ShareAbortedDelivered.is_planted();
     header.is_legacy() || !(header.is_control() || header.record_count == 0 || is_aborted)
-}
-
-struct HeaderReader<'a> {
-    disk: &'a dyn Disk,
-    file: &'a File,
-    /// Where `bytes` were read.
-    position: u64,
-    bytes: Vec<u8>,
-}
-
-impl HeaderReader<'_> {
-    /// Positions ascend.
-    fn at(&mut self, position: u64, read_bytes: usize) -> io::Result<Option<Header>> {
-        if position + HEADER_BYTES as u64 > self.position + self.bytes.len() as u64 {
-            self.bytes.resize(read_bytes, 0);
-            let mut count = 0;
-            while count < HEADER_BYTES {
-                match self.disk.read_at(
-                    self.file,
-                    position + count as u64,
-                    &mut self.bytes[count..],
-                )? {
-                    0 => break,
-                    more => count += more,
-                }
-            }
-            self.bytes.truncate(count);
-            self.position = position;
-        }
-        Ok(Header::find(
-            &self.bytes[(position - self.position) as usize..],
-        ))
-    }
 }
 
 impl BatchIndex {

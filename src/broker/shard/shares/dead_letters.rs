@@ -3,9 +3,9 @@
 //! A record is archived only when its letter is committed. Any failure is retried with a growing pause for as long as the
 //! group names a dead-letter topic. A letter may be written twice, if its outcome was unknown or the leader changed.
 //!
-//! A corrupt original is given time to be repaired from another replica. After that its letter has only headers.
+//! A corrupt or missing original waits for its repair. If it has no other copy, its letter has only headers after a timeout.
 
-use super::{Entry, ShareContext, describe};
+use super::{Entry, ShareContext, describe, is_damaged, may_be_repaired};
 use crate::batch::Header;
 use crate::mail::{CreateTopic, FetchBatches, FetchedBatches, ProduceBatch};
 use crate::metadata::{NewTopic, Refusal, Resource};
@@ -18,6 +18,9 @@ use crate::wire::ErrorCode;
 
 /// The topic property that permits dead letters.
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
+
+const AWAITS_REPAIR: &str = "it waits for a repair. Start its other replicas, or give the copy up with the group's \
+                             errors.deadletterqueue.copy.record.enable=false";
 
 const LETTERS_PER_BATCH_MAX: usize = 1000;
 /// How much of the source is read for one batch of copies.
@@ -73,6 +76,9 @@ impl Entry {
         };
         if Bug::ShareArchiveBeforeDeadLetter.is_planted() {
             window.archive(&letters, now.monotonic_us);
+        }
+        if self.dead_letters.corrupt_since_us.is_some() {
+            context.readers.suspect(self.key.partition, first);
         }
         let partitions = &mut *context.partitions;
         let log_start = partitions
@@ -158,7 +164,15 @@ impl Entry {
     ) {
         let offset = letters[0].offset;
         let repair_ms = partitions.env().config.unclean_recovery_timeout_ms();
+        let may_be_repaired = may_be_repaired(partitions, self.key.partition);
         let why = match result {
+            // The read has passed a gap for which a replica is overdue.
+            Ok(_)
+                if may_be_repaired
+                    && is_damaged(partitions, self.key.partition, offset..=offset) =>
+            {
+                AWAITS_REPAIR.to_owned()
+            }
             Ok(FetchedBatches { batches }) => {
                 self.dead_letters.corrupt_since_us = None;
                 let end = batches
@@ -170,16 +184,15 @@ impl Entry {
                 }
                 "it is not readable yet".to_owned()
             }
-            Err(refusal) => {
-                if refusal.code == ErrorCode::CORRUPT_MESSAGE
-                    && self.dead_letters.on_corrupt_original(now, repair_ms)
-                {
+            Err(refusal) if refusal.code == ErrorCode::CORRUPT_MESSAGE => {
+                if self.dead_letters.on_corrupt_original(now, repair_ms) && !may_be_repaired {
                     // The end of the corrupt batch is unknown, and the next original may be intact.
                     letters.truncate(1);
                     return self.produce(partitions, now, destination, letters, None);
                 }
-                describe(&refusal)
+                format!("{}: {AWAITS_REPAIR}", refusal.code.name())
             }
+            Err(refusal) => describe(&refusal),
         };
         let why = format!("the record at offset {offset} cannot be copied: {why}");
         self.on_dead_letter_failure(partitions, now, why);

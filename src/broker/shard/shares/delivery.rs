@@ -2,14 +2,19 @@
 //!
 //! At most one read is in flight, and no fetch depends on it: a fetch is answered by whichever of its partitions has
 //! records first, or by its deadline.
+//!
+//! Delivery stops before a corrupt or missing batch until that is repaired, however long it takes. Its records are neither
+//! acquired nor archived.
 
-use super::batches::{BatchIndex, ScanBatches, Span};
-use super::{Entry, RETRY_US, ShareContext, Shares, answer};
+use super::batches::{BatchIndex, ScanBatches, ScanPlan, Span};
+use super::{Entry, RETRY_US, ShareContext, Shares, answer, is_damaged, may_be_repaired};
+use crate::log::Flaw;
 use crate::mail::{Delivery, Outbox, ReadResult, Seen, ShareFetch, ShareOutcome};
 use crate::metadata::Refusal;
 use crate::shard::data::{LookUp, Partitions, To};
 use crate::share::{Budget, Member};
 use crate::store::Want;
+use crate::store::integrity::{Verified, VerifyOffset};
 use crate::types::{Desk, Few, Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
@@ -20,6 +25,9 @@ use std::sync::Arc;
 const READ_BYTES_MAX: u64 = 4 << 20;
 /// A read is dropped without a result when its log is closed. After this long another one may begin.
 const READ_TIMEOUT_US: u64 = 30_000_000;
+
+/// For how long a batch counts as intact once it was appended, or once deliveries from its scan have begun.
+const INTACT_US: u64 = 1_000_000;
 
 /// A fetch that does not wait leaves before its read ends. The result is kept for the next one, about ten minutes at most.
 const UNUSED_READ_SWEEPS: u32 = 120;
@@ -36,6 +44,12 @@ pub(super) struct Deliveries {
     generation: u32,
     /// How many more sweeps `batches` survive without use. They keep files open.
     sweeps_left: u32,
+    /// When `batches` have to be scanned again. It is set by the first delivery, so every scan serves some fetch.
+    expires_us: Option<u64>,
+    /// An end of the log, and when it was seen.
+    log_end_seen: Option<(Offset, u64)>,
+    /// The log's verifier has found nothing wrong at this offset since the last scan.
+    verified: Option<Offset>,
     read: Option<Read>,
     reads: u64,
     /// A read from the first offset found nothing while the log was readable up to the second.
@@ -77,6 +91,23 @@ impl Deliveries {
 
     pub(super) fn forget_batches(&mut self) {
         (self.batches, self.read, self.found_nothing) = (BatchIndex::default(), None, None);
+        (self.expires_us, self.verified) = (None, None);
+    }
+
+    /// Precedes deliveries to fetches that can wait for a new scan.
+    pub(super) fn forget_expired_batches(&mut self, now: Now) {
+        if self
+            .expires_us
+            .is_some_and(|due_us| due_us <= now.monotonic_us)
+        {
+            self.forget_batches();
+        }
+    }
+
+    /// Whether a fetch waits for the batches from that offset on, and they have only just been appended.
+    fn is_awaited_append(&self, offset: Offset, now: Now) -> bool {
+        let is_new = |(end, seen_us)| offset >= end && now.monotonic_us < seen_us + INTACT_US;
+        self.log_end_seen.is_some_and(is_new) && self.has_waiters()
     }
 
     pub(super) fn sweep(&mut self, now: Now) {
@@ -85,7 +116,7 @@ impl Deliveries {
             .take_if(|read| read.began_us + READ_TIMEOUT_US <= now.monotonic_us);
         match self.sweeps_left.checked_sub(1) {
             Some(left) => self.sweeps_left = left,
-            None => self.batches = BatchIndex::default(),
+            None => (self.batches, self.expires_us) = (BatchIndex::default(), None),
         }
     }
 
@@ -101,6 +132,7 @@ impl Entry {
         while let Some((_, fetch)) = self.delivery.waiters.get(at) {
             if !fetch.is_claimed() {
                 let bytes_min = fetch.bytes_min;
+                self.delivery.forget_expired_batches(context.now);
                 match self.has_records(context, bytes_min) {
                     None => return,
                     Some(false) => {
@@ -189,6 +221,7 @@ impl Entry {
         let (slot, partition) = context.partitions.leading(self.key.partition).ok()?;
         let (log, generation) = (partition.store.log(), partition.store.generation());
         let (log_start, readable_to) = (log.log_start(), log.bound(isolation));
+        let log_end = log.log_end();
         if std::mem::replace(&mut self.delivery.generation, generation) != generation {
             self.delivery.forget_batches();
         }
@@ -212,10 +245,18 @@ impl Entry {
         {
             self.read(context, slot, from, readable_to);
         }
-        let batches = &self.delivery.batches;
+        let delivery = &mut self.delivery;
+        if delivery
+            .log_end_seen
+            .is_none_or(|(_, seen_us)| seen_us + INTACT_US / 2 <= now_us)
+        {
+            delivery.log_end_seen = Some((log_end, now_us));
+        }
+        let batches = &delivery.batches;
         batches.extent_at(next)?.batch_bytes?;
-        self.delivery.sweeps_left = 1;
-        Some(next < window_end || batches.end() < readable_to || batches.has_bytes(next, bytes_min))
+        delivery.sweeps_left = 1;
+        let has_more = batches.end() < readable_to && delivery.read.is_none();
+        Some(next < window_end || has_more || batches.has_bytes(next, bytes_min))
     }
 
     pub(super) fn acquire(
@@ -234,6 +275,9 @@ impl Entry {
         if acquired.is_empty() {
             return None;
         }
+        self.delivery
+            .expires_us
+            .get_or_insert(context.now.monotonic_us + INTACT_US);
         if let Some((_, partition)) = context.partitions.find(self.key.partition) {
             partition.traffic.fetches += 1;
         }
@@ -293,11 +337,12 @@ impl Entry {
                 ErrorCode::NONE => Ok(Vec::new()),
                 error => Err(error),
             };
-            return self.end_read(context.now, read, spans);
+            return self.end_read(context.partitions, context.now, read, spans);
         };
         let readable_to = result.readable_to;
         if is_immediate
             && result.aborted.is_empty()
+            && self.delivery.is_awaited_append(read.from, context.now)
             && self.delivery.batches.extend_from_memory(
                 partition.store.log(),
                 read.from,
@@ -309,23 +354,95 @@ impl Entry {
             return;
         }
         let (number, log_dir) = (self.number, partition.log_dir);
-        let scan = ScanBatches {
-            range,
+        let trusts_first = self.delivery.verified.take() == Some(read.from)
+            || read.from < partition.store.log().local_log_start();
+        let plan = ScanPlan {
             from: read.from,
+            until: read.from.plus(self.settings.record_locks_max.into()),
             readable_to,
             aborted: result.aborted,
             expects_gaps: partition.config.is_compacted(),
+            trusts_first,
         };
         context.partitions.env_mut().submit_in(
             log_dir,
-            scan,
+            ScanBatches { range, plan },
             context.out,
             move |shares: &mut Shares, partitions: &mut Partitions, now, spans, out| {
-                if let Some(entry) = shares.resume(number) {
-                    entry.on_scanned(partitions, now, read, spans, out);
+                let Some(entry) = shares.resume(number).filter(|it| it.is_reading(read)) else {
+                    return;
+                };
+                let spans = match spans {
+                    Ok(Some(spans)) => Ok(spans),
+                    Ok(None) if !trusts_first => return entry.verify(partitions, now, read, out),
+                    Ok(None) => Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "there is no intact batch",
+                    )),
+                    Err(error) => Err(error),
+                };
+                entry.on_scanned(partitions, now, read, spans, out);
+            },
+        );
+    }
+
+    fn is_reading(&self, read: Read) -> bool {
+        self.delivery.read.is_some_and(|it| it.id == read.id)
+    }
+
+    /// Has the log's verifier decide on the first batch of a read, with its predecessor in view.
+    fn verify(&mut self, partitions: &mut Partitions, now: Now, read: Read, out: &mut Outbox) {
+        let partition = partitions.by_id(self.key.partition);
+        let Some(partition) = partition.filter(|_| !partitions.env().is_leaving) else {
+            return self.postpone_read(now);
+        };
+        let (number, log_dir) = (self.number, partition.log_dir);
+        let job = VerifyOffset {
+            verification: partition.store.verify_from(read.from),
+            offset: read.from,
+        };
+        partitions.env_mut().submit_in(
+            log_dir,
+            job,
+            out,
+            move |shares: &mut Shares, partitions: &mut Partitions, now, verified, out| {
+                if let Some(entry) = shares.resume(number).filter(|it| it.is_reading(read)) {
+                    entry.on_verified(partitions, now, read, verified, out);
                 }
             },
         );
+    }
+
+    fn on_verified(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        read: Read,
+        verified: Verified,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.find(self.key.partition);
+        let Some((slot, _)) =
+            partition.filter(|(_, it)| it.store.is_subject_of(&verified.verification))
+        else {
+            return self.postpone_read(now);
+        };
+        let corruption = match verified.found {
+            Ok(corruption) => corruption,
+            Err(error) => return self.on_scanned(partitions, now, read, Err(error), out),
+        };
+        if let Some(corruption) = corruption {
+            let is_first = corruption.offsets.start <= read.from && corruption.flaw != Flaw::Epoch;
+            partitions.add_corruption(slot, corruption);
+            if is_first {
+                return self.end_read(partitions, now, read, Err(ErrorCode::CORRUPT_MESSAGE));
+            }
+        }
+        (self.delivery.read, self.delivery.verified) = (None, Some(read.from));
+    }
+
+    fn postpone_read(&mut self, now: Now) {
+        (self.delivery.read, self.delivery.retry_us) = (None, now.monotonic_us + RETRY_US);
     }
 
     fn on_scanned(
@@ -336,13 +453,6 @@ impl Entry {
         spans: io::Result<Vec<Span>>,
         out: &mut Outbox,
     ) {
-        if self
-            .delivery
-            .read
-            .is_none_or(|current| current.id != read.id)
-        {
-            return;
-        }
         let spans = spans.map_err(|error| {
             if self.delivery.failure.is_none() {
                 tracing::error!(
@@ -357,10 +467,23 @@ impl Entry {
                 _ => ErrorCode::KAFKA_STORAGE_ERROR,
             }
         });
-        self.end_read(now, read, spans);
+        // Consumers pass a gap for which a replica is overdue. They can read it again, and a queue cannot.
+        let spans = spans.and_then(|spans| match spans.first() {
+            Some(first) if is_damaged(partitions, self.key.partition, read.from..=first.last()) => {
+                Err(ErrorCode::KAFKA_STORAGE_ERROR)
+            }
+            _ => Ok(spans),
+        });
+        self.end_read(partitions, now, read, spans);
     }
 
-    fn end_read(&mut self, now: Now, read: Read, spans: Result<Vec<Span>, ErrorCode>) {
+    fn end_read(
+        &mut self,
+        partitions: &Partitions,
+        now: Now,
+        read: Read,
+        spans: Result<Vec<Span>, ErrorCode>,
+    ) {
         let delivery = &mut self.delivery;
         (delivery.read, delivery.failure) = (None, None);
         match spans {
@@ -375,6 +498,15 @@ impl Entry {
                 delivery.retry_us = now.monotonic_us + RETRY_US;
                 // Retention has overtaken the read, which the next attempt sees.
                 if error != ErrorCode::OFFSET_OUT_OF_RANGE {
+                    // Clients retry this error by themselves, and raise the other to the application.
+                    let error = match error {
+                        ErrorCode::CORRUPT_MESSAGE
+                            if may_be_repaired(partitions, self.key.partition) =>
+                        {
+                            ErrorCode::KAFKA_STORAGE_ERROR
+                        }
+                        error => error,
+                    };
                     delivery.fail(Refusal::new(
                         error,
                         format!("The log cannot be read at offset {}.", read.from),

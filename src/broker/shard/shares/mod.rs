@@ -7,7 +7,7 @@
 //! | File | Holds |
 //! |---|---|
 //! | `delivery` | Waiting fetches, reads of the log, acquisition |
-//! | `batches` | The index from offsets to file ranges |
+//! | `batches` | The index from offsets to verified file ranges |
 //! | `state` | Loading and storing with the share coordinator, acknowledgements |
 //! | `dead_letters` | Writing dead letters |
 
@@ -17,14 +17,14 @@ mod delivery;
 mod state;
 
 use crate::config::ShareDelivery;
-use crate::log::Isolation;
+use crate::log::{Flaw, Isolation};
 use crate::mail::{
     Answer, Ask, LeaderCall, LeaderResult, Mail, Outbox, ShareAnswer, ShareAsk, ShareFetch,
     ShareOutcome,
 };
 use crate::metadata::Refusal;
 use crate::metrics::{ShareCounters, ShareReport};
-use crate::shard::data::{Activity, Partitions, Readers};
+use crate::shard::data::{Activity, Partitions, Readers, may_repair_from_remote};
 use crate::shard_env::ShardEnv;
 use crate::share::{Acknowledgement, Member, SharePartition};
 use crate::share_state::ShareKey;
@@ -32,6 +32,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Few, LeaderEpoch, Now, Offset, PartitionId, Places, ReturnTo};
 use crate::wire::ErrorCode;
 use millstream_client::internal::SharePartitionWindow;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The share partitions that one shard holds at most.
@@ -247,6 +248,9 @@ impl Shares {
         for &number in &numbers {
             let entry = self.entries.get_mut(number).expect("it was just entered");
             lock_duration_ms = Some(entry.settings.lock_duration_ms);
+            if fetch.waits {
+                entry.delivery.forget_expired_batches(context.now);
+            }
             // Members that have waited come first.
             entry.serve_waiters(context);
             if !budget.is_spent() && entry.has_records(context, fetch.bytes_min) == Some(true) {
@@ -637,6 +641,23 @@ impl Entry {
 fn leader_epoch(partitions: &Partitions, id: PartitionId) -> Option<LeaderEpoch> {
     let partition = partitions.by_id(id)?;
     (partition.leadership.leads() && !partitions.env().is_leaving).then_some(partition.epoch)
+}
+
+/// Whether any of these offsets is known to be corrupt or missing.
+fn is_damaged(partitions: &Partitions, id: PartitionId, offsets: RangeInclusive<Offset>) -> bool {
+    partitions.by_id(id).is_some_and(|partition| {
+        partition.store.integrity().corruptions().any(|it| {
+            it.flaw != Flaw::Epoch
+                && it.offsets.start <= *offsets.end()
+                && *offsets.start() < it.offsets.end
+        })
+    })
+}
+
+/// Whether another replica, running or not, or the remote tier may have what is damaged here.
+fn may_be_repaired(partitions: &Partitions, id: PartitionId) -> bool {
+    let assigned = partitions.env().image.partition(id.topic, id.index);
+    assigned.is_some_and(|(_, it)| it.replicas.len() > 1) || may_repair_from_remote(partitions, id)
 }
 
 /// Unlike in Kafka, a dead-letter topic needs no `share.version` 2: ignoring it at level 1 would silently drop records.
