@@ -150,6 +150,7 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_members;
+mod share_repairs;
 mod share_sessions;
 mod share_states;
 mod start_checks;

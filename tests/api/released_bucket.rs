@@ -60,7 +60,10 @@ fn assert_keeps_the_topology(voters: &Voters) {
     assert_eq!(topology.epoch, 7);
     let subtopology = &topology.subtopologies.expect("it is configured")[0];
     assert_eq!(&*subtopology.source_topics[0], "jobs");
-    assert_eq!(&*subtopology.state_changelog_topics[0].name, "app-changelog");
+    assert_eq!(
+        &*subtopology.state_changelog_topics[0].name,
+        "app-changelog"
+    );
 }
 
 fn assert_finishes_the_copies(voters: &Voters) {

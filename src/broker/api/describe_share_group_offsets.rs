@@ -2,6 +2,9 @@
 //!
 //! The group coordinator names the partitions unless the request does, the share coordinator has their start offsets,
 //! and their leaders have the end offsets. Each of the last two is asked once for all groups.
+//!
+//! A state that the current leader has not loaded may cover records that the log has lost. It is compared with the leader's
+//! epochs, so the start offset is the one at which delivery will resume.
 
 use super::pending::Pending;
 use super::request::{Context, Head, Progress, partition_of};
@@ -12,9 +15,10 @@ use crate::group::Partitions;
 use crate::group::share::InitializedPartitions;
 use crate::io::Pieces;
 use crate::log::Isolation;
-use crate::mail::{LeaderResult, ListOffset};
+use crate::mail::{FindEpochEnd, LeaderResult, ListOffset};
 use crate::security::Operation;
-use crate::share_state::{ReadStateSummary, ShareKey};
+use crate::share::start_after_epoch_end;
+use crate::share_state::{ReadState, ReadStateSummary, ShareKey, StoredState};
 use crate::types::{PartitionId, TopicId};
 use crate::wire::{DecodeError, ErrorCode};
 use millstream_formats::internal::{
@@ -23,7 +27,7 @@ use millstream_formats::internal::{
 };
 use std::sync::Arc;
 
-/// For each of the two calls. Clients wait 30 s for a response.
+/// For each of the four calls. Clients wait 30 s for a response.
 const TIMEOUT_MS: u64 = 5_000;
 const LATEST: i64 = -1;
 
@@ -185,6 +189,62 @@ impl Lookup {
             .map(|(_, call)| call.clone())
             .collect();
         leader_calls::call::<ReadStateSummary>(context, calls, TIMEOUT_MS, |context, results| {
+            self.read_unchecked_states(context, results)
+        })
+    }
+
+    fn read_unchecked_states(
+        self,
+        context: &mut Context<'_>,
+        results: Vec<LeaderResult<ReadStateSummary>>,
+    ) -> Progress {
+        let (mut indexes, mut calls) = (Vec::new(), Vec::new());
+        for (index, ((_, call), result)) in self.summaries.iter().zip(&results).enumerate() {
+            let id = call.key.partition;
+            if let Ok(summary) = result
+                && let Some((_, partition)) = context.image.partition(id.topic, id.index)
+                && summary.start_offset.0 >= 0
+                && partition.leader.0 >= 0
+                && (0..partition.leader_epoch.0).contains(&summary.leader_epoch.0)
+            {
+                indexes.push(index);
+                // With the stored leader epoch, the read fences nobody.
+                calls.push(ReadState {
+                    key: call.key.clone(),
+                    leader_epoch: summary.leader_epoch,
+                });
+            }
+        }
+        leader_calls::call::<ReadState>(context, calls, TIMEOUT_MS, |context, states| {
+            let states = indexes.into_iter().zip(states);
+            let states = states.filter_map(|(index, state)| Some((index, state.ok()?)));
+            self.compare_epochs(context, results, states.collect())
+        })
+    }
+
+    /// Each state comes with its index in `results`. A summary whose comparison fails stays as it is stored.
+    fn compare_epochs(
+        self,
+        context: &mut Context<'_>,
+        mut results: Vec<LeaderResult<ReadStateSummary>>,
+        mut states: Vec<(usize, StoredState)>,
+    ) -> Progress {
+        states.retain(|(_, state)| state.log_epoch.is_some());
+        let calls = states.iter().filter_map(|(index, state)| {
+            Some(FindEpochEnd {
+                partition: self.summaries[*index].1.key.partition,
+                epoch: state.log_epoch?.epoch,
+            })
+        });
+        let calls = calls.collect();
+        leader_calls::call::<FindEpochEnd>(context, calls, TIMEOUT_MS, move |context, ends| {
+            for ((index, state), end) in states.into_iter().zip(ends) {
+                if let Some(start) = end.ok().and_then(|end| start_after_epoch_end(&state, end))
+                    && let Ok(summary) = &mut results[index]
+                {
+                    (summary.start_offset, summary.delivery_complete_count) = (start, 0);
+                }
+            }
             self.read_end_offsets(context, results)
         })
     }

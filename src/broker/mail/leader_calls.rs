@@ -8,7 +8,7 @@ use crate::share_state::{
     Call, DeleteState, InitializeState, ReadState, ReadStateSummary, Reply, StateSummary,
     StoredState, WriteState,
 };
-use crate::types::{Offset, PartitionId};
+use crate::types::{LeaderEpoch, Offset, PartitionId};
 use bytes::Bytes;
 
 /// A call with the type of its result.
@@ -45,6 +45,13 @@ pub(crate) struct ListOffset {
     pub(crate) isolation: Isolation,
 }
 
+/// Finds where a leader epoch ends, or the next older one that the log has. The result is that epoch and its end, or -1.
+#[derive(Clone, Debug)]
+pub(crate) struct FindEpochEnd {
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: LeaderEpoch,
+}
+
 /// Reads committed batches from an offset on, including those of open transactions. It does not wait for any.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchBatches {
@@ -72,6 +79,7 @@ pub(crate) enum LeaderAsk {
     ShareState(Call),
     Produce(ProduceBatch),
     ListOffset(ListOffset),
+    EpochEnd(FindEpochEnd),
     Fetch(FetchBatches),
     CreateTopic(CreateTopic),
 }
@@ -83,6 +91,7 @@ impl LeaderAsk {
             LeaderAsk::ShareState(call) => Some(call.key().partition),
             LeaderAsk::Produce(call) => Some(call.partition),
             LeaderAsk::ListOffset(call) => Some(call.partition),
+            LeaderAsk::EpochEnd(call) => Some(call.partition),
             LeaderAsk::Fetch(call) => Some(call.partition),
             LeaderAsk::CreateTopic(_) => None,
         }
@@ -93,6 +102,7 @@ impl LeaderAsk {
 pub(crate) enum LeaderReply {
     Done,
     Offset(Offset),
+    EpochEnd((LeaderEpoch, Offset)),
     ShareState(Reply),
     Fetched(FetchedBatches),
     /// Fetched batches on this broker, or from another one, that the channel has yet to read or to decompress.
@@ -133,6 +143,7 @@ leader_calls! {
         LeaderReply::ShareState(Reply::Summary(summary)) => summary: StateSummary;
     ProduceBatch: |it| LeaderAsk::Produce(it), LeaderReply::Offset(base) => base: Offset;
     ListOffset: |it| LeaderAsk::ListOffset(it), LeaderReply::Offset(offset) => offset: Offset;
+    FindEpochEnd: |it| LeaderAsk::EpochEnd(it), LeaderReply::EpochEnd(end) => end: (LeaderEpoch, Offset);
     FetchBatches: |it| LeaderAsk::Fetch(it), LeaderReply::Fetched(fetched) => fetched: FetchedBatches;
     CreateTopic: |it| LeaderAsk::CreateTopic(it), LeaderReply::Done => {}: ();
 }

@@ -11,7 +11,7 @@ mod truncation;
 
 pub(crate) use dead_letters::{Cause, DeadLetter, Origin, encode_dead_letters};
 pub(crate) use partition::SharePartition;
-pub(crate) use truncation::start_after_truncation;
+pub(crate) use truncation::{start_after_epoch_end, start_after_truncation};
 
 use crate::types::Offset;
 use std::sync::Arc;

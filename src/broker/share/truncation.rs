@@ -4,9 +4,9 @@
 //! Only committed records are delivered, and a clean failover keeps those. So the state never reaches beyond the end of the
 //! epoch in which it was written, unless the log was truncated.
 
-use crate::log::Epochs;
+use crate::log::{EpochStart, Epochs};
 use crate::share_state::StoredState;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::ops::Range;
 
 /// Where delivery has to start again, if the state does not fit a leader's log with these epochs and offsets.
@@ -15,35 +15,50 @@ pub(crate) fn start_after_truncation(
     epochs: &Epochs,
     log: Range<Offset>,
 ) -> Option<Offset> {
-    let stored_end = stored
-        .batches
-        .last()
-        .map_or(stored.start_offset, |batch| batch.last.plus(1));
     let diverged = stored.log_epoch.and_then(|written| {
-        let (found, end) = epochs.end_offset_for(written.epoch, log.end);
-        // If this log lacks the epoch, an older one may have other records at its offsets.
-        let end = if found < written.epoch {
-            end.min(written.start)
-        } else {
-            end
-        };
-        (found.0 >= 0).then_some(end.max(log.start))
+        let end = divergence(written, epochs.end_offset_for(written.epoch, log.end))?;
+        Some(end.max(log.start))
     });
     // Without an epoch, only state beyond the log shows a loss. The first epoch has replaced nothing.
-    let overrun = (stored_end > log.end).then(|| match epochs.entries().last() {
+    let overrun = (end_of(stored) > log.end).then(|| match epochs.entries().last() {
         Some(current) if current.epoch.0 > 0 => current.start.min(log.end),
         _ => log.end,
     });
-    let reused_from = diverged.into_iter().chain(overrun).min()?;
-    (reused_from < stored_end).then_some(stored.start_offset.min(reused_from))
+    restart(stored, diverged.into_iter().chain(overrun).min()?)
+}
+
+/// The same on another broker, from the leader's response to OffsetForLeaderEpoch for the state's epoch.
+pub(crate) fn start_after_epoch_end(
+    stored: &StoredState,
+    epoch_end: (LeaderEpoch, Offset),
+) -> Option<Offset> {
+    restart(stored, divergence(stored.log_epoch?, epoch_end)?)
+}
+
+/// From where the log may have other records than it had in that epoch.
+fn divergence(written: EpochStart, (found, end): (LeaderEpoch, Offset)) -> Option<Offset> {
+    // If this log lacks the epoch, an older one may have other records at its offsets.
+    let end = if found < written.epoch {
+        end.min(written.start)
+    } else {
+        end
+    };
+    (found.0 >= 0 && end.0 >= 0).then_some(end)
+}
+
+fn restart(stored: &StoredState, reused_from: Offset) -> Option<Offset> {
+    (reused_from < end_of(stored)).then_some(stored.start_offset.min(reused_from))
+}
+
+fn end_of(stored: &StoredState) -> Offset {
+    let last = stored.batches.last();
+    last.map_or(stored.start_offset, |batch| batch.last.plus(1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EpochStart;
     use crate::share_state::StateBatch;
-    use crate::types::LeaderEpoch;
 
     /// A state at that start offset, written in an epoch that began at an offset.
     fn state(start: i64, written: Option<(i32, i64)>) -> StoredState {

@@ -96,8 +96,9 @@ pub(crate) struct StoredState {
     pub(crate) start_offset: Offset,
     /// Sorted and disjoint, and none is before the start offset.
     pub(crate) batches: Vec<StateBatch>,
-    /// The state is about no record of a later epoch. Unknown after an initialization, and after a write by Kafka's
-    /// leader or coordinator. The stored leader epoch cannot tell this: a read raises it, and a write does not.
+    /// The state is about no record of a later epoch. Unknown if Kafka's coordinator has stored it last. The stored
+    /// leader epoch cannot tell this: a read raises it, and a write does not. Unless a Millstream leader has sent it, it is
+    /// the partition's leader epoch at the time, and its start is [`Offset::MAX`].
     pub(crate) log_epoch: Option<EpochStart>,
 }
 

@@ -138,6 +138,13 @@ impl State {
         })
     }
 
+    /// A state that Kafka's coordinator has stored is at least about no record of a future epoch.
+    fn assume_epoch(&mut self, current: LeaderEpoch) {
+        if self.summary.start_offset != Offset::UNKNOWN {
+            self.log_epoch.get_or_insert(epoch_without_start(current));
+        }
+    }
+
     fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         if epoch < self.summary.leader_epoch && !Bug::ShareLeaderNotFenced.is_planted() {
             return Err(refusal(ErrorCode::FENCED_LEADER_EPOCH));
@@ -172,14 +179,13 @@ impl Coordinator {
     ) -> Outcome {
         let key = call.key().clone();
         check_fields(&call)?;
-        let partition = image.partition(key.partition.topic, key.partition.index);
-        if partition.is_none() {
+        let Some(current) = current_epoch(image, &key) else {
             return Err(refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
-        }
+        };
         let (entry, reply) = match call {
-            Call::Initialize(call) => (self.initialize(now, call)?, Reply::Done),
-            Call::Read(call) => self.read(now, &call)?,
-            Call::Write(call) => (Some(self.write(now, &call)?), Reply::Done),
+            Call::Initialize(call) => (self.initialize(now, call, current)?, Reply::Done),
+            Call::Read(call) => self.read(now, &call, current)?,
+            Call::Write(call) => (Some(self.write(now, &call, current)?), Reply::Done),
             Call::Delete(_) => {
                 let deleted = self.states.remove(&key);
                 (deleted.map(|_| Entry::Tombstone), Reply::Done)
@@ -197,7 +203,12 @@ impl Coordinator {
         Ok(reply)
     }
 
-    fn initialize(&mut self, now: Now, call: InitializeState) -> Result<Option<Entry>, Refusal> {
+    fn initialize(
+        &mut self,
+        now: Now,
+        call: InitializeState,
+        current: LeaderEpoch,
+    ) -> Result<Option<Entry>, Refusal> {
         let has_start = call.start_offset != Offset::UNKNOWN;
         let summary = StateSummary {
             state_epoch: call.state_epoch,
@@ -206,6 +217,7 @@ impl Coordinator {
             delivery_complete_count: if has_start { 0 } else { -1 },
         };
         let mut state = State::new(summary, now.wall, self.position);
+        state.log_epoch = has_start.then(|| epoch_without_start(current));
         if let Some(old) = self.states.get(&call.key) {
             let is_same = old.summary.start_offset == call.start_offset && old.batches.is_empty();
             if call.state_epoch == old.summary.state_epoch && is_same {
@@ -223,22 +235,33 @@ impl Coordinator {
         Ok(Some(entry))
     }
 
-    fn read(&mut self, now: Now, call: &ReadState) -> Result<(Option<Entry>, Reply), Refusal> {
+    fn read(
+        &mut self,
+        now: Now,
+        call: &ReadState,
+        current: LeaderEpoch,
+    ) -> Result<(Option<Entry>, Reply), Refusal> {
         let state = self.states.get_mut(&call.key);
         let state = state.ok_or_else(|| uninitialized("Read"))?;
         state.check_leader(call.leader_epoch)?;
         state.summary.leader_epoch = call.leader_epoch;
-        let entry = state.record(&self.config, now, self.position, &[]);
         let stored = StoredState {
             state_epoch: state.summary.state_epoch,
             start_offset: state.summary.start_offset,
             batches: state.batches.clone(),
             log_epoch: state.log_epoch,
         };
+        state.assume_epoch(current.max(call.leader_epoch));
+        let entry = state.record(&self.config, now, self.position, &[]);
         Ok((Some(entry), Reply::State(stored)))
     }
 
-    fn write(&mut self, now: Now, call: &WriteState) -> Result<Entry, Refusal> {
+    fn write(
+        &mut self,
+        now: Now,
+        call: &WriteState,
+        current: LeaderEpoch,
+    ) -> Result<Entry, Refusal> {
         let state = self.states.get_mut(&call.key);
         let state = state.ok_or_else(|| uninitialized("Write"))?;
         state.check_leader(call.leader_epoch)?;
@@ -262,11 +285,12 @@ impl Coordinator {
         }
         summary.start_offset = start;
         state.batches = merged;
+        // Kafka's leaders name the epoch in which they have loaded the state, also if they have led later ones since.
+        let assumed = epoch_without_start(current.max(call.leader_epoch));
+        let written = call.log_epoch.unwrap_or(assumed);
         // A late write does not lower it.
-        state.log_epoch = call.log_epoch.map(|written| {
-            let newer = state.log_epoch.filter(|it| it.epoch > written.epoch);
-            newer.unwrap_or(written)
-        });
+        let newer = state.log_epoch.filter(|it| it.epoch > written.epoch);
+        state.log_epoch = newer.or(Some(written));
         Ok(state.record(&self.config, now, self.position, &changed))
     }
 
@@ -419,6 +443,9 @@ impl Coordinator {
             }
             items += 1 + state.batches.len();
             let exists = image.topic_by_id(key.partition.topic).is_some();
+            if let Some(current) = current_epoch(image, key) {
+                state.assume_epoch(current);
+            }
             let entry = match exists {
                 true => state.snapshot(now, position),
                 false => Entry::Tombstone,
@@ -430,6 +457,18 @@ impl Coordinator {
             self.cold_before = self.calls_end;
         }
         items < ITEMS_PER_TURN
+    }
+}
+
+fn current_epoch(image: &Image, key: &ShareKey) -> Option<LeaderEpoch> {
+    let (_, partition) = image.partition(key.partition.topic, key.partition.index)?;
+    Some(partition.leader_epoch)
+}
+
+fn epoch_without_start(epoch: LeaderEpoch) -> EpochStart {
+    EpochStart {
+        epoch,
+        start: Offset::MAX,
     }
 }
 

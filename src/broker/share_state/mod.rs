@@ -19,6 +19,7 @@
 //! - A write is also fenced if its state epoch is too high: it is meant for a deleted group of the same name.
 //! - An initialization with the current state epoch changes nothing, and is fenced if the state differs from it.
 //! - An initialization keeps the stored leader epoch, so the fence outlasts the pruning of the log.
+//! - A state records the partition's leader epoch, so that a leader notices when the log has lost what the state covers.
 //! - The log is pruned only of what snapshots on disk replace.
 
 mod batches;

@@ -1,4 +1,5 @@
-//! Calls to leaders as requests to other brokers: the share-state APIs, Produce, Fetch and ListOffsets.
+//! Calls to leaders as requests to other brokers: the share-state APIs, Produce, Fetch, ListOffsets and
+//! OffsetForLeaderEpoch.
 
 use super::{Connection, PARTITIONS_MAX};
 use crate::cluster::Question;
@@ -11,11 +12,13 @@ use crate::shard::{LeaderRequest, PRODUCE_TIMEOUT_MS, offset_outcome, outcome_of
 use crate::share_state::Call;
 use crate::share_state::rpc::{Outcomes, Request, Response};
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Few, Offset};
+use crate::types::{Few, LeaderEpoch, Offset};
 use crate::wire::{
     DecodeError, ErrorCode, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-    ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records, decode_response,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
+    OffsetForLeaderTopic, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, Records,
+    decode_response,
 };
 use millstream_formats::internal::{
     DeleteShareGroupStateRequest, DeleteShareGroupStateResponse, InitializeShareGroupStateRequest,
@@ -29,6 +32,7 @@ use std::mem::discriminant;
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 const LIST_OFFSETS_VERSION: i16 = 6;
+const EPOCH_END_VERSION: i16 = 4;
 /// A broker that supports `metadata.version` 4.2-IV1 serves version 1 of WriteShareGroupState and of the summary.
 const SHARE_STATE_V1_FROM: i16 = 29;
 /// A request takes no further call once it has about this size.
@@ -83,6 +87,11 @@ impl Connection {
                 peers.ask(peer, LIST_OFFSETS_VERSION, &body, Question::Leader, context);
                 LIST_OFFSETS_VERSION
             }
+            LeaderAsk::EpochEnd(_) => {
+                let body = epoch_ends(requests);
+                peers.ask(peer, EPOCH_END_VERSION, &body, Question::Leader, context);
+                EPOCH_END_VERSION
+            }
             LeaderAsk::CreateTopic(_) => unreachable!("it is for the controller"),
         };
     }
@@ -107,7 +116,10 @@ fn size(ask: &LeaderAsk) -> usize {
         }
         LeaderAsk::ShareState(call) => call.key().group.len(),
         LeaderAsk::Produce(call) => call.records.len(),
-        LeaderAsk::Fetch(_) | LeaderAsk::ListOffset(_) | LeaderAsk::CreateTopic(_) => 0,
+        LeaderAsk::Fetch(_)
+        | LeaderAsk::ListOffset(_)
+        | LeaderAsk::EpochEnd(_)
+        | LeaderAsk::CreateTopic(_) => 0,
     }
 }
 
@@ -219,6 +231,30 @@ fn list_offsets(isolation: Isolation, requests: &[LeaderRequest]) -> ListOffsets
     }
 }
 
+fn epoch_ends(requests: &[LeaderRequest]) -> OffsetForLeaderEpochRequest<'_> {
+    let mut topics = SortedMap::<&str, Vec<_>>::new();
+    for request in requests {
+        if let Some(LeaderAsk::EpochEnd(call)) = request.ask() {
+            let partitions = topics.entry(&request.topic).or_default();
+            partitions.push(OffsetForLeaderPartition {
+                partition: request.index.0,
+                leader_epoch: call.epoch.0,
+                ..Default::default()
+            });
+        }
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(name, partitions)| OffsetForLeaderTopic {
+            topic: name.into(),
+            partitions,
+        });
+    OffsetForLeaderEpochRequest {
+        replica_id: -1,
+        topics: topics.collect(),
+    }
+}
+
 /// One outcome per request. A partition that the response omits is retried.
 pub(super) fn call_outcomes(
     requests: &[LeaderRequest],
@@ -267,6 +303,17 @@ pub(super) fn call_outcomes(
                 for it in &topic.partitions {
                     let outcome = offset_outcome(it.error_code, None, Offset(it.offset));
                     by_name.insert((topic.name.to_string(), it.partition_index), outcome);
+                }
+            }
+        }
+        Some(LeaderAsk::EpochEnd(_)) => {
+            let (_, response) =
+                decode_response::<OffsetForLeaderEpochResponse<'_>>(frame.chunks(), version)?;
+            for topic in &response.topics {
+                for it in &topic.partitions {
+                    let end = (LeaderEpoch(it.leader_epoch), Offset(it.end_offset));
+                    let outcome = outcome_of(it.error_code).map(|_| LeaderReply::EpochEnd(end));
+                    by_name.insert((topic.topic.to_string(), it.partition), outcome);
                 }
             }
         }

@@ -457,7 +457,9 @@ impl LeaderRequest {
             Payload::Call { ask, .. } => match ask {
                 LeaderAsk::ShareState(_) => RequestKind::ShareState,
                 LeaderAsk::Produce(_) | LeaderAsk::CreateTopic(_) => RequestKind::Produce,
-                LeaderAsk::Fetch(_) | LeaderAsk::ListOffset(_) => RequestKind::Read,
+                LeaderAsk::Fetch(_) | LeaderAsk::ListOffset(_) | LeaderAsk::EpochEnd(_) => {
+                    RequestKind::Read
+                }
             },
         }
     }

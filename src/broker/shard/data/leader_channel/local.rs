@@ -5,8 +5,8 @@ use crate::controller::admin::{AdminAnswer, AdminAsk};
 use crate::io::Pieces;
 use crate::log::Isolation;
 use crate::mail::{
-    Answer, Ask, LeaderAsk, LeaderOutcome, LeaderReply, MarkerPart, OffsetPart, ProduceAsk,
-    ProducePart, ReadPart, Replicas,
+    Answer, Ask, EpochPart, InspectAsk, Inspected, LeaderAsk, LeaderOutcome, LeaderReply,
+    MarkerPart, OffsetPart, ProduceAsk, ProducePart, ReadPart, Replicas,
 };
 use crate::txn;
 use crate::types::{LeaderEpoch, PartitionId};
@@ -20,6 +20,7 @@ pub(super) enum BatchKey {
     ShareState(PartitionId),
     Produce,
     ListOffsets { is_committed: bool },
+    EpochEnds,
     Fetch,
 }
 
@@ -37,6 +38,7 @@ impl BatchKey {
                 LeaderAsk::ListOffset(call) => BatchKey::ListOffsets {
                     is_committed: call.isolation == Isolation::ReadCommitted,
                 },
+                LeaderAsk::EpochEnd(_) => BatchKey::EpochEnds,
                 LeaderAsk::Fetch(_) => BatchKey::Fetch,
                 LeaderAsk::CreateTopic(_) => unreachable!("it is for the controller"),
             },
@@ -85,6 +87,18 @@ impl BatchKey {
                     acks: -1,
                     timeout_ms: PRODUCE_TIMEOUT_MS,
                 })
+            }
+            BatchKey::EpochEnds => {
+                let parts = parts.filter_map(|((index, partition), it)| match it.ask()? {
+                    LeaderAsk::EpochEnd(call) => Some(EpochPart {
+                        index,
+                        partition,
+                        current: LeaderEpoch::UNKNOWN,
+                        wanted: call.epoch,
+                    }),
+                    _ => None,
+                });
+                Ask::Inspect(InspectAsk::EpochEnds(parts.collect()))
             }
             BatchKey::Fetch => {
                 let parts = parts.filter_map(|((index, partition), it)| match it.ask()? {
@@ -153,6 +167,9 @@ pub(super) fn outcomes(answer: Answer) -> Vec<LeaderOutcome> {
         Answer::Offsets(results) => {
             by_index(results, |it| offset_outcome(it.error, None, it.offset))
         }
+        Answer::Inspected(Inspected::EpochEnds(results)) => by_index(results, |it| {
+            it.map(LeaderReply::EpochEnd).or_else(outcome_of)
+        }),
         Answer::Read(results) => by_index(results, |it| {
             outcome_of(it.error)?;
             let nothing = LeaderReply::Received(Vec::new());
