@@ -166,6 +166,12 @@ pub(crate) mod bug {
         DamagedFrameTruncated,
         /// A share consumer is sent batches whose CRC and offsets were not checked.
         ShareBatchNotVerified,
+        /// A tiered log is replayed without the producer snapshot at its local start.
+        SnapshotLossIgnored,
+        /// Only the last batch is compared with `leader-epoch-checkpoint`.
+        EpochsNotChecked,
+        /// An offset checkpoint is believed whatever its checksummed copy says.
+        CheckpointNotChecked,
     }
 
     #[cfg(feature = "mutations")]

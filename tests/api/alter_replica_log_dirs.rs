@@ -355,11 +355,9 @@ fn of_two_equal_logs_the_one_with_the_later_log_start_offset_is_kept() {
         &two.dirs[1 - from],
     );
     date_ahead(&two.dirs[1 - from].join("t-0/partition.metadata"));
-    std::fs::write(
-        two.dirs[from].join("log-start-offset-checkpoint"),
-        "0\n1\nt 0 4\n",
-    )
-    .unwrap();
+    let checkpoint = two.dirs[from].join("log-start-offset-checkpoint");
+    std::fs::write(checkpoint.with_extension("tmp"), "0\n1\nt 0 4\n").unwrap();
+    std::fs::rename(checkpoint.with_extension("tmp"), checkpoint).unwrap();
 
     let broker = two.start(&[]);
     assert_eq!(consume(&broker), lines(4..10));

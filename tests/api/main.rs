@@ -49,6 +49,7 @@ mod delete_records;
 mod delete_share_group_offsets;
 mod delete_share_group_state;
 mod delete_topics;
+mod derived_files;
 mod describe_acls;
 mod describe_balancer;
 mod describe_client_quotas;

@@ -6,6 +6,9 @@
 use crate::sorted::SortedMap;
 use crate::types::{Offset, TopicId};
 
+/// Brokers write 43 bytes.
+const PARTITION_METADATA_BYTES_MAX: usize = 64;
+
 /// An offset per partition, as `recovery-point-offset-checkpoint`,
 /// `replication-offset-checkpoint`, `log-start-offset-checkpoint` and `cleaner-offset-checkpoint`
 /// hold it. Keyed by topic name and partition index.
@@ -53,6 +56,27 @@ pub fn parse_partition_metadata(file: &str) -> Option<TopicId> {
         Some(0) => topic.filter(|topic| !topic.is_zero()),
         _ => None,
     }
+}
+
+/// Reads a `partition.metadata` in which a bit may have flipped. Compare the result with [`is_near_topic_id`].
+pub(crate) fn salvage_partition_metadata(file: &[u8]) -> Option<TopicId> {
+    let parse = |file: &[u8]| parse_partition_metadata(str::from_utf8(file).ok()?);
+    let flipped = |bit: usize| {
+        let mut file = file.to_vec();
+        file[bit / 8] ^= 1 << (bit % 8);
+        parse(&file)
+    };
+    parse(file).or_else(|| match file.len() {
+        length @ ..=PARTITION_METADATA_BYTES_MAX => (0..8 * length).find_map(flipped),
+        _ => None,
+    })
+}
+
+/// Whether two topic ids differ in one character at most. Ids are random, so they then name the same topic.
+pub(crate) fn is_near_topic_id(stored: TopicId, topic: TopicId) -> bool {
+    let (stored, topic) = (stored.to_string(), topic.to_string());
+    let pairs = stored.bytes().zip(topic.bytes());
+    pairs.filter(|(one, other)| one != other).count() <= 1
 }
 
 /// The text of `partition.metadata`.
@@ -129,6 +153,21 @@ mod tests {
         ] {
             assert_eq!(parse_offsets(bad), None, "{bad:?}");
         }
+    }
+
+    #[test]
+    fn topic_id_is_recognized_despite_any_flipped_bit() {
+        let topic = TopicId::from_random(*b"sixteen bytes id");
+        let other = TopicId::from_random(*b"sixteen bytes ID");
+        let text = partition_metadata_text(topic).into_bytes();
+        for bit in 0..8 * text.len() {
+            let mut file = text.clone();
+            file[bit / 8] ^= 1 << (bit % 8);
+            let stored = salvage_partition_metadata(&file).expect("one bit");
+            assert!(is_near_topic_id(stored, topic), "bit {bit}");
+        }
+        assert!(!is_near_topic_id(other, topic));
+        assert_eq!(salvage_partition_metadata(&text[..30]), None);
     }
 
     #[test]

@@ -2,19 +2,41 @@
 //! failure it may be older than batches that are durable. A replica with wrong epochs cannot find where its log
 //! diverges from its leader's.
 //!
-//! An epoch has one leader, and so one history before it: a checkpoint that is right about a batch is right about all
-//! earlier ones, unless it has forgotten them. That happens when records were deleted and a crash has brought them back.
+//! An epoch has one leader, and so one history before it: an undamaged checkpoint that is right about a batch is right
+//! about all earlier ones, unless it has forgotten them. That happens when records were deleted and a crash has brought
+//! them back. `epoch_check` finds damage.
 
+use super::epoch_check::find_epoch_mismatch;
 use super::epochs::Epochs;
 use super::index::{OFFSET_ENTRY_BYTES, OffsetIndex};
+use super::machine::Log;
 use super::names::FileKind;
 use super::recovery::{LoadError, SegmentFiles, failed, last_entry};
 use super::scan::{Walk, first_header};
 use crate::batch::Header;
+use crate::mutation::bug::Bug;
 use crate::types::Offset;
 
-/// Whether the epochs are right about the last batch of these segments, and reach back to the log's start.
+impl Log {
+    /// Replaces epochs that the remote tier has refuted.
+    pub(crate) fn correct_epochs(&mut self, epochs: Epochs) {
+        self.epochs = epochs;
+    }
+}
+
+/// Whether the epochs are those of the batches in these segments.
 pub(super) fn agree(
+    epochs: &Epochs,
+    segments: &[SegmentFiles<'_>],
+    log_start: Offset,
+) -> Result<bool, LoadError> {
+    Ok(is_current(epochs, segments, log_start)?
+        && (Bug::EpochsNotChecked.is_planted()
+            || find_epoch_mismatch(epochs, segments, log_start)?.is_none()))
+}
+
+/// Whether the epochs are right about the last batch of these segments, and reach back to the log's start.
+fn is_current(
     epochs: &Epochs,
     segments: &[SegmentFiles<'_>],
     log_start: Offset,

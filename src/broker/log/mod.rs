@@ -25,6 +25,7 @@ mod chunks;
 mod compaction;
 mod damage;
 mod derive;
+mod epoch_check;
 mod epoch_recovery;
 mod epochs;
 mod fetched;
@@ -52,6 +53,7 @@ pub use checkpoint::{
     OffsetCheckpoint, offsets_text, parse_offsets, parse_partition_metadata,
     partition_metadata_text,
 };
+pub(crate) use checkpoint::{is_near_topic_id, salvage_partition_metadata};
 pub(crate) use chunks::{
     ChunkBatches, ChunkMap, ChunkPlan, ChunkVerifier, last_stable_of_snapshot,
 };
@@ -73,10 +75,10 @@ pub use names::{
     swaps_to_finish,
 };
 pub use producers::ProducerState;
-pub(crate) use recovery::load_in_tier;
 #[cfg(test)]
 use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
+pub(crate) use recovery::{LostSnapshot, load_in_tier};
 pub use retention::{AgeClock, RetentionRules};
 pub(crate) use salvage::{Continuation, TailCursor, has_intact_batch};
 pub(crate) use scan::Walk;
@@ -84,6 +86,7 @@ pub use scan::{Sifted, Source, next_offset, sift};
 pub use segment::Segment;
 pub(crate) use tier::{
     LogSeed, Tier, empty_snapshot, is_snapshot, producers_in_snapshot, snapshot_after,
+    with_open_transactions,
 };
 pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
 pub use transactions::TxnMarker;

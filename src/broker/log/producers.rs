@@ -254,16 +254,20 @@ impl Producers {
         }
     }
 
-    /// Reads the snapshot named `end`; `None` if it is damaged.
-    pub(crate) fn parse(end: Offset, file: &[u8], now: Timestamp) -> Option<Producers> {
-        let (head, entries) = file.split_at_checked(SNAPSHOT_HEAD_BYTES)?;
+    /// Whether a snapshot has the version, the length and the CRC that it should.
+    pub(crate) fn is_intact(file: &[u8]) -> bool {
+        let Some((head, entries)) = file.split_at_checked(SNAPSHOT_HEAD_BYTES) else {
+            return false;
+        };
         let crc = u32::from_be_bytes(head[2..6].try_into().expect("4 bytes"));
         let count = i32::from_be_bytes(head[6..10].try_into().expect("4 bytes"));
-        let whole =
-            i64::try_from(entries.len()).ok()? == i64::from(count) * SNAPSHOT_ENTRY_BYTES as i64;
-        if head[..2] != [0, 1] || !whole || crc != batch::crc32c(&file[6..]) {
-            return None;
-        }
+        let whole = entries.len() as i64 == i64::from(count) * SNAPSHOT_ENTRY_BYTES as i64;
+        head[..2] == [0, 1] && whole && crc == batch::crc32c(&file[6..])
+    }
+
+    /// Reads the snapshot named `end`; `None` if it is damaged.
+    pub(crate) fn parse(end: Offset, file: &[u8], now: Timestamp) -> Option<Producers> {
+        let entries = Producers::is_intact(file).then(|| &file[SNAPSHOT_HEAD_BYTES..])?;
         let mut producers = Producers::none(end);
         for entry in entries.chunks_exact(SNAPSHOT_ENTRY_BYTES) {
             let long = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("8"));
@@ -519,6 +523,16 @@ impl Producers {
         if let Some(producer) = id.and_then(|id| self.known.get_mut(&id)) {
             producer.open_since = None;
         }
+    }
+
+    /// Notes that a producer's transaction has been open since `first`.
+    pub(super) fn reopen_transaction(&mut self, id: ProducerId, first: Offset) {
+        let known = self.known.get(&id).copied();
+        let mut producer = known.unwrap_or_else(|| Producer::new(ProducerEpoch(0)));
+        if let Some(later) = producer.open_since.replace(first) {
+            self.open.remove(&later);
+        }
+        self.set(id, producer);
     }
 
     fn set(&mut self, id: ProducerId, producer: Producer) {

@@ -6,8 +6,11 @@
 //! An I/O error ends the load. It never cuts: a disk that cannot be read may hold good data.
 
 mod compacted;
+mod snapshots;
 mod start;
 mod undecided;
+
+pub(crate) use snapshots::LostSnapshot;
 
 use super::aborted::{Aborted, parse_aborted};
 use super::damage::{Fault, Found};
@@ -321,6 +324,10 @@ impl Loading<'_> {
                 false => self.find_snapshot(&mut producers),
             }
         }
+        if self.files.cut.is_none() {
+            let bases = segments.iter().chain([&last.segment]).map(|it| it.base);
+            self.repair_snapshots(bases, log_start)?;
+        }
         let drop_snapshots =
             self.snapshots_to_drop(log_start, log_end, &segments, last.segment.base);
         let tail = Tail::found(
@@ -594,13 +601,7 @@ impl Loading<'_> {
             }
         };
         segments.push(last.segment);
-        // As in Kafka, a clean stop without any snapshot means that there are no producers, unless a segment was rebuilt.
-        let has_snapshot = self.newest_snapshot(log_start, last.end).is_some();
-        let producers = if has_snapshot || self.rebuilt_producers.is_some() {
-            self.producers_at(last.end, log_start)?
-        } else {
-            Producers::none(last.end)
-        };
+        let producers = self.producers_at(last.end, log_start)?;
         Ok(Outcome {
             segments,
             last,
@@ -995,26 +996,7 @@ impl Loading<'_> {
     /// The producers at `target`: from the newest good snapshot at or below it and above the log's
     /// start, then batch by batch.
     fn producers_at(&mut self, target: Offset, log_start: Offset) -> Result<Producers, LoadError> {
-        let mut producers = Producers::none(log_start);
-        for (offset, source) in self.files.snapshots.iter().rev() {
-            if *offset > target
-                || self.is_before_start(*offset, log_start)
-                || self.bad_snapshots.contains(offset)
-            {
-                continue;
-            }
-            let bytes = read_all(*source).map_err(failed(*offset, FileKind::Snapshot))?;
-            match Producers::parse(*offset, &bytes, self.now) {
-                Some(read) => {
-                    producers = read;
-                    break;
-                }
-                None => {
-                    self.bad_snapshots.push(*offset);
-                    self.found.push(Found::Snapshot(*offset));
-                }
-            }
-        }
+        let mut producers = self.newest_intact_snapshot(target, log_start)?;
         match self.rebuilt_producers.take() {
             Some(rebuilt) if rebuilt.end() > producers.end() && rebuilt.end() <= target => {
                 producers = rebuilt;

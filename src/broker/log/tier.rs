@@ -4,6 +4,7 @@
 //! deleted, and only it trims the leader epochs: a remote segment counts only if its epochs are in them. The producer
 //! snapshot at the local start stands for all records before it.
 
+use super::aborted::Aborted;
 use super::epochs::{EpochStart, Epochs};
 use super::machine::{Log, LogConfig};
 use super::producers::Producers;
@@ -82,6 +83,11 @@ impl LogSeed {
         (self.log_start..=self.start).contains(&log_end)
     }
 
+    /// The content of the producer snapshot.
+    pub(crate) fn into_snapshot(self) -> Vec<u8> {
+        self.snapshot
+    }
+
     /// The log, and the content of its producer snapshot.
     pub(super) fn into_log(self, config: Arc<LogConfig>, now: Timestamp) -> (Log, Vec<u8>) {
         let mut log = Log::empty(config, self.start, now);
@@ -149,7 +155,7 @@ impl Log {
 
 /// Whether a file is an intact producer snapshot.
 pub(crate) fn is_snapshot(file: &[u8]) -> bool {
-    Producers::parse(Offset(0), file, Timestamp::NONE).is_some()
+    Producers::is_intact(file)
 }
 
 /// The producer snapshot after the segment with these offsets, from the one before it. Without that, it has only the
@@ -169,6 +175,15 @@ pub(crate) fn snapshot_after(
         position += header.size() as u64;
     }
     Ok(producers.encode())
+}
+
+/// A rebuilt snapshot in which these transactions, which are aborted after it, are open.
+pub(crate) fn with_open_transactions(snapshot: &[u8], aborted: &[Aborted]) -> Vec<u8> {
+    let mut producers = Producers::parse(Offset(0), snapshot, Timestamp::NONE).unwrap_or_default();
+    for transaction in aborted {
+        producers.reopen_transaction(transaction.producer, transaction.first);
+    }
+    producers.encode()
 }
 
 /// The producers in the snapshot at `end`; `None` if it is damaged.

@@ -223,11 +223,13 @@ impl Target {
 
 impl Directory {
     fn is_obsolete(&self, entry: &Entry) -> bool {
+        let checkpoints = [RECOVERY_POINTS, LOG_STARTS, CLEANED, HIGH_WATERMARKS];
         match entry.name.as_str() {
             // Without the marker the node registers as a broker that may have lost records.
             metadata::DIRECTORY | CleanShutdown::NAME => true,
             MetaProperties::NAME => self.is_foreign || self.identity.is_none(),
-            RECOVERY_POINTS | LOG_STARTS | CLEANED | HIGH_WATERMARKS => self.is_foreign,
+            // A checkpoint goes with its checksummed copy.
+            name if checkpoints.contains(&name.trim_end_matches(".tmp")) => self.is_foreign,
             _ => self.is_foreign && source::partition_of(entry).is_some(),
         }
     }

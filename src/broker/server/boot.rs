@@ -10,12 +10,13 @@ use super::metadata_log::{MetadataLog, has_segments};
 use crate::api::Endpoint;
 use crate::config::{self, BrokerConfig};
 use crate::io::{Disk, Socket};
-use crate::log::{self, OffsetCheckpoint};
+use crate::log::OffsetCheckpoint;
 use crate::metadata::{self, CleanShutdown, MetaProperties, Refused};
 use crate::random::Random;
 use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedMap;
+use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
 use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
 use std::fmt;
@@ -126,6 +127,8 @@ pub(super) struct Directory {
     pub(super) clean: bool,
     /// What its checkpoint files say, by their names.
     pub(super) checkpoints: SortedMap<&'static str, OffsetCheckpoint>,
+    /// Those files, which are repaired once nothing prevents the start.
+    pub(super) stored_checkpoints: Vec<StoredCheckpoint>,
 }
 
 impl Directory {
@@ -280,14 +283,21 @@ pub(super) fn look_at_directories(
             );
         }
         let is_failed = failed.contains(&path);
-        let mut checkpoints = SortedMap::new();
-        for name in [RECOVERY_POINTS, LOG_STARTS, CLEANED, HIGH_WATERMARKS] {
-            let offsets = if is_failed {
-                OffsetCheckpoint::new()
-            } else {
-                read_checkpoint(disk, &path.join(name))?
-            };
-            checkpoints.insert(name, offsets);
+        let (mut checkpoints, mut stored_checkpoints) = (SortedMap::new(), Vec::new());
+        for (name, if_missing) in [
+            (RECOVERY_POINTS, IfMissing::Reset),
+            (LOG_STARTS, IfMissing::Restore),
+            (CLEANED, IfMissing::Reset),
+            (HIGH_WATERMARKS, IfMissing::Restore),
+        ] {
+            if is_failed {
+                checkpoints.insert(name, OffsetCheckpoint::new());
+                continue;
+            }
+            let stored = StoredCheckpoint::read(disk, path.join(name), if_missing)
+                .map_err(|error| at(&path.join(name), &error))?;
+            checkpoints.insert(name, stored.offsets());
+            stored_checkpoints.push(stored);
         }
         directories.push(Directory {
             id: id.unwrap_or_else(|| Uuid::from_random(random.bytes())),
@@ -295,6 +305,7 @@ pub(super) fn look_at_directories(
             is_formatted: meta.is_some(),
             is_identified: id.is_some(),
             checkpoints,
+            stored_checkpoints,
             is_failed,
             clean: false,
             path: path.clone(),
@@ -473,19 +484,6 @@ pub(super) fn put_back(disk: &dyn Disk, markers: &[(PathBuf, Vec<u8>)]) {
             tracing::warn!("{}: {error}", path.display());
         }
     }
-}
-
-/// A checkpoint; one that is missing or damaged counts as empty, as in Kafka: its entries are only
-/// ever a help.
-fn read_checkpoint(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, StartError> {
-    let Some(text) = files::read_if_there(disk, path).map_err(|error| at(path, &error))? else {
-        return Ok(OffsetCheckpoint::new());
-    };
-    let parsed = std::str::from_utf8(&text).ok().and_then(log::parse_offsets);
-    Ok(parsed.unwrap_or_else(|| {
-        tracing::warn!("{} is damaged and counts as empty", path.display());
-        OffsetCheckpoint::new()
-    }))
 }
 
 // -- who we are

@@ -7,8 +7,8 @@ use crate::io::Disk;
 use crate::metadata;
 use crate::shard::{FoundDirectory, RECOVERY_POINTS, Shard};
 use crate::sorted::SortedSet;
-use crate::store::files;
 use crate::store::quarantine::{EntryName, OutdatedLog, Reason};
+use crate::store::{files, probable_topic_of};
 use crate::types::{Offset, PartitionId, Uuid};
 use std::path::Path;
 
@@ -68,7 +68,7 @@ pub(super) fn remember_partitions(
             let Some((topic, index)) = parse_partition_directory(&entry.name) else {
                 continue;
             };
-            let stored = files::topic_of(disk, &path).map_err(|error| at(&path, &error))?;
+            let stored = probable_topic_of(disk, &path).map_err(|error| at(&path, &error))?;
             let id = PartitionId {
                 topic: stored.unwrap_or(Uuid::ZERO),
                 index,

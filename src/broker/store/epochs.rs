@@ -3,7 +3,7 @@
 use super::durability::EpochWrite;
 use super::{Background, Lane, Store, files, jobs};
 use crate::job::Operations;
-use crate::log::EpochStart;
+use crate::log::{EpochStart, Epochs};
 use crate::types::LeaderEpoch;
 
 impl Store {
@@ -42,6 +42,14 @@ impl Store {
         if self.log.restore_epochs(older) {
             self.write_epochs(out);
         }
+    }
+
+    /// Replaces epochs that the remote tier has refuted.
+    pub(crate) fn correct_epochs(&mut self, epochs: Epochs, out: &mut Operations) {
+        let (directory, name) = (self.directory.display(), files::LEADER_EPOCHS);
+        tracing::warn!(%directory, "{name} contradicted the remote segments and was rebuilt from them");
+        self.log.correct_epochs(epochs);
+        self.write_epochs(out);
     }
 
     /// Repeats a write that has failed. So does a seal.

@@ -7,8 +7,9 @@ use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
+use super::topic_id;
 use crate::io::{Disk, File, OpenMode};
-use crate::job::{Job, Pool};
+use crate::job::{Job, Pool, jobs};
 use crate::log::{
     self, Cut, FileKind, Isolation, Located, Log, LogConfig, SegmentFiles, Stage, Tier,
 };
@@ -179,21 +180,23 @@ impl LogToLoad {
         Ok(opened)
     }
 
-    /// Why the existing directory is not this partition's, if it is not. An only replica gets a missing id back:
-    /// earlier releases did not sync it, and no other broker has the records.
+    /// Why the existing directory is not this partition's, if it is not. An id with a flipped bit is repaired. An only
+    /// replica gets a missing id back: earlier releases did not sync it, and no other broker has the records.
     fn check_topic_id(&self, disk: &dyn Disk) -> io::Result<Option<Reason>> {
-        match files::topic_of(disk, &self.directory)? {
-            Some(stored) => Ok((stored != self.topic).then_some(Reason::Unassigned)),
-            None if planted(Mutation::AdoptedWithoutTopicId) => Ok(None),
-            None if self.is_replicated => Ok(Some(Reason::Unidentified)),
-            None => {
-                let path = self.directory.join(files::PARTITION_METADATA);
-                let text = log::partition_metadata_text(self.topic);
-                files::write_whole(disk, &path, text.as_bytes())?;
-                disk.sync_directory(&self.directory)?;
-                Ok(None)
-            }
+        if files::topic_of(disk, &self.directory)? == Some(self.topic) {
+            return Ok(None);
         }
+        match topic_id::probable_topic_of(disk, &self.directory)? {
+            Some(stored) if log::is_near_topic_id(stored, self.topic) => {
+                let (directory, name) = (self.directory.display(), files::PARTITION_METADATA);
+                tracing::warn!(%directory, "{name} is damaged and is rewritten");
+            }
+            Some(_) => return Ok(Some(Reason::Unassigned)),
+            None if planted(Mutation::AdoptedWithoutTopicId) => return Ok(None),
+            None if self.is_replicated => return Ok(Some(Reason::Unidentified)),
+            None => {}
+        }
+        topic_id::restore(disk, &self.directory, self.topic).map(|()| None)
     }
 }
 
@@ -526,6 +529,19 @@ impl Job for LoadTiered {
 
     fn run(self, disk: &dyn Disk) -> Self::Output {
         self.0.open(disk, Tier::Tiered)
+    }
+}
+
+jobs! {
+    /// Opens a log with the producer snapshot at `offset`, which it has lost.
+    LoadWithSnapshot(disk, load: LogToLoad, is_tiered: bool, offset: Offset, snapshot: Vec<u8>)
+        in Bulk -> Result<OpenedLog, LoadFault>
+    {
+        let name = log::file_name(offset, FileKind::Snapshot);
+        files::write_whole(disk, &load.directory.join(&name), &snapshot)?;
+        disk.sync_directory(&load.directory)?;
+        tracing::info!(directory = %load.directory.display(), "restored {name}");
+        load.open(disk, Tier::of(is_tiered))
     }
 }
 

@@ -31,6 +31,7 @@
 mod active;
 mod append;
 mod bad_sectors;
+pub(crate) mod checkpoints;
 mod cleaning;
 mod closed_files;
 mod compaction;
@@ -71,12 +72,13 @@ pub(crate) use disk_errors::is_of_the_disk;
 pub use fetched::{FetchFault, Fetched};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
 pub use jobs::{Content, Conversion, Seal};
-pub(crate) use load::LoadTiered;
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};
+pub(crate) use load::{LoadTiered, LoadWithSnapshot};
 pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
+pub(crate) use topic_id::probable_topic_of;
 pub use unsynced::Unsynced;
 pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
 

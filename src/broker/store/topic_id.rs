@@ -8,6 +8,8 @@ use super::files::PARTITION_METADATA;
 use super::{Event, Lane, Store, files, is_of_the_disk, jobs};
 use crate::io::{Disk, OpenMode};
 use crate::job::{self, Operations};
+use crate::log;
+use crate::types::TopicId;
 use std::io::{ErrorKind, Result};
 use std::path::Path;
 
@@ -45,4 +47,17 @@ pub(super) fn sync(disk: &dyn Disk, directory: &Path) -> Result<()> {
         Err(error) => return Err(error),
     }
     disk.sync_directory(directory)
+}
+
+/// The topic id in a partition's directory, of which one character may be wrong: see [`log::is_near_topic_id`].
+pub(crate) fn probable_topic_of(disk: &dyn Disk, directory: &Path) -> Result<Option<TopicId>> {
+    let file = files::read_if_there(disk, &directory.join(PARTITION_METADATA))?;
+    Ok(file.and_then(|file| log::salvage_partition_metadata(&file)))
+}
+
+/// Writes the topic id in place, so that a crash cannot leave a damaged file empty.
+pub(super) fn restore(disk: &dyn Disk, directory: &Path, topic: TopicId) -> Result<()> {
+    let text = log::partition_metadata_text(topic);
+    files::note(disk, &directory.join(PARTITION_METADATA), text.as_bytes())?;
+    sync(disk, directory)
 }

@@ -5,6 +5,7 @@
 //! tiered partition ([`RemoteSegments`]). `shard/tiers` performs the I/O.
 
 pub(crate) mod copy;
+pub(crate) mod epochs;
 pub(crate) mod expiry;
 mod index;
 pub(crate) mod pacing;

@@ -103,6 +103,13 @@ pub fn segment_runs<'a>(
             state: SegmentState::CopyFinished,
         }));
     }
+    // The history comes from an uploaded checkpoint, which may have been wrong. Damaged segments are left out here.
+    let offsets = Offset(0)..history.log_end;
+    let corrected = super::epochs::correct(history, indexer.segments(), offsets, false);
+    let history = History {
+        epochs: corrected.as_ref().unwrap_or(history.epochs),
+        log_end: history.log_end,
+    };
     let mut runs: Vec<SegmentRun> = Vec::new();
     for located in indexer.segments().walk(history, Offset(0)) {
         let segment = located.segment.clone();

@@ -17,7 +17,7 @@ fn partition(index: i32) -> PartitionId {
 }
 
 /// From the first epoch's start to `last`.
-fn segment(id: u64, epochs: &[(i32, i64)], last: i64) -> SegmentMetadata {
+pub(super) fn segment(id: u64, epochs: &[(i32, i64)], last: i64) -> SegmentMetadata {
     SegmentMetadata {
         topic: "t".into(),
         partition: partition(0),
@@ -49,7 +49,7 @@ fn apply(indexer: &mut SegmentIndexer, segment: &SegmentMetadata, state: Segment
     indexer.apply(decode_record(&record(segment, state)).unwrap())
 }
 
-fn finished(segments: &[SegmentMetadata]) -> SegmentIndexer {
+pub(super) fn finished(segments: &[SegmentMetadata]) -> SegmentIndexer {
     let mut indexer = SegmentIndexer::default();
     for segment in segments {
         assert!(
@@ -59,7 +59,7 @@ fn finished(segments: &[SegmentMetadata]) -> SegmentIndexer {
     indexer
 }
 
-fn epochs(entries: &[(i32, i64)]) -> Epochs {
+pub(super) fn epochs(entries: &[(i32, i64)]) -> Epochs {
     let mut epochs = Epochs::default();
     for &(epoch, start) in entries {
         epochs.assign(LeaderEpoch(epoch), Offset(start));

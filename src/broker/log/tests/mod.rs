@@ -3,6 +3,7 @@
 
 mod append;
 mod compaction;
+mod derived_files;
 mod fetched;
 mod legacy;
 mod markers;

@@ -23,6 +23,7 @@ use crate::mail::{Change, ClosedLog, CutLog, HighWatermark, Mail, Outbox};
 use crate::metadata::Image;
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
+use crate::store::checkpoints::WriteAtShutdown;
 use crate::types::{Now, Offset, PartitionId, ReturnTo, ShardId};
 use file::{CheckpointFile, Key};
 use std::sync::Arc;
@@ -120,6 +121,8 @@ pub struct Checkpoints {
     due_us: Option<u64>,
     /// The clean stop writes the files from here on.
     stopped: bool,
+    /// Its write, while that waits for others.
+    last_write: Option<WriteAtShutdown>,
 }
 
 impl Checkpoints {

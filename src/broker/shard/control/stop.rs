@@ -9,7 +9,7 @@ use crate::log::{self, OffsetCheckpoint};
 use crate::mail::{ClosedLog, Mail, Outbox, StopStep};
 use crate::metadata::CleanShutdown;
 use crate::shard_env::ShardEnv;
-use crate::store::jobs::Replace;
+use crate::store::checkpoints::WriteAtShutdown;
 use crate::store::journal;
 use crate::types::{Now, Offset, ShardId};
 
@@ -121,16 +121,11 @@ impl ControlPlane {
             }
             unlink.push(path.join(LOCK));
         }
-        files.extend(markers);
-        env.submit(
-            Replace { files, unlink },
-            out,
-            |env: &mut ShardEnv, _, _, result, out| {
-                if let Err(error) = result {
-                    tracing::error!("the stop is not a clean one: {error}");
-                }
-                env.tell_all(|| Mail::Stop(StopStep::End), out);
-            },
-        );
+        let job = WriteAtShutdown {
+            checkpoints: files,
+            markers,
+            unlink,
+        };
+        self.checkpoints.write_last(env, job, out);
     }
 }

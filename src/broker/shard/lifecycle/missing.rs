@@ -4,6 +4,7 @@
 //! They are tried again, one at a time and with growing pauses, until they are there. Until then the cluster
 //! tells of them without a leader ([`Image::without_leaders`]), as of any partition that is offline.
 
+use super::snapshots::SnapshotRestores;
 use crate::mail::{ClosedLog, Mail, Outbox, QuarantineEvent};
 use crate::metadata::Image;
 use crate::metrics::{LogReport, Unsynced};
@@ -11,7 +12,7 @@ use crate::shard::Shard;
 use crate::shard_env::{log_config, topic_config};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
-use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered};
+use crate::store::{LoadFault, LoadWithSnapshot, LogToLoad, OpenedLog, Remembered};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -49,6 +50,7 @@ pub(crate) struct Missing {
     required_ends: SortedMap<PartitionId, Offset>,
     /// Those that fell short of it. The next start reports an unclean shutdown, after which they are fetched again.
     damaged: SortedSet<PartitionId>,
+    pub(super) snapshots: SnapshotRestores,
     pause_ms: u64,
     due_us: Option<u64>,
     /// When a partition last went offline, and the pause before its first retry.
@@ -175,7 +177,9 @@ impl Shard {
         };
         let directory = partition.directory.display();
         tracing::error!(%directory, "the partition cannot be opened and is tried again: {why}");
+        let id = partition.id;
         self.keep_offline(now, partition, image, out);
+        self.restore_snapshot(id, fault, out);
     }
 
     /// Reports a replica as offline, and retries it unless its log directory has failed.
@@ -241,13 +245,13 @@ impl Shard {
         self.lifecycle.missing.trying = Some((next.id, None));
         let config = topic_config(
             &self.partitions.env().config,
-            &self.partitions.env().image,
+            &self.partitions.env().newest_image,
             &next.topic,
         );
         let assigned = self
             .partitions
             .env()
-            .image
+            .newest_image
             .partition(next.id.topic, next.id.index);
         let load = LogToLoad {
             directory: next.directory.clone(),
@@ -263,7 +267,19 @@ impl Shard {
             now: now.wall,
         };
         let is_tiered = self.may_have_remote_records(&next.topic);
-        self.open_log(load, is_tiered, out, |shard, now, loaded, out| {
+        let Some((offset, snapshot)) = self.lifecycle.missing.snapshots.take(next.id) else {
+            return self.open_log(load, is_tiered, out, |shard, now, loaded, out| {
+                shard.loaded(now, next, loaded, out)
+            });
+        };
+        let job = LoadWithSnapshot {
+            load,
+            is_tiered,
+            offset,
+            snapshot,
+        };
+        let env = self.partitions.env_mut();
+        env.submit(job, out, |shard: &mut Shard, _, now, loaded, out| {
             shard.loaded(now, next, loaded, out)
         });
     }
@@ -302,8 +318,10 @@ impl Shard {
                     tracing::warn!(%directory, "the partition is still not there: {why}");
                     partition.why = why;
                 }
+                let id = partition.id;
                 self.lifecycle.missing.waiting.push_back(partition);
-                return self.lifecycle.missing.pause(now);
+                self.lifecycle.missing.pause(now);
+                return self.restore_snapshot(id, &fault, out);
             }
         };
         let (id, end) = (partition.id, opened.log.log_end());
@@ -320,6 +338,7 @@ impl Shard {
             return self.lifecycle.missing.pause(now);
         }
         self.lifecycle.missing.required_ends.remove(&id);
+        self.lifecycle.missing.snapshots.forget(id);
         tracing::info!(%directory, "the partition is there now");
         let image = self.partitions.env().newest_image.clone();
         self.take_in(now, partition, opened, &image, out);
@@ -358,6 +377,7 @@ impl Shard {
         self.lifecycle.missing.required_ends.remove(&partition.id);
         self.lifecycle.missing.damaged.remove(&partition.id);
         self.lifecycle.unserved.remove(partition.id);
+        self.lifecycle.missing.snapshots.forget(partition.id);
         tell_of_missing(partition.id, false, out);
         self.put_aside(
             install,

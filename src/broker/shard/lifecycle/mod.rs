@@ -8,6 +8,7 @@ mod placing;
 mod reopen;
 mod settings;
 mod shard_moves;
+mod snapshots;
 mod stop;
 mod strays;
 mod unserved;

@@ -1,10 +1,11 @@
 //! Partition directories that the start has found, until the first image says which are this broker's.
 //!
-//! A directory belongs to a replica if its name and its topic id both match. Without an id the name suffices only for
-//! an only replica, whose id earlier releases did not sync. All other directories are strays. Shard 0 quarantines them
-//! before any shard gets the image, so their names are free for new partitions.
+//! A directory belongs to a replica if its name and its topic id both match, the id but for a flipped bit. Without an id
+//! the name suffices only for an only replica, whose id earlier releases did not sync. All other directories are strays.
+//! Shard 0 quarantines them before any shard gets the image, so their names are free for new partitions.
 
 use super::install::is_relied_on;
+use crate::log::is_near_topic_id;
 use crate::mail::{Change, Outbox, QuarantineEvent};
 use crate::metadata::Topic;
 use crate::mutation::{Mutation, planted};
@@ -56,8 +57,10 @@ impl Inventory {
         let replicas = &topic.partitions.get(&index)?.replicas;
         let with_id = |wanted| candidates.iter().find(|(id, _)| id.topic == wanted);
         let name_suffices = replicas.len() == 1 || planted(Mutation::AdoptedWithoutTopicId);
-        let (_, found) =
-            with_id(topic.id).or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))?;
+        let is_near = |(id, _): &&(PartitionId, _)| is_near_topic_id(id.topic, topic.id);
+        let (_, found) = with_id(topic.id)
+            .or_else(|| candidates.iter().find(is_near))
+            .or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))?;
         replicas.contains(&node).then_some(found)
     }
 }

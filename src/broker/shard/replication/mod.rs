@@ -15,6 +15,7 @@ pub(crate) use following::{follower_appended, follower_failed, follower_moved};
 pub(crate) use health::Symptom;
 pub(crate) use isr::{look_after_followers, meet_brokers};
 pub use roles::address_of;
+pub(crate) use tier::FetchSeed;
 
 use crate::log::LogSeed;
 use crate::replica::TierTicket;

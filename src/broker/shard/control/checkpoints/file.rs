@@ -111,6 +111,10 @@ impl CheckpointFile {
         version
     }
 
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
     /// Whether the last write has failed.
     pub(super) fn is_failing(&self) -> bool {
         self.is_failing

@@ -2,10 +2,10 @@
 //! own, and an operation waits only for the files that it has changed, so a full disk delays nothing on other disks.
 
 use super::{Checkpoints, FileId, Kind};
-use crate::mail::{Answer, CheckpointMail, Mail, Outbox};
+use crate::mail::{Answer, CheckpointMail, Mail, Outbox, StopStep};
 use crate::shard_env::ShardEnv;
 use crate::store;
-use crate::store::jobs::{LowerCheckpoint, Replace};
+use crate::store::checkpoints::{WriteAtShutdown, WriteCheckpoint};
 use crate::types::{Now, Offset, PartitionId, ReturnTo, ShardId};
 use std::io;
 
@@ -98,20 +98,39 @@ impl Checkpoints {
                          now,
                          result,
                          out: &mut Outbox| {
-            checkpoints.checkpoint_written(env, now, id, result, out)
+            checkpoints.checkpoint_written(env, now, id, result, out);
+            if let Some(job) = checkpoints.last_write.take() {
+                checkpoints.write_last(env, job, out);
+            }
         };
-        if self.is_awaited_by(id, Awaiting::is_lowering) {
-            env.submit(LowerCheckpoint { path, content }, out, then);
-        } else {
-            env.submit(
-                Replace {
-                    files: vec![(path, content)],
-                    unlink: Vec::new(),
-                },
-                out,
-                then,
-            );
+        let job = WriteCheckpoint {
+            path,
+            content,
+            is_lowering: self.is_awaited_by(id, Awaiting::is_lowering),
+        };
+        env.submit(job, out, then);
+    }
+
+    /// Ends a clean shutdown with this write, once those in flight have ended: they use the same temporary files.
+    pub(crate) fn write_last(
+        &mut self,
+        env: &mut ShardEnv,
+        job: WriteAtShutdown,
+        out: &mut Outbox,
+    ) {
+        let mut online = self
+            .file_ids()
+            .filter(|id| !env.failed_dirs.contains(&id.log_dir));
+        if online.any(|id| self.file(id).is_writing()) {
+            self.last_write = Some(job);
+            return;
         }
+        env.submit(job, out, |env: &mut ShardEnv, _, _, result, out| {
+            if let Err(error) = result {
+                tracing::error!("the stop is not a clean one: {error}");
+            }
+            env.tell_all(|| Mail::Stop(StopStep::End), out);
+        });
     }
 
     fn checkpoint_written(

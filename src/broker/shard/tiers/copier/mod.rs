@@ -18,7 +18,7 @@ use crate::shard::data::{Activity, Partition, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tiers::pacing::{Backoff, TransferPacer};
-use crate::tiers::{RemoteSegments, copy};
+use crate::tiers::{RemoteSegments, copy, epochs};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, TopicId};
 use deletion::Deletions;
 use millstream_remote::{SegmentMetadata, SegmentState};
@@ -300,6 +300,9 @@ impl Copier {
             return;
         };
         if tiering.is_enabled {
+            if let Some(epochs) = epochs::corrected_epochs(partition.store.log(), &remote) {
+                partition.store.correct_epochs(epochs, &mut out.operations);
+            }
             let lost = copy::lost_epochs(partition.store.log(), &remote);
             if !lost.is_empty() {
                 partition.store.restore_epochs(&lost, &mut out.operations);

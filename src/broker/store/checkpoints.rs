@@ -1,0 +1,129 @@
+//! Reads and writes the offset checkpoints of a log directory. Kafka's format has no checksum, so each file has a
+//! checksummed copy, which wins where the two differ.
+//!
+//! The copy of `X` is named `X.tmp`. Apache Kafka and every release replace `X` by writing `X.tmp` and renaming it, so no
+//! broker can change a checkpoint without destroying its copy first. An intact copy therefore always has what was last
+//! written to `X`, and a file that another broker has rewritten is never taken for a damaged one.
+
+use super::files;
+use super::full_disk::{replace_checkpoint, written_or_removed};
+use crate::batch::crc32c;
+use crate::io::Disk;
+use crate::job::jobs;
+use crate::log::{self, OffsetCheckpoint};
+use crate::mutation::bug::Bug;
+use std::io::Result;
+use std::path::{Path, PathBuf};
+
+/// The length of a copy's last line.
+const TRAILER_BYTES: usize = "crc32c 00000000\n".len();
+
+jobs! {
+    /// Replaces a checkpoint. One whose entries were lowered or removed is written also on a full disk.
+    WriteCheckpoint(disk, path: PathBuf, content: Vec<u8>, is_lowering: bool) in Bulk -> Result<()> {
+        match is_lowering {
+            true => replace_checkpoint(disk, &path, &content)?,
+            false => files::replace(disk, &path, &content)?,
+        }
+        write_copy(disk, &path, &content)
+    }
+
+    /// The last writes of a clean shutdown, in this order.
+    WriteAtShutdown(
+        disk, checkpoints: Vec<(PathBuf, Vec<u8>)>, markers: Vec<(PathBuf, Vec<u8>)>, unlink: Vec<PathBuf>
+    ) in Bulk -> Result<()> {
+        for (path, content) in &checkpoints {
+            files::replace(disk, path, content)?;
+            write_copy(disk, path, content)?;
+        }
+        files::replace_all(disk, &markers, &unlink)
+    }
+}
+
+/// What a missing checkpoint means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum IfMissing {
+    /// It was lost.
+    Restore,
+    /// An operator wants its work repeated, as in Kafka.
+    Reset,
+}
+
+/// A checkpoint and its copy, as they were found.
+pub(crate) struct StoredCheckpoint {
+    path: PathBuf,
+    file: Option<Vec<u8>>,
+    /// Without its checksum. `None` unless it is intact and applies.
+    copy: Option<Vec<u8>>,
+}
+
+impl StoredCheckpoint {
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        path: PathBuf,
+        if_missing: IfMissing,
+    ) -> Result<StoredCheckpoint> {
+        let file = files::read_if_there(disk, &path)?;
+        let applies = file.is_some() || if_missing == IfMissing::Restore;
+        let copy = applies.then(|| read_checkpoint_copy(disk, &path)).flatten();
+        Ok(StoredCheckpoint { path, file, copy })
+    }
+
+    /// As in Kafka, a checkpoint that cannot be parsed counts as empty.
+    pub(crate) fn offsets(&self) -> OffsetCheckpoint {
+        let text = self.copy.as_ref().or(self.file.as_ref());
+        text.and_then(|text| parse(text)).unwrap_or_default()
+    }
+
+    /// Restores whichever of the two files is wrong from the other. A failure leaves the right one as it is.
+    pub(crate) fn repair(&self, disk: &dyn Disk) {
+        let path = self.path.display();
+        let result = match (&self.file, &self.copy) {
+            (file, Some(copy)) if file.as_ref() != Some(copy) => {
+                tracing::warn!(
+                    "{path} is damaged, outdated or missing: restoring it from its checksummed copy"
+                );
+                files::write_beside(disk, &self.path, ".part", copy)
+            }
+            (Some(file), None) if parse(file).is_some() => write_copy(disk, &self.path, file),
+            (Some(_), None) => return tracing::warn!("{path} is damaged and counts as empty"),
+            (None, None) => files::unlink_if_there(disk, &copy_path(&self.path)),
+            (_, Some(_)) => Ok(()),
+        };
+        if let Err(error) = result {
+            tracing::warn!("failed to repair {path}: {error}");
+        }
+    }
+}
+
+/// What a broker last wrote to the offset checkpoint at `path`, if the checkpoint has an intact copy.
+pub fn read_checkpoint_copy(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
+    let mut content = files::read_whole(disk, &copy_path(path)).ok()?;
+    let stored = content.split_off(content.len().checked_sub(TRAILER_BYTES)?);
+    let is_intact = stored == trailer(&content).as_bytes();
+    (is_intact && !Bug::CheckpointNotChecked.is_planted()).then_some(content)
+}
+
+/// A full disk leaves the checkpoint without a copy until its next write.
+fn write_copy(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<()> {
+    let copy = copy_path(path);
+    let written = files::write_whole(
+        disk,
+        &copy,
+        &[content, trailer(content).as_bytes()].concat(),
+    )
+    .and_then(|()| files::sync_parent(disk, &copy));
+    written_or_removed(disk, written, &[copy]).map(drop)
+}
+
+fn copy_path(path: &Path) -> PathBuf {
+    path.with_extension("tmp")
+}
+
+fn trailer(content: &[u8]) -> String {
+    format!("crc32c {:08x}\n", crc32c(content))
+}
+
+fn parse(content: &[u8]) -> Option<OffsetCheckpoint> {
+    log::parse_offsets(str::from_utf8(content).ok()?)
+}
