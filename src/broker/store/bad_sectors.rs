@@ -3,18 +3,23 @@
 
 use super::is_of_the_disk;
 use crate::log::Source;
-use crate::sorted::SortedSet;
+use crate::sorted::SortedMap;
 use std::cell::RefCell;
 use std::io;
 
 const PAGE_BYTES: u64 = 4096;
-/// More unreadable pages than this in one step of a scrub are taken for a failing disk.
-const PAGES_MAX: usize = 64;
+/// So many failed reads in one step of a scrub give up one page each.
+const SINGLE_PAGES: usize = 64;
+/// A failed read may take seconds, so what each further one gives up doubles after this many.
+const FAILURES_PER_DOUBLING: usize = 16;
+/// More than this, by when 512 MiB are given up, are taken for a failing disk.
+const FAILURES_MAX: usize = 256;
 
 /// A file whose unreadable pages read as zeros.
 pub(super) struct PastBadSectors<'a> {
     file: &'a dyn Source,
-    unreadable: RefCell<SortedSet<u64>>,
+    /// The end of each unreadable range, by its start.
+    unreadable: RefCell<SortedMap<u64, u64>>,
 }
 
 impl<'a> PastBadSectors<'a> {
@@ -32,25 +37,35 @@ impl Source for PastBadSectors<'_> {
     }
 
     fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        let page = position / PAGE_BYTES;
-        let count = into
-            .len()
-            .min((PAGE_BYTES - position % PAGE_BYTES) as usize);
         let mut unreadable = self.unreadable.borrow_mut();
-        if !unreadable.contains(&page) {
-            let read = match self.file.read_at(position, into) {
-                Err(error) if is_of_the_disk(&error) => {
-                    self.file.read_at(position, &mut into[..count])
+        let known = unreadable
+            .iter()
+            .find(|(start, end)| (**start..**end).contains(&position));
+        let end = match known.map(|(_, end)| *end) {
+            Some(end) => end,
+            None => {
+                let page = position - position % PAGE_BYTES;
+                let in_page = into.len().min((page + PAGE_BYTES - position) as usize);
+                let read = match self.file.read_at(position, into) {
+                    Err(error) if is_of_the_disk(&error) => {
+                        self.file.read_at(position, &mut into[..in_page])
+                    }
+                    read => read,
+                };
+                let failures = unreadable.len();
+                if failures == FAILURES_MAX || !read.as_ref().is_err_and(is_of_the_disk) {
+                    return read;
                 }
-                read => read,
-            };
-            match read {
-                Err(error) if is_of_the_disk(&error) && unreadable.len() < PAGES_MAX => {
-                    unreadable.insert(page);
-                }
-                read => return read,
+                let doublings = (failures + 1)
+                    .saturating_sub(SINGLE_PAGES)
+                    .div_ceil(FAILURES_PER_DOUBLING);
+                let end = page + (PAGE_BYTES << doublings);
+                unreadable.insert(page, end);
+                end
             }
-        }
+        };
+        let count =
+            (into.len() as u64).min(end.min(self.length()).saturating_sub(position)) as usize;
         into[..count].fill(0);
         Ok(count)
     }
@@ -66,7 +81,7 @@ mod tests {
 
     impl Source for Failing {
         fn length(&self) -> u64 {
-            100 * PAGE_BYTES
+            self.0.end + 100 * PAGE_BYTES
         }
 
         fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
@@ -90,11 +105,27 @@ mod tests {
     }
 
     #[test]
-    fn only_the_bad_page_is_zeroed_and_a_failing_disk_stays_an_error() {
+    fn only_the_bad_page_is_zeroed() {
         assert_eq!(
             zeros(&Failing(9000..9001)).unwrap(),
             Vec::from_iter(8192..12288)
         );
-        assert!(zeros(&Failing(0..65 * PAGE_BYTES)).is_err());
+    }
+
+    #[test]
+    fn a_large_bad_area_is_zeroed_with_little_beyond_it() {
+        let zeros = zeros(&Failing(0..300 * PAGE_BYTES)).unwrap().len() as u64;
+        assert!(
+            (300 * PAGE_BYTES..320 * PAGE_BYTES).contains(&zeros),
+            "{zeros}"
+        );
+    }
+
+    #[test]
+    fn a_failing_disk_stays_an_error() {
+        let file = Failing(0..1 << 30);
+        let source = PastBadSectors::new(&file);
+        let mut pages = (0..1 << 30).step_by(PAGE_BYTES as usize);
+        assert!(pages.any(|position| source.read_at(position, &mut [0]).is_err()));
     }
 }
