@@ -33,7 +33,6 @@ struct Attempt {
     id: PartitionId,
     /// `None` for a salvage.
     corruption: Option<Corruption>,
-    /// The first corrupt offset that is not deleted.
     offset: Offset,
     source: NodeId,
     peer: PeerId,
@@ -65,9 +64,6 @@ impl Repairs {
                 .iter()
                 .find(|(_, (due_us, _))| *due_us <= now_us)
         {
-            let log_start = shard
-                .position_here(id)
-                .map_or(Offset(0), |position| position.log_start);
             let remote = shard.repairer().remote_source(id);
             let (image, config) = (shard.image(), shard.config());
             let assigned = image.partition(id.topic, id.index);
@@ -117,7 +113,7 @@ impl Repairs {
             {
                 let corruption = corruptions.get(attempts / sources.len() % ranges).cloned();
                 let offset = match &corruption {
-                    Some(corruption) => Some(corruption.offsets.start.max(log_start)),
+                    Some(corruption) => shard.repairer().fetch_offset(id, corruption),
                     None => shard.repairer().salvage_offset(id, source),
                 };
                 self.attempt = offset.map(|offset| Attempt {

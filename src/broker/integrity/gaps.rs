@@ -7,6 +7,7 @@ use super::{Integrity, Repairs};
 use crate::log::{Corruption, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, Offset};
+use std::ops::Range;
 
 /// The gaps of a log, each by the segment before it.
 #[derive(Default)]
@@ -18,9 +19,11 @@ pub(super) struct Gaps {
     is_to_reopen: bool,
 }
 
+#[derive(Default)]
 struct Inquiry {
     since_us: u64,
-    /// The replicas that lack what is still missing.
+    search: Search,
+    /// The replicas that lack the offset that the search has come to.
     lacking: Vec<NodeId>,
     /// The replica that has sent the last new segment.
     last_source: Option<NodeId>,
@@ -32,9 +35,51 @@ struct Inquiry {
     is_overdue: bool,
 }
 
+/// Bisects a gap whose start no replica has, for the first offset that one does have.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Search {
+    /// The highest offset that all replicas lack.
+    pub(super) lacked: Option<Offset>,
+    /// The lowest offset after it that one has sent.
+    held: Option<Offset>,
+}
+
+impl Search {
+    /// The offset to ask for next.
+    fn wanted(self, gap: &Range<Offset>) -> Offset {
+        match (self.lacked, self.held) {
+            (None, _) => gap.start,
+            (Some(_), None) => Offset(gap.end.0 - 1),
+            (Some(lacked), Some(held)) => Offset(held.0 - (held.0 - lacked.0) / 2),
+        }
+    }
+
+    /// A replica's response begins at `first`, and fills nothing. Returns whether that changes what is wanted.
+    fn on_response(&mut self, gap: &Range<Offset>, first: Offset) -> bool {
+        let lowest = self.lacked.map_or(gap.start, |lacked| lacked.plus(1));
+        let is_news = lowest < first && first < self.held.unwrap_or(gap.end);
+        if is_news {
+            self.held = Some(first);
+        }
+        is_news && self.lacked.is_some()
+    }
+
+    /// All replicas lack what is wanted. Returns whether there is another offset to ask for.
+    fn advance(&mut self, gap: &Range<Offset>) -> bool {
+        let wanted = self.wanted(gap);
+        let has_more = wanted < self.held.unwrap_or(Offset(gap.end.0 - 1));
+        if has_more {
+            self.lacked = Some(wanted);
+        }
+        has_more
+    }
+}
+
 /// What has become of a gap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum GapVerdict {
+    /// No replica has the offset that was asked for, but one may have a later one.
+    Narrowed,
     /// Nothing more of it is to be had, so the next start need not ask. One of the other verdicts follows.
     Answered(Corruption),
     /// There are new segments, and the log has to be opened again.
@@ -61,6 +106,46 @@ impl<'a> Integrity<'a> {
         self.corruptions().filter(|it| it.flaw == Flaw::Missing)
     }
 
+    fn inquiry(self, segment: Offset) -> Option<&'a Inquiry> {
+        self.ranges.gaps.as_ref()?.open.get(&segment)
+    }
+
+    /// The known gaps of which nothing has been copied. What a copy leaves of a gap has an offset index as its evidence.
+    pub(crate) fn untouched_gaps(self) -> impl Iterator<Item = &'a Corruption> {
+        self.known_gaps().filter(move |gap| {
+            self.inquiry(gap.segment)
+                .is_none_or(|it| it.last_source.is_none())
+        })
+    }
+
+    pub(super) fn search(self, range: &Corruption) -> Search {
+        let inquiry = self
+            .inquiry(range.segment)
+            .filter(|_| range.flaw == Flaw::Missing);
+        inquiry.map(|it| it.search).unwrap_or_default()
+    }
+
+    /// The offset from which to fetch another replica's records for a damaged range.
+    pub(crate) fn fetch_offset(self, range: &Corruption) -> Offset {
+        self.search(range).wanted(&self.undeleted(range))
+    }
+
+    fn undeleted(self, range: &Corruption) -> Range<Offset> {
+        range.offsets.start.max(self.log.log_start())..range.offsets.end
+    }
+
+    /// Where the log may start, if retention would have it start at `from`. The age of a gap's records is unknown, and
+    /// other replicas would delete them too. Once the gap is overdue, it expires with the segment after it.
+    pub(crate) fn retention_limit(self, from: Offset) -> Offset {
+        let is_in_the_way = |gap: &&Corruption| {
+            gap.offsets.end == from || gap.offsets.end < from && !self.is_gap_overdue(gap.segment)
+        };
+        self.known_gaps()
+            .filter(is_in_the_way)
+            .map(|gap| gap.segment)
+            .fold(from, Offset::min)
+    }
+
     /// Whether a gap that is still to be filled may have the marker of a transaction at or after that offset.
     pub(crate) fn may_lack_markers_after(self, offset: Offset) -> bool {
         self.known_gaps()
@@ -80,12 +165,7 @@ impl<'a> Integrity<'a> {
 
     /// Whether consumers have waited long enough at the gap behind that segment.
     pub(super) fn is_gap_overdue(self, segment: Offset) -> bool {
-        let inquiry = self
-            .ranges
-            .gaps
-            .as_ref()
-            .and_then(|gaps| gaps.open.get(&segment));
-        inquiry.is_some_and(|inquiry| inquiry.is_overdue)
+        self.inquiry(segment).is_some_and(|it| it.is_overdue)
     }
 
     /// Whether a corrupt range may be what is left of a closed segment that was cut in the middle of a batch.
@@ -114,26 +194,26 @@ impl Repairs<'_> {
         let open = &mut self.ranges.gaps.get_or_insert_default().open;
         open.entry(segment).or_insert_with(|| Inquiry {
             since_us: now.monotonic_us,
-            lacking: Vec::new(),
-            last_source: None,
-            is_complete: false,
-            is_answered: false,
-            is_overdue: false,
+            ..Inquiry::default()
         })
     }
 
-    /// With `has_later_records`, the source has sent what follows the gap, so it knows of no loss there.
+    /// A replica has sent nothing that fills the gap. Its response begins at `first`, unless it is empty.
     pub(crate) fn gap_lacked_by(
         &mut self,
         now: Now,
         gap: &Corruption,
         source: NodeId,
-        has_later_records: bool,
+        first: Option<Offset>,
     ) {
-        let is_compacted = self.log.config().compact;
+        let (is_compacted, offsets) = (self.log.config().compact, self.integrity().undeleted(gap));
         let inquiry = self.inquiry(now, gap.segment);
+        // A replica that sends what follows the gap knows of no loss there.
         inquiry.is_complete |=
-            is_compacted && has_later_records && inquiry.last_source == Some(source);
+            is_compacted && first >= Some(gap.offsets.end) && inquiry.last_source == Some(source);
+        if first.is_some_and(|first| inquiry.search.on_response(&offsets, first)) {
+            return inquiry.lacking.clear();
+        }
         let lacking = &mut inquiry.lacking;
         if !lacking.contains(&source) {
             lacking.push(source);
@@ -150,16 +230,22 @@ impl Repairs<'_> {
     ) {
         *self.inquiry(now, gap.segment) = Inquiry {
             since_us: now.monotonic_us,
-            lacking: Vec::new(),
             last_source: Some(source),
-            is_complete: false,
-            is_answered: false,
-            is_overdue: false,
+            ..Inquiry::default()
         };
         // What a torn batch has left of a gap is found when the log is open again.
+        let torn_bytes = gap.bytes.end - gap.bytes.start;
         self.ranges.gaps.get_or_insert_default().is_to_reopen |=
-            next == gap.offsets.end || gap.flaw != Flaw::Missing;
-        self.repaired(gap, 0, next);
+            next == gap.offsets.end || torn_bytes > 0;
+        self.repaired(
+            gap,
+            if gap.flaw == Flaw::Missing {
+                torn_bytes
+            } else {
+                0
+            },
+            next,
+        );
     }
 
     /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
@@ -179,9 +265,20 @@ impl Repairs<'_> {
             return Some(GapVerdict::Filled);
         }
         for gap in self.integrity().known_gaps().cloned().collect::<Vec<_>>() {
+            let (is_compacted, offsets) =
+                (self.log.config().compact, self.integrity().undeleted(&gap));
             let inquiry = self.inquiry(now, gap.segment);
             let is_answered =
                 inquiry.is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
+            // A response from a compacted log does not tell whether it begins at the first record that the source has.
+            if is_answered
+                && !is_compacted
+                && !sources.is_empty()
+                && inquiry.search.advance(&offsets)
+            {
+                inquiry.lacking.clear();
+                return Some(GapVerdict::Narrowed);
+            }
             if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
                 return Some(GapVerdict::Answered(gap));
             }
@@ -201,5 +298,38 @@ impl Repairs<'_> {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_finds_the_first_offset_that_a_replica_has() {
+        let gap = Offset(100)..Offset(140);
+        // A replica refuses an offset in a gap of its own until its inquiry ends, and skips to its next batch afterwards.
+        for (held_from, skips) in
+            (101..=140).flat_map(|from| [(Offset(from), false), (Offset(from), true)])
+        {
+            let (mut search, mut requests) = (Search::default(), 0);
+            let found = loop {
+                requests += 1;
+                assert!(requests <= 9, "{held_from}: {search:?}");
+                let wanted = search.wanted(&gap);
+                let first = (skips || wanted >= held_from).then_some(wanted.max(held_from));
+                if first.is_some_and(|first| {
+                    first < gap.end && search.lacked == Some(Offset(first.0 - 1))
+                }) {
+                    break first;
+                }
+                if !first.is_some_and(|first| search.on_response(&gap, first))
+                    && !search.advance(&gap)
+                {
+                    break None;
+                }
+            };
+            assert_eq!(found, (held_from < gap.end).then_some(held_from));
+        }
     }
 }

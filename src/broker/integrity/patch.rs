@@ -2,8 +2,9 @@
 
 use super::Integrity;
 use crate::batch::Header;
-use crate::log::{Corruption, Flaw};
+use crate::log::{Corruption, Epochs, Flaw};
 use crate::types::Offset;
+use std::ops::Range;
 
 /// The next step of a repair. `length` bytes at the start of the records are used, and they end before `next`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -12,8 +13,8 @@ pub(crate) enum Patch {
     Overwrite { length: usize, next: Offset },
     /// They become a new segment.
     Fill { length: usize, next: Offset },
-    /// The source has nothing of the gap. With `has_later_records`, it has sent what follows.
-    Lacking { has_later_records: bool },
+    /// They do not continue the log at its gap. They begin at `first`, unless there are none.
+    Lacking { first: Option<Offset> },
 }
 
 impl Integrity<'_> {
@@ -30,11 +31,17 @@ impl Integrity<'_> {
         let epochs = self.log.epochs();
         let fill = |(length, next)| Patch::Fill { length, next };
         if range.flaw == Flaw::Missing {
-            let may_skip = is_compacted || range.offsets.start < self.log.log_start();
-            let has_later_records =
-                Header::find(records).is_some_and(|it| it.base_offset >= range.offsets.end);
-            let filling = range.filling(records, epochs, may_skip);
-            return Some(filling.map_or(Patch::Lacking { has_later_records }, fill));
+            let first = Header::find(records).map(|header| header.base_offset);
+            let filling = match self.search(range).lacked {
+                None => {
+                    let may_skip = is_compacted || range.offsets.start < self.log.log_start();
+                    filling(range.offsets.clone(), records, epochs, may_skip)
+                }
+                Some(lacked) => first
+                    .filter(|first| (range.offsets.start..=lacked.plus(1)).contains(first))
+                    .and_then(|first| filling(first..range.offsets.end, records, epochs, false)),
+            };
+            return Some(filling.map_or(Patch::Lacking { first }, fill));
         }
         if let Some((length, next)) = range.usable_part(records, epochs, is_compacted) {
             return Some(Patch::Overwrite { length, next });
@@ -42,9 +49,34 @@ impl Integrity<'_> {
         let is_torn = |(length, _): &(usize, Offset)| {
             *length as u64 > range.bytes.end - range.bytes.start && self.may_be_torn(range)
         };
-        range
-            .filling(records, epochs, false)
+        filling(range.offsets.clone(), records, epochs, false)
             .filter(is_torn)
             .map(fill)
     }
+}
+
+/// The intact batches with which another replica's records begin to fill these offsets: their bytes, and the offset
+/// after them. They have no gap unless `may_skip`.
+fn filling(
+    offsets: Range<Offset>,
+    records: &[u8],
+    epochs: &Epochs,
+    may_skip: bool,
+) -> Option<(usize, Offset)> {
+    let (mut length, mut next) = (0, offsets.start);
+    // A message of format 0 or 1 has no leader epoch, and a compressed one has the offset of its last record.
+    while let Some(header) = Header::find(&records[length..])
+        && let Some(batch) = records[length..].get(..header.size())
+        && (header.base_offset == next
+            || (may_skip || header.is_legacy()) && header.base_offset > next)
+        && header.last_offset() < offsets.end
+        && header.crc_holds(batch)
+        && (header.is_legacy()
+            || epochs
+                .epoch_of(header.base_offset)
+                .is_none_or(|epoch| epoch == header.leader_epoch))
+    {
+        (length, next) = (length + batch.len(), header.next_offset());
+    }
+    (length > 0).then_some((length, next))
 }

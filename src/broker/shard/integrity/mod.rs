@@ -79,6 +79,17 @@ impl Repairer<'_> {
             .collect()
     }
 
+    /// The offset from which to fetch another replica's records for a damaged range.
+    pub(crate) fn fetch_offset(&self, id: PartitionId, range: &Corruption) -> Option<Offset> {
+        Some(
+            self.partitions
+                .by_id(id)?
+                .store
+                .integrity()
+                .fetch_offset(range),
+        )
+    }
+
     /// What stands for the remote tier among the sources of the partition's repairs, if it is one.
     pub(crate) fn remote_source(&self, id: PartitionId) -> Option<NodeId> {
         may_repair_from_remote(self.partitions, id).then_some(REMOTE_TIER)

@@ -1,17 +1,20 @@
 //! Repairs a damaged range with what another replica has sent (`cluster::repairs`), and ends the inquiries into gaps.
 
 use super::{IntegrityService, Step};
+use crate::batch::Header;
 use crate::integrity::{GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
-use crate::types::{NodeId, Now, PartitionId};
+use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
+use std::path::Path;
 
 /// The newest repairs that a shard remembers.
 const REPAIRS_MAX: usize = 100;
@@ -51,6 +54,10 @@ pub(super) fn review_gaps(
             .repairs()
             .review_gaps(now, sources, timeout_ms)?
         {
+            GapVerdict::Narrowed => {
+                partitions.want_repair(id);
+                return None;
+            }
             GapVerdict::Answered(gap) => {
                 forget_gap(partitions, slot, gap, out);
                 return None;
@@ -59,17 +66,25 @@ pub(super) fn review_gaps(
                 let end = partition.store.log().next_offset();
                 return Some(Step::Reopen { id, end });
             }
-            GapVerdict::Unfilled(gap) => tracing::warn!(
-                directory = %partition.store.directory().display(),
-                "offsets {} to {} of {}-{} are missing, and no other replica has sent them: consumers skip them. \
-                 Unless the topic was compacted once, a segment has been lost",
-                gap.offsets.start,
-                gap.offsets.end.0 - 1,
-                partition.topic,
-                id.index
+            GapVerdict::Unfilled(gap) => warn_of_missing(
+                partition.store.directory(),
+                &partition.topic,
+                id,
+                gap.offsets,
             ),
         }
     }
+}
+
+fn warn_of_missing(directory: &Path, topic: &str, id: PartitionId, offsets: Range<Offset>) {
+    tracing::warn!(
+        directory = %directory.display(),
+        "offsets {} to {} of {topic}-{} are missing, and no other replica has sent them: consumers skip them. \
+         Unless the topic was compacted once, a segment has been lost",
+        offsets.start,
+        offsets.end.0 - 1,
+        id.index
+    );
 }
 
 fn forget_gap(partitions: &mut Partitions, slot: u32, gap: Corruption, out: &mut Outbox) {
@@ -109,10 +124,10 @@ pub(super) fn repair(
     let (is_gap, length, next) = match store.integrity().patch(&corruption, &records, is_compacted)
     {
         None => return,
-        Some(Patch::Lacking { has_later_records }) => {
+        Some(Patch::Lacking { first }) => {
             return store
                 .repairs()
-                .gap_lacked_by(now, &corruption, source, has_later_records);
+                .gap_lacked_by(now, &corruption, source, first);
         }
         Some(Patch::Overwrite { length, next }) => (false, length, next),
         Some(Patch::Fill { length, next }) => (true, length, next),
@@ -133,6 +148,10 @@ pub(super) fn repair(
         records.slice(..length),
         corruption.clone(),
     );
+    let first = match Header::find(&batches) {
+        Some(header) if is_gap && !is_compacted && !header.is_legacy() => header.base_offset,
+        _ => corruption.offsets.start,
+    };
     let then = move |service: &mut IntegrityService,
                      partitions: &mut Partitions,
                      now: Now,
@@ -147,13 +166,17 @@ pub(super) fn repair(
         let range = OffsetRange {
             topic: partition.topic.to_string(),
             partition: id.index.0,
-            first: corruption.offsets.start.0,
+            first: first.0,
             last: next.0 - 1,
         };
         if let Err(error) = result {
             // A write to a part of a bad page fails too, which says nothing of the rest of the disk.
             tracing::error!("failed to repair {range}: {error}");
             return;
+        }
+        let skipped_from = corruption.offsets.start.max(store.log().log_start());
+        if skipped_from < first {
+            warn_of_missing(store.directory(), &partition.topic, id, skipped_from..first);
         }
         partition.repairs += 1;
         match is_gap {
