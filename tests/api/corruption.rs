@@ -1,5 +1,7 @@
 //! Bytes of closed segments change on disk.
 
+mod segment_list;
+
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
 use crate::client::{Fetched, fetch_request};

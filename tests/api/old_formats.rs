@@ -11,10 +11,10 @@ const COMPRESSED: &str = "000000000000002a00000064db300a1d01010000015d3ef79807ff
     8003896f2abf3d19810cc658bbef3340228c8920c2102a0f92125f10e1ff14ae86fd3f1080384650254c2025abfe\
     ccba0257c20c622483d401009c1110e16a000000";
 /// A message of format 0: key "a", value "1".
-const PLAIN: &str = "00000000000000280000001056cf205f000000000001610000000131";
+pub const PLAIN: &str = "00000000000000280000001056cf205f000000000001610000000131";
 
 /// The message, with its last record at this offset: no CRC covers that.
-fn at(offset: i64, digits: &str) -> Vec<u8> {
+pub fn at(offset: i64, digits: &str) -> Vec<u8> {
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");
     let mut bytes: Vec<u8> = (0..digits.len()).step_by(2).map(byte).collect();
     bytes[..8].copy_from_slice(&offset.to_be_bytes());

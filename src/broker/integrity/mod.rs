@@ -6,6 +6,7 @@
 //! | `gaps` | When the other replicas have been asked enough about missing offsets |
 //! | `patch` | What another replica's records repair |
 //! | `reads` | Whether a read is served, verified first or refused |
+//! | `segment_list` | Which segments a log has lost while it was closed |
 //! | `suspects` | Which reads are verified afterwards |
 //!
 //! A store holds its log's [`DamagedRanges`], so that they end with the files that they describe.
@@ -14,10 +15,12 @@ mod gaps;
 mod patch;
 mod ranges;
 mod reads;
+mod segment_list;
 mod suspects;
 
 pub(crate) use gaps::GapVerdict;
 pub(crate) use patch::Patch;
 pub(crate) use ranges::{DamagedRanges, Integrity, Repairs};
 pub(crate) use reads::{Admission, Read, Reader};
+pub(crate) use segment_list::{Difference, SegmentList};
 pub(crate) use suspects::{Suspect, Suspects};

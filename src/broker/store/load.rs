@@ -16,7 +16,7 @@ use crate::log::{
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
 use crate::types::{Offset, Timestamp, TopicId};
-use lost_segments::Evidence;
+use lost_segments::{Evidence, LostSegments};
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -252,19 +252,23 @@ fn open_cut(
     let epochs = files::read_if_there(disk, &directory.join(LEADER_EPOCHS))?;
     let epochs = epochs.map(|text| String::from_utf8_lossy(&text).into_owned());
     let mut names = names_in(disk, directory)?;
-    let mut lost = Vec::new();
-    if is_replicated {
-        let evidence = if tier.is_tiered() {
-            Evidence::Indexes
-        } else {
-            Evidence::Epochs {
-                checkpoint: epochs.as_deref(),
-                is_clean_start: clean && cut.is_none(),
-            }
-        };
-        lost = lost_segments::find(disk, directory, &mut names, log_start, evidence)?;
-    }
-    for name in tidy(disk, directory, names, &lost)? {
+    let evidence = if tier.is_tiered() {
+        Evidence::Indexes
+    } else {
+        Evidence::Epochs {
+            checkpoint: epochs.as_deref(),
+            is_clean_start: clean && cut.is_none(),
+        }
+    };
+    let lost = LostSegments::find(
+        disk,
+        directory,
+        &mut names,
+        is_replicated,
+        log_start,
+        evidence,
+    )?;
+    for name in tidy(disk, directory, names, lost.bases())? {
         if let Some((base, kind, Stage::Live)) = log::parse_file_name(&name) {
             let mode = if kind == FileKind::Log {
                 OpenMode::Write
@@ -332,11 +336,11 @@ fn open_cut(
     {
         quarantine::save_truncated(disk, directory, &mut loaded, recovery_point, reason, now)?;
     }
+    lost.note_gaps(&mut loaded.log, remembered.cleaned > Offset(0))?;
     if !apply(disk, directory, &loaded)? {
         tracing::warn!(directory = %directory.display(), "the disk is full: the log is opened without some index files");
         loaded.log.note_unwritten_files();
     }
-    lost_segments::note_gaps(disk, directory, &lost, &mut loaded.log)?;
     let active = match active {
         Some(file) if !loaded.drop_segments.contains(&active_base) => file,
         _ => {
@@ -478,7 +482,10 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
         if rebuilt.base != active {
             closed = true;
             let file = disk.open(&path(rebuilt.base, FileKind::Log), OpenMode::Write)?;
-            files::write_again(disk, &file, 0..disk.info(&file)?.length)?;
+            let info = disk.info(&file)?;
+            files::write_again(disk, &file, 0..info.length)?;
+            // Retention and the list of segments go by this time.
+            disk.set_modified(&file, info.modified_ms)?;
             // A missing offset index makes the next load repeat the rebuild, so it is removed first and written last.
             files::unlink_if_there(disk, &path(rebuilt.base, FileKind::Index))?;
         }

@@ -56,6 +56,7 @@ mod read;
 mod relocation;
 mod replica;
 pub(crate) mod reserve;
+mod segment_list;
 mod shard_moves;
 mod syncs;
 mod topic_id;
@@ -233,6 +234,7 @@ pub struct Store {
     generation: u32,
     replica: replica::ReplicaState,
     damage: DamagedRanges,
+    listed: segment_list::Listed,
 }
 
 impl Store {
@@ -253,6 +255,7 @@ impl Store {
         Store {
             durability: Durability::new(&log, inherited),
             replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
+            listed: segment_list::Listed::new(&log),
             touched: log.lacks_derived_files(),
             directory,
             log,
@@ -414,7 +417,13 @@ impl Store {
                 self.compacted(output.of::<Box<Compaction>>(), out)
             }
             (Background::Swapping, Outcome::Done(output)) => {
-                self.swapped(output.of::<jobs::SwapSegments>())
+                let event = self.swapped(output.of::<jobs::SwapSegments>());
+                self.update_segment_list(out);
+                event
+            }
+            (Background::Listing, Outcome::Done(_)) => {
+                self.segment_list_written(out);
+                None
             }
             (Background::RemovingCleaned { bars }, Outcome::Done(output)) => {
                 let result = output.of::<jobs::RemoveCleaned>();

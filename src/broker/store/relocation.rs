@@ -6,9 +6,9 @@
 //! and the last step copies the rest, makes all of it durable and renames both directories. A process that dies between
 //! the two leaves two equal logs, of which the next start takes the copy.
 
-use super::Store;
 use super::files::{self, FileSource};
 use super::load::{LoadFault, LogToLoad, OpenedLog};
+use super::{Store, segment_list};
 use crate::io::{Disk, OpenMode};
 use crate::job::{Job, Pool};
 use crate::log::{self, FileKind, Stage, Tier};
@@ -223,7 +223,7 @@ impl Relocation {
                     bases.contains(&base) && !self.whole.contains(&base)
                 }
                 Some(_) => false,
-                None => entry.name == files::LEADER_EPOCHS,
+                None => [files::LEADER_EPOCHS, segment_list::FILE_NAME].contains(&&*entry.name),
             };
             if is_missing {
                 self.copy_whole(disk, &entry.name)?;

@@ -108,6 +108,7 @@ impl Store {
         out: &mut Operations,
     ) -> Option<Event> {
         let is_flush = matches!(step, Step::Flush);
+        let is_seal = matches!(step, Step::Seal(_));
         // The jobs of all steps have the same output type.
         let result = output
             .downcast::<Committed>()
@@ -129,6 +130,9 @@ impl Store {
             self.log.set_flushed(end);
         }
         self.submit_syncs(out);
+        if is_seal {
+            self.update_segment_list(out);
+        }
         // After a failed seal the next flush would be no better: the caller says when to retry.
         if is_flush && !self.is_offline() && !self.owes_sync() {
             self.flush_if_awaited(out);

@@ -24,12 +24,7 @@ impl Store {
         }
         let start = self.log.local_log_start();
         let from = rules.map_or(start, |rules| self.log.retained_from(rules, now.wall));
-        // The records of a gap are newer than the segment before it, and other replicas would delete them too.
-        let from = self
-            .integrity()
-            .known_gaps()
-            .find(|gap| gap.offsets.end == from)
-            .map_or(from, |gap| gap.segment);
+        let from = self.integrity().retention_limit(from);
         let moved = from > start;
         if moved {
             let deleted = self.advance_log_start(from, out);
@@ -152,15 +147,21 @@ impl Store {
             self.durability.segment_deleted(next);
             self.removed.push(base);
         }
+        self.rename_removed(out);
+    }
+
+    /// Renames the files of the removed segments that the list of segments no longer names.
+    pub(super) fn rename_removed(&mut self, out: &mut Operations) {
+        self.update_segment_list(out);
+        let count = self.removed.partition_point(|base| self.is_unlisted(*base));
         let under_way = self
             .in_flight
             .has(|it| matches!(it, Background::Deleting { .. }));
-        if !self.removed.is_empty() && !under_way {
+        if count > 0 && !under_way {
             let task = jobs::DeleteSegments {
                 directory: self.directory.clone(),
-                segments: self.removed.clone(),
+                segments: self.removed[..count].to_vec(),
             };
-            let count = self.removed.len();
             self.in_flight
                 .submit(Background::Deleting { count }, task, out);
         }

@@ -21,6 +21,7 @@ pub(crate) use tail::{QuarantinedTail, ReadTails};
 pub(super) use truncation::save_truncated;
 
 use super::files;
+use super::segment_list;
 use crate::io::{Disk, OpenMode, Space};
 use crate::limits;
 use crate::log::{self, FileKind};
@@ -162,7 +163,13 @@ fn contents(disk: &dyn Disk, directory: &Path) -> Result<Contents> {
             Some((_, FileKind::Log, _)) if length(disk, &directory.join(&file.name))? > 0 => {
                 contents = Contents::Records;
             }
-            None if ![files::PARTITION_METADATA, files::LEADER_EPOCHS].contains(&name) => {
+            None if ![
+                files::PARTITION_METADATA,
+                files::LEADER_EPOCHS,
+                segment_list::FILE_NAME,
+            ]
+            .contains(&name) =>
+            {
                 return Ok(Contents::ForeignFiles);
             }
             _ => {}

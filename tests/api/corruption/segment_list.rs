@@ -1,0 +1,268 @@
+//! Segments are lost or shortened while a broker is down, and the list of segments is stale or corrupt.
+
+use crate::broker::{Broker, Directory, Topic};
+use crate::command_line::run_at;
+use crate::delete_records::{delete, earliest};
+use crate::members::until;
+use crate::old_formats::{PLAIN, at};
+use crate::records::{builder, now_ms};
+use crate::three::Three;
+use millstream::types::Timestamp;
+use millstream::wire::ErrorCode;
+use std::fs::{self, OpenOptions};
+use std::path::{Path, PathBuf};
+
+const LIST: &str = "millstream.segments";
+const SETTINGS: [&str; 2] = [
+    "log.segment.bytes=1048576",
+    "auto.leader.rebalance.enable=false",
+];
+const DISTINCT: &str = "abcdefghij";
+
+/// One record for each key. Three fill a segment, so ten leave segments 0, 3 and 6 closed.
+fn fill(broker: &Broker, topic: &Topic, keys: &str) {
+    let mut client = broker.client();
+    for key in keys.bytes() {
+        let mut batch = builder();
+        batch.push(
+            Timestamp(now_ms()),
+            Some(&[key][..]),
+            Some(&[b'x'; 300_000][..]),
+            &[],
+        );
+        client.append(topic, 0, batch.finish());
+    }
+}
+
+/// The list, once it names so many segments.
+fn list_of(directory: &Path, segments: usize) -> Vec<u8> {
+    until(
+        || fs::read(directory.join(LIST)).unwrap_or_default(),
+        |list| list.len() == 20 + 32 * segments,
+    )
+}
+
+fn file(directory: &Path, base: i64, extension: &str) -> PathBuf {
+    directory.join(format!("{base:020}.{extension}"))
+}
+
+/// Leaves no trace of a segment.
+fn remove(directory: &Path, base: i64) {
+    fs::remove_file(file(directory, base, "log")).unwrap();
+    for extension in ["index", "timeindex", "snapshot"] {
+        let _ = fs::remove_file(file(directory, base, extension));
+    }
+}
+
+/// Keeps so many sixths of a segment's three batches, and its modification time.
+fn shorten(directory: &Path, base: i64, sixths: u64) {
+    let segment = OpenOptions::new()
+        .write(true)
+        .open(file(directory, base, "log"))
+        .unwrap();
+    let before = segment.metadata().unwrap();
+    segment.set_len(before.len() * sixths / 6).unwrap();
+    segment.set_modified(before.modified().unwrap()).unwrap();
+}
+
+/// All segments of a log, concatenated.
+fn records(directory: &Path) -> Vec<u8> {
+    let segments = (0..12).filter_map(|base| fs::read(file(directory, base, "log")).ok());
+    segments.collect::<Vec<_>>().concat()
+}
+
+fn offsets(broker: &Broker, topic: &str) -> String {
+    let consumed = run_at(
+        broker,
+        &["consume", topic, "-e", "-s", "offset", "-o", "beginning"],
+        b"",
+    )
+    .ok();
+    let offsets = consumed
+        .lines()
+        .map(|line| line.split('\t').next().unwrap());
+    offsets.collect::<Vec<_>>().join(" ")
+}
+
+/// Broker 2 loses files of each log in a crash, and is restarted once more before broker 3 returns.
+fn losses_are_copied(policy: &'static str, losses: &[fn(&Path)]) {
+    let mut three = Three::start(&[
+        SETTINGS[0],
+        SETTINGS[1],
+        policy,
+        "log.cleaner.min.compaction.lag.ms=3600000",
+    ]);
+    let mut logs = Vec::new();
+    for number in 0..losses.len() {
+        let topic = three.topic_on(&format!("t{number}"), &[2, 3]);
+        fill(three.broker(2), &topic, DISTINCT);
+        let directory = three.broker(2).partition(&topic, 0);
+        list_of(&directory, 3);
+        logs.push((records(&directory), directory));
+    }
+    three.take(3).stop();
+    three.take(2).stop();
+    // The checkpoints are current, so recovery reads no closed segment.
+    three.start_broker(2);
+    three.take(2).kill();
+    for (lose, (_, directory)) in losses.iter().zip(&logs) {
+        lose(directory);
+    }
+    three.start_broker(2);
+    let lost = || three.broker(2).said().matches("is lost").count();
+    until(lost, |count| *count == losses.len());
+    three.take(2).stop();
+    three.start_broker(2);
+    three.start_broker(3);
+    for (number, (intact, directory)) in logs.iter().enumerate() {
+        until(
+            || (number, records(directory) == *intact),
+            |(_, is_intact)| *is_intact,
+        );
+        assert_eq!(
+            offsets(three.broker(2), &format!("t{number}")),
+            "0 1 2 3 4 5 6 7 8 9"
+        );
+    }
+}
+
+const LOSSES: [fn(&Path); 4] = [
+    |log| remove(log, 0),
+    |log| remove(log, 3),
+    |log| shorten(log, 3, 2),
+    |log| shorten(log, 6, 3),
+];
+
+#[test]
+fn segments_that_are_lost_without_a_trace_are_copied_before_anyone_reads_them() {
+    losses_are_copied("log.cleanup.policy=delete", &LOSSES);
+}
+
+#[test]
+fn lost_and_short_segments_of_a_compacted_topic_are_copied() {
+    losses_are_copied("log.cleanup.policy=compact", &LOSSES);
+}
+
+#[test]
+fn the_rest_of_a_gap_is_copied_if_no_replica_has_its_start() {
+    let mut three = Three::start(&SETTINGS);
+    let topic = three.topic_on("t", &[2, 3]);
+    fill(three.broker(2), &topic, DISTINCT);
+    let [own, other] = [2, 3].map(|id| three.broker(id).partition(&topic, 0));
+    three.take(3).stop();
+    three.take(2).stop();
+    remove(&own, 3);
+    remove(&own, 6);
+    remove(&other, 3);
+    three.start_broker(2);
+    three.start_broker(3);
+    assert_eq!(offsets(three.broker(2), "t"), "0 1 2 6 7 8 9");
+    until(
+        || three.broker(2).said(),
+        |log| log.contains("offsets 3 to 5 of t-0 are missing"),
+    );
+}
+
+#[test]
+fn a_lost_segment_of_an_old_format_is_copied() {
+    let mut three = Three::start(&["log.retention.ms=-1", SETTINGS[1]]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let logs = [2, 3].map(|id| three.broker(id).partition(&topic, 0));
+    until(|| file(&logs[1], 0, "log").exists(), |exists| *exists);
+    three.take(3).stop();
+    three.take(2).stop();
+    for (log, base) in logs
+        .iter()
+        .flat_map(|log| [0, 2, 4].map(|base| (log, base)))
+    {
+        fs::write(
+            file(log, base, "log"),
+            [at(base, PLAIN), at(base + 1, PLAIN)].concat(),
+        )
+        .unwrap();
+    }
+    three.start_broker(2);
+    three.take(2).stop();
+    let intact = records(&logs[0]);
+    remove(&logs[0], 2);
+    three.start_broker(2);
+    three.start_broker(3);
+    until(|| records(&logs[0]), |records| *records == intact);
+}
+
+/// To the list, another broker's work on the directory looks like a return of its older version.
+#[test]
+fn a_stale_list_brings_back_neither_deleted_nor_compacted_records() {
+    let mut three = Three::start(&[
+        SETTINGS[0],
+        SETTINGS[1],
+        "log.cleaner.backoff.ms=20",
+        "log.cleaner.min.cleanable.ratio=0",
+        "log.retention.check.interval.ms=50",
+        "log.initial.task.delay.ms=0",
+        "log.segment.delete.delay.ms=0",
+    ]);
+    let [deleted, compacted] = ["deleted", "compacted"].map(|name| three.topic_on(name, &[2, 3]));
+    fill(three.broker(2), &deleted, DISTINCT);
+    // Compaction removes the end of the first segment.
+    fill(three.broker(2), &compacted, "abcdcefghi");
+    let logs = [&deleted, &compacted].map(|topic| three.broker(2).partition(topic, 0));
+    let lists = logs.each_ref().map(|log| list_of(log, 3));
+    three.take(3).stop();
+    assert_eq!(
+        delete(&mut three.client(2), &deleted, 6),
+        (ErrorCode::NONE, 6)
+    );
+    three
+        .run(
+            "configs alter topic compacted --set cleanup.policy=compact",
+            "",
+        )
+        .ok();
+    let is_gone = |base| {
+        ["log", "log.deleted"]
+            .iter()
+            .all(|it| !file(&logs[0], base, it).exists())
+    };
+    until(|| is_gone(0) && is_gone(3), |is_gone| *is_gone);
+    list_of(&logs[0], 1);
+    let size = || fs::metadata(file(&logs[1], 0, "log")).unwrap().len();
+    until(size, |size| *size < 700_000);
+    three.take(2).stop();
+    for (log, list) in logs.iter().zip(&lists) {
+        fs::write(log.join(LIST), list).unwrap();
+    }
+    three.start_broker(2);
+    three.wait_for_leader(&deleted, 2);
+    assert_eq!(earliest(&mut three.client(2), &deleted).0, 6);
+    assert_eq!(offsets(three.broker(2), "compacted"), "0 1 3 4 5 6 7 8 9");
+    assert!(!three.broker(2).said().contains("is lost"));
+    list_of(&logs[0], 1);
+}
+
+#[test]
+fn a_sole_replica_names_its_losses_and_serves_the_rest_whatever_the_list_says() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &SETTINGS);
+    let topics = ["lost", "corrupt"].map(|name| broker.topic(name, 1));
+    let [lost, corrupt] = topics.each_ref().map(|topic| {
+        fill(&broker, topic, DISTINCT);
+        broker.partition(topic, 0)
+    });
+    let intact = list_of(&corrupt, 3);
+    broker.stop();
+    remove(&lost, 0);
+    remove(&lost, 6);
+    let mut flipped = intact.clone();
+    flipped[28] ^= 1;
+    fs::write(corrupt.join(LIST), flipped).unwrap();
+    let broker = Broker::start(&directory, &SETTINGS);
+    assert_eq!(offsets(&broker, "lost"), "3 4 5 9");
+    let said = broker.said();
+    assert!(
+        said.contains("offsets 0 to 2 is lost") && said.contains("offsets 6 to 8 is lost"),
+        "{said}"
+    );
+    assert_eq!(said.matches("is lost").count(), 2, "{said}");
+    assert_eq!(list_of(&corrupt, 3), intact);
+}
