@@ -126,6 +126,10 @@ pub(crate) mod bug {
         SickReplicaStays,
         /// No log is scrubbed, so only a read can meet corruption.
         LogsNotScrubbed,
+        /// Retention deletes a segment by its time index alone.
+        TimeIndexTrusted,
+        /// Readers and compaction go by a transaction index that has not been verified.
+        TxnIndexTrusted,
         /// A corrupt range is not fetched from another replica.
         CorruptionNotRepaired,
         /// Records expire by the wall clock, whatever it shows.

@@ -82,6 +82,7 @@ mod heartbeat;
 mod histograms;
 mod http_listener;
 mod incremental_alter_configs;
+mod indexes;
 mod init_producer_id;
 mod initialize_share_group_state;
 mod internal_topics;

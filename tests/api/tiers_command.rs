@@ -65,7 +65,7 @@ impl Bucket {
     }
 
     /// Runs `tiers verify` or `tiers restore` on it.
-    fn run(&self, broker: &Broker, arguments: &str) -> Ran {
+    pub fn run(&self, broker: &Broker, arguments: &str) -> Ran {
         let command = format!("tiers {arguments} {}", self.properties().display());
         run(broker, &command)
     }
@@ -89,7 +89,7 @@ impl Bucket {
     }
 
     /// An object of the segment of partition 0 that starts at `offset`.
-    fn object(&self, topic: &Topic, offset: i64, suffix: &str) -> PathBuf {
+    pub fn object(&self, topic: &Topic, offset: i64, suffix: &str) -> PathBuf {
         let is_wanted = |path: &PathBuf| {
             path.to_str()
                 .unwrap()

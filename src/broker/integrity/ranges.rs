@@ -106,6 +106,7 @@ impl Repairs<'_> {
     /// So many bytes at the start of a corrupt range are intact again. They end before that offset.
     pub(crate) fn repaired(&mut self, repaired: &Corruption, length: u64, next: Offset) {
         self.log.forget_positions(repaired.segment);
+        self.log.unconfirm(repaired.segment);
         let corruptions = &mut self.ranges.corruptions;
         for corruption in corruptions.iter_mut().filter(|it| *it == repaired) {
             (corruption.bytes.start, corruption.offsets.start) =

@@ -238,6 +238,16 @@ impl Log {
         lies
     }
 
+    /// The bytes of the segment with that base; 0 if it is gone.
+    pub(crate) fn segment_size(&self, base: Offset) -> u64 {
+        let segment = self.segment_of(base);
+        if segment.base == base {
+            segment.size
+        } else {
+            0
+        }
+    }
+
     /// The place to go on at when `segment` has no batch at or behind an offset: the base of the next
     /// segment that is not empty, to be located.
     pub fn first_of_next(&self, segment: Offset) -> Option<Offset> {

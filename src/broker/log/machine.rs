@@ -10,6 +10,7 @@ use super::proven::Proven;
 use super::recent::{IndexCache, Place, Recent};
 use super::segment::{Segment, Tail};
 use super::transactions::AppendOrigin;
+use super::unconfirmed::Unconfirmed;
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::sorted::SortedMap;
@@ -153,6 +154,7 @@ pub struct Log {
     pub(crate) damage: Option<Box<super::Damage>>,
     /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
+    pub(super) unconfirmed: Unconfirmed,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
 }
@@ -304,6 +306,7 @@ impl Log {
             has_quarantined: false,
             damage: None,
             doubted_batch: None,
+            unconfirmed: Unconfirmed::default(),
             is_sole_replica: false,
         };
         log.settle(log_start, log.high, log_end);

@@ -30,9 +30,12 @@ mod epoch_recovery;
 mod epochs;
 mod fetched;
 mod index;
+mod index_check;
 mod lookup;
 mod machine;
 mod names;
+pub(crate) mod offline;
+mod offset_check;
 mod producers;
 mod proven;
 mod recent;
@@ -46,6 +49,7 @@ mod time;
 mod time_check;
 mod transactions;
 mod txn_check;
+mod unconfirmed;
 mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
@@ -92,6 +96,7 @@ pub use time::{TimeFound, TimeLookup, TimeTarget, time_at};
 pub use transactions::TxnMarker;
 pub(crate) use transactions::{AppendOrigin, Fenced};
 pub(crate) use txn_check::OpenTransactions;
+pub(crate) use unconfirmed::Summary;
 pub(crate) use verify::{Corruption, Flaw, IntactPrefix, Verifier, has_stray_epoch, is_displaced};
 
 #[cfg(test)]

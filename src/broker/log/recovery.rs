@@ -25,6 +25,7 @@ use super::scan::{Source, Walk, first_header, read_all, read_exact_at};
 use super::segment::{Segment, Tail};
 use super::tier::Tier;
 use super::time::largest_time;
+use super::unconfirmed::Unconfirmed;
 use super::verify::{has_stray_epoch, is_displaced};
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
@@ -366,6 +367,7 @@ impl Loading<'_> {
         });
         log.doubted_batch = doubted.map(|batch| batch.base_offset..batch.next_offset());
         self.mark_transaction_starts(&mut log, &begun)?;
+        log.unconfirmed = Unconfirmed::of(&log, &self.rebuilt, &self.found);
         let mut rebuilt = std::mem::take(&mut self.rebuilt);
         rebuilt.retain(|it| it.base != last.segment.base || !self.has(it));
         Ok(Loaded {

@@ -67,6 +67,18 @@ impl Log {
         start
     }
 
+    /// The first segment that only its age takes past retention, and whose age only its time index tells.
+    pub(crate) fn next_age_check(&self, rules: &RetentionRules, now: Timestamp) -> Option<Segment> {
+        if rules.clock != AgeClock::Records || rules.ms < 0 || !self.has_indexed_ages() {
+            return None;
+        }
+        let by_size = self.retained_from(&RetentionRules { ms: -1, ..*rules }, now);
+        let by_both = self.retained_from(rules, now);
+        let mut expired = self.retained().take_while(|(_, next)| *next <= by_both);
+        let found = expired.find(|(it, next)| *next > by_size && self.has_indexed_age(it.base));
+        found.map(|(segment, _)| segment)
+    }
+
     /// Whether the active segment has been written to for longer than `segment.ms` and has had no record for
     /// `idle_ms`. Kafka looks at `segment.ms` only when a record comes; here a log at rest rolls, too, so
     /// that its records can be compacted and deleted when it is their time.

@@ -5,10 +5,12 @@
 
 use super::aborted::{Aborted, parse_aborted};
 use super::producers::{Marker, Producers};
+use super::unconfirmed::{TransactionsAtEnd, TxnSummary};
 use crate::batch::Header;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, ProducerId, Timestamp};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// The first offset of each producer's open transaction.
 pub(crate) type OpenTransactions = SortedMap<ProducerId, Offset>;
@@ -28,12 +30,17 @@ pub(super) struct TxnCheck {
     earliest: Offset,
     /// [`Transaction::first`] of the open transactions.
     open: SortedSet<Offset>,
+    /// [`Transaction::inherited`] of those that compaction may have removed.
+    maybe_open: SortedSet<Offset>,
     /// Whether `open` has all transactions that began in earlier segments.
     is_open_complete: bool,
     /// The transactions that are open at the segment's base, if they are known.
     inherited: Option<OpenTransactions>,
-    rebuilt: Vec<u8>,
-    is_wrong: bool,
+    rebuilt: Vec<Aborted>,
+    /// The first thing that is wrong with the stored index.
+    mismatch: Option<String>,
+    /// The first marker after the last stored entry that needs one.
+    first_unindexed: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -44,6 +51,8 @@ struct Transaction {
     first: Option<Offset>,
     /// Its first offset in an earlier segment.
     inherited: Option<Offset>,
+    /// Its first batch before corrupt or missing ones, which may have had its marker.
+    interrupted: Option<Offset>,
 }
 
 impl TxnCheck {
@@ -62,17 +71,18 @@ impl TxnCheck {
             transactions: SortedMap::new(),
             earliest: Offset(0),
             open: SortedSet::new(),
+            maybe_open: SortedSet::new(),
             is_open_complete: base <= log_start,
             inherited,
             rebuilt: Vec::new(),
-            is_wrong: false,
+            mismatch: None,
+            first_unindexed: None,
         }
     }
 
     /// Takes the transaction index, and the producer snapshot at the segment's base. A missing file is empty.
     pub(super) fn load(&mut self, index: &[u8], snapshot: &[u8]) {
-        let stored = parse_aborted(self.base, index);
-        (self.is_wrong, self.stored) = (stored.is_none(), stored.unwrap_or_default().into());
+        self.begin_segment(self.base, index);
         if let Some(producers) = Producers::parse(self.base, snapshot, Timestamp::NONE) {
             self.inherited = Some(producers.open_by_producer());
         }
@@ -86,6 +96,7 @@ impl TxnCheck {
         for (&id, &since) in inherited.iter() {
             let first = Some(since).filter(|since| !self.is_compacted && *since >= self.log_start);
             self.open.extend(first);
+            self.maybe_open.extend(self.is_compacted.then_some(since));
             self.is_open_complete &= first.is_some();
             self.transactions.insert(
                 id,
@@ -93,9 +104,18 @@ impl TxnCheck {
                     earliest: first.unwrap_or(Offset(0)),
                     first,
                     inherited: Some(since),
+                    interrupted: None,
                 },
             );
         }
+    }
+
+    /// Continues the pass in a segment with this transaction index.
+    pub(super) fn begin_segment(&mut self, base: Offset, index: &[u8]) {
+        let stored = parse_aborted(base, index);
+        self.mismatch = stored.is_none().then(|| "cannot be read".to_owned());
+        (self.base, self.stored) = (base, stored.unwrap_or_default().into());
+        (self.rebuilt, self.first_unindexed) = (Vec::new(), None);
     }
 
     /// Takes the next batch.
@@ -103,23 +123,18 @@ impl TxnCheck {
         if !header.is_transactional() || !header.has_producer() {
             return;
         }
-        let after = |earliest| Transaction {
-            earliest,
-            ..Transaction::default()
-        };
-        let transaction = self
-            .transactions
-            .entry(header.producer_id)
-            .or_insert(after(self.earliest));
         if header.is_control() {
-            let ended = std::mem::replace(transaction, after(header.next_offset()));
-            if let Some(first) = ended.first {
-                self.open.remove(&first);
-            }
+            let ended = self.end_transaction(header.producer_id, header.next_offset());
             if marker.is_some_and(|marker| !marker.commit) {
                 self.check_abort(header, ended);
             }
-        } else if transaction.first.is_none()
+            return;
+        }
+        let transaction = self
+            .transactions
+            .entry(header.producer_id)
+            .or_insert(Transaction::after(self.earliest));
+        if transaction.first.is_none()
             && header.record_count > 0
             && header.last_offset() >= self.log_start
         {
@@ -128,15 +143,44 @@ impl TxnCheck {
         }
     }
 
+    /// Passes offsets whose batches are corrupt or missing. Their entries stay, and any transaction may have ended there.
+    pub(super) fn skip(&mut self, offsets: Range<Offset>) {
+        self.drop_entries_before(offsets.start);
+        while let Some(entry) = self.stored.pop_front_if(|it| it.marker < offsets.end) {
+            self.end_transaction(entry.producer, entry.marker.plus(1));
+            self.rebuilt.push(entry);
+        }
+        for transaction in self.transactions.values_mut() {
+            *transaction = Transaction {
+                interrupted: transaction.start(),
+                ..Transaction::after(transaction.earliest)
+            };
+        }
+        (self.open, self.maybe_open) = Default::default();
+        self.is_open_complete = false;
+    }
+
+    fn end_transaction(&mut self, producer: ProducerId, next: Offset) -> Transaction {
+        let ended = self.transactions.insert(producer, Transaction::after(next));
+        let ended = ended.unwrap_or(Transaction::after(self.earliest));
+        if let Some(first) = ended.first {
+            self.open.remove(&first);
+        }
+        if let Some(first) = ended.inherited {
+            self.maybe_open.remove(&first);
+        }
+        ended
+    }
+
+    fn drop_entries_before(&mut self, offset: Offset) {
+        while let Some(entry) = self.stored.pop_front_if(|entry| entry.marker < offset) {
+            self.mismatch.get_or_insert_with(|| surplus(&entry));
+        }
+    }
+
     fn check_abort(&mut self, header: &Header, ended: Transaction) {
         let (producer, marker) = (header.producer_id, header.base_offset);
-        while self
-            .stored
-            .pop_front_if(|entry| entry.marker < marker)
-            .is_some()
-        {
-            self.is_wrong = true;
-        }
+        self.drop_entries_before(marker);
         let last_stable = self.open.first().copied().unwrap_or(header.next_offset());
         let stored = self.stored.pop_front_if(|entry| entry.marker == marker);
         let valid = stored.filter(|entry| {
@@ -148,21 +192,47 @@ impl TxnCheck {
                 && entry.first <= ended.first.unwrap_or(marker)
                 && entry.last_stable <= last_stable
         });
-        self.is_wrong |= valid.is_none() && (stored.is_some() || ended.first.is_some());
-        // A last stable offset that is too low only makes readers look further.
+        let is_wrong = valid.is_none() && (stored.is_some() || ended.first.is_some());
+        if is_wrong && stored.is_none() && self.stored.is_empty() {
+            self.first_unindexed.get_or_insert(marker);
+        } else if is_wrong {
+            self.mismatch.get_or_insert_with(|| unmatched(marker));
+        }
+        // A last stable offset that is too low only makes readers look further. An inherited transaction that compaction has
+        // removed has no records that a lower first offset could hide.
+        let valid = valid.map(|entry| Aborted {
+            first: ended
+                .inherited
+                .filter(|_| self.is_compacted)
+                .map_or(entry.first, |it| it.min(entry.first)),
+            last_stable: self
+                .maybe_open
+                .first()
+                .map_or(entry.last_stable, |it| entry.last_stable.min(*it)),
+            ..entry
+        });
         let last_stable = if self.is_open_complete {
             last_stable
         } else {
             last_stable.min(self.log_start)
         };
-        let derived = ended.inherited.or(ended.first).map(|first| Aborted {
+        let first = if is_wrong {
+            ended.start()
+        } else {
+            ended.inherited
+        };
+        let derived = first.map(|first| Aborted {
             producer,
             first,
             marker,
             last_stable,
         });
-        self.rebuilt
-            .extend(valid.or(derived).iter().flat_map(Aborted::encode));
+        self.rebuilt.extend(valid.or(derived));
+    }
+
+    /// Whether the transactions that are open at the segment's base are known, after [`TxnCheck::load`].
+    pub(super) fn knows_base(&self) -> bool {
+        self.inherited.is_some() || self.base <= self.log_start
     }
 
     /// After the last batch: what the next segment inherits.
@@ -170,12 +240,61 @@ impl TxnCheck {
         let open = self
             .transactions
             .iter()
-            .filter_map(|(id, it)| Some((*id, it.inherited.or(it.first)?)));
-        (self.inherited.is_some() || self.base <= self.log_start).then(|| open.collect())
+            .filter_map(|(id, it)| Some((*id, it.start()?)));
+        self.knows_base().then(|| open.collect())
     }
 
-    /// After the last batch: the correct index, if the stored one is wrong.
-    pub(super) fn finish(self) -> Option<Vec<u8>> {
-        (self.is_wrong || !self.stored.is_empty()).then_some(self.rebuilt)
+    /// After the last batch of a segment that ends before `end`.
+    pub(super) fn summary(&self, end: Offset, is_intact: bool) -> TxnSummary {
+        let first_open = self
+            .transactions
+            .values()
+            .filter_map(Transaction::start)
+            .min();
+        TxnSummary {
+            aborted: self.rebuilt.clone(),
+            knows_base: self.knows_base(),
+            at_end: TransactionsAtEnd {
+                end,
+                last_stable: first_open.unwrap_or(end),
+                open: self.open_transactions().filter(|_| is_intact),
+            },
+        }
     }
+
+    /// After the last batch: what is wrong with the stored index. Unless that `is_complete`, it may lack its last entries.
+    pub(super) fn mismatch(&self, is_complete: bool) -> Option<String> {
+        let unindexed = self.first_unindexed.filter(|_| is_complete);
+        self.mismatch
+            .clone()
+            .or_else(|| unindexed.map(unmatched))
+            .or_else(|| self.stored.front().map(surplus))
+    }
+
+    pub(super) fn rebuilt(&self) -> Vec<u8> {
+        self.rebuilt.iter().flat_map(Aborted::encode).collect()
+    }
+}
+
+impl Transaction {
+    fn after(earliest: Offset) -> Transaction {
+        Transaction {
+            earliest,
+            ..Transaction::default()
+        }
+    }
+
+    /// The lowest offset at which it may have a batch, if it may be open.
+    fn start(&self) -> Option<Offset> {
+        self.interrupted.or(self.inherited).or(self.first)
+    }
+}
+
+fn unmatched(marker: Offset) -> String {
+    format!("the transaction index does not match the abort marker at offset {marker}")
+}
+
+fn surplus(entry: &Aborted) -> String {
+    let offset = entry.marker;
+    format!("the transaction index has an entry for offset {offset}, which is no abort marker")
 }

@@ -3,14 +3,17 @@
 //! No CRC covers a batch's length, base offset or leader epoch. A wrong length fails the CRC. A wrong base offset or epoch
 //! is found by contradicting its neighbours, because gaps between offsets are normal in a log that was ever compacted.
 
-use super::index::Indexes;
+use super::index_check::IndexCheck;
+use super::offset_check::OffsetCheck;
 use super::recovery::marker;
 use super::scan::{Source, Walk};
+use super::time::largest_time;
 use super::time_check::TimeCheck;
 use super::txn_check::{OpenTransactions, TxnCheck};
-use super::{Epochs, FileKind, Log, OffsetEntry, OffsetIndex, TimeIndex, parse_aborted};
+use super::unconfirmed::Summary;
+use super::{Epochs, FileKind, Log, OffsetIndex, TimeIndex, parse_aborted};
 use crate::batch::Header;
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -68,22 +71,21 @@ struct Cursor {
 pub(crate) struct Verifier {
     offsets: Range<Offset>,
     size: u64,
+    /// Corruption before it is never repaired.
+    log_start: Offset,
     epochs: Epochs,
     /// The offset index; `None` until it is loaded.
     pub(crate) index: Option<Bytes>,
     cursor: Cursor,
     /// The first index entry that the cursor has not passed.
     entry: usize,
-    index_interval_bytes: u64,
-    /// The index that the batches so far give, and the position of its last entry. Only a pass from the start has one.
-    rebuilt: Option<(Indexes, u64)>,
-    is_index_wrong: bool,
+    /// Only such a pass can judge the indexes.
+    is_from_start: bool,
+    /// The offset after the last corruption.
+    corrupt_end: Option<Offset>,
     /// It has passed signs of compaction, or messages of an old format, whose offsets need not follow each other.
     expects_gaps: bool,
-    /// Needs `rebuilt`.
-    times: Option<TimeCheck>,
-    /// Needs `rebuilt`.
-    transactions: Option<TxnCheck>,
+    pub(super) checks: IndexCheck,
 }
 
 /// The intact batches at the start of a range of bytes.
@@ -127,24 +129,13 @@ impl Log {
             ),
             None => (active, self.log_end),
         };
-        Verifier {
-            offsets: segment.base..end,
-            size: segment.size,
-            epochs: self.epochs.clone(),
-            index: None,
-            cursor: Cursor {
-                position: 0,
-                next: segment.base,
-                epoch: None,
-            },
-            entry: 0,
-            index_interval_bytes: self.config.index_interval_bytes,
-            rebuilt: Some(Default::default()),
-            is_index_wrong: false,
-            expects_gaps: false,
-            times: None,
-            transactions: None,
-        }
+        Verifier::new(
+            segment.base..end,
+            segment.size,
+            self.log_start,
+            self.epochs.clone(),
+            self.config.index_interval_bytes,
+        )
     }
 
     /// Has a pass from the start check the transaction index too, after [`Verifier::load_transactions`].
@@ -154,11 +145,11 @@ impl Log {
         inherited: Option<OpenTransactions>,
     ) {
         let base = verifier.offsets.start;
-        verifier.transactions = Some(TxnCheck::new(
+        verifier.checks.transactions = Some(TxnCheck::new(
             base,
             self.log_start,
             self.config.compact || self.may_hold_emptied(base),
-            inherited,
+            inherited.or_else(|| self.confirmed_open_at(base)),
         ));
     }
 
@@ -176,8 +167,12 @@ impl Log {
     /// Takes a sealed segment's largest timestamp from its corrected time index.
     pub(crate) fn correct_largest_time(&mut self, base: Offset, index: &[u8]) {
         let segment = self.sealed.iter_mut().find(|segment| segment.base == base);
-        if let Some((segment, last)) = segment.zip(TimeIndex::new(base, index).last()) {
-            (segment.max_timestamp, segment.max_timestamp_offset) = (last.timestamp, last.offset);
+        let last = TimeIndex::new(base, index).last();
+        if let Some(segment) = segment {
+            (segment.max_timestamp, segment.max_timestamp_offset) = last
+                .map_or((Timestamp::NONE, base), |last| {
+                    (last.timestamp, last.offset)
+                });
         }
     }
 
@@ -191,6 +186,33 @@ impl Log {
 }
 
 impl Verifier {
+    /// A verifier at the start of a segment with these offsets and bytes.
+    pub(super) fn new(
+        offsets: Range<Offset>,
+        size: u64,
+        log_start: Offset,
+        epochs: Epochs,
+        index_interval_bytes: u64,
+    ) -> Verifier {
+        Verifier {
+            size,
+            log_start,
+            epochs,
+            index: None,
+            cursor: Cursor {
+                position: 0,
+                next: offsets.start,
+                epoch: None,
+            },
+            entry: 0,
+            is_from_start: true,
+            corrupt_end: None,
+            expects_gaps: false,
+            checks: IndexCheck::new(offsets.start, index_interval_bytes),
+            offsets,
+        }
+    }
+
     pub(crate) fn offsets(&self) -> Range<Offset> {
         self.offsets.clone()
     }
@@ -219,41 +241,65 @@ impl Verifier {
 
     /// Has a pass from the start check this time index too.
     pub(crate) fn check_time_index(&mut self, stored: Bytes) {
-        self.times = Some(TimeCheck::new(self.offsets.start, stored));
+        self.checks.times = Some(TimeCheck::new(self.offsets.start, stored));
     }
 
     /// Takes the segment's transaction index, and the producer snapshot at its base.
     pub(crate) fn load_transactions(&mut self, index: &[u8], snapshot: &[u8]) {
-        if let Some(transactions) = &mut self.transactions {
+        if let Some(transactions) = &mut self.checks.transactions {
             transactions.load(index, snapshot);
         }
     }
 
+    /// Whether the pass checks transactions without knowing those that are open at the segment's base.
+    pub(crate) fn lacks_open_transactions(&self) -> bool {
+        let transactions = self.checks.transactions.as_ref();
+        transactions.is_some_and(|it| !it.knows_base())
+    }
+
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.cursor.position >= self.size
+    }
+
+    fn is_complete(&self) -> bool {
+        self.is_from_start && self.is_at_end()
+    }
+
+    /// Whether no batch so far was corrupt or missing.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.corrupt_end.is_none() && self.missing().is_none()
+    }
+
+    /// The largest timestamp of the intact batches that the pass has read.
+    pub(crate) fn largest_timestamp(&self) -> Timestamp {
+        self.checks.largest_time().timestamp
+    }
+
     /// The transactions that are open at the next segment's base, after a complete pass without corruption or a gap.
     pub(crate) fn open_transactions(&self) -> Option<OpenTransactions> {
-        let is_complete =
-            self.rebuilt.is_some() && self.cursor.position >= self.size && self.missing().is_none();
-        self.transactions
-            .as_ref()
-            .filter(|_| is_complete)?
+        let transactions = self.checks.transactions.as_ref();
+        transactions
+            .filter(|_| self.is_complete() && self.is_intact())?
             .open_transactions()
     }
 
-    /// The indexes that replace wrong ones, after a complete pass without corruption.
-    pub(crate) fn correct_indexes(&mut self) -> Vec<(FileKind, Vec<u8>)> {
-        let Some((indexes, _)) = self.rebuilt.take_if(|_| self.cursor.position >= self.size) else {
-            return Vec::new();
-        };
-        let offsets = self
-            .is_index_wrong
-            .then_some((FileKind::Index, indexes.offsets));
-        let times = self.times.take().and_then(TimeCheck::finish);
-        let aborted = self.transactions.take().and_then(TxnCheck::finish);
-        offsets
-            .into_iter()
-            .chain(times.map(|times| (FileKind::TimeIndex, times)))
-            .chain(aborted.map(|aborted| (FileKind::TxnIndex, aborted)))
-            .collect()
+    /// The indexes that replace wrong ones, after a complete pass without corruption that awaits repair.
+    pub(crate) fn correct_indexes(&self) -> Vec<(FileKind, Vec<u8>)> {
+        match self.is_complete() && self.corrupt_end <= Some(self.log_start) {
+            true => self.checks.corrections(),
+            false => Vec::new(),
+        }
+    }
+
+    /// What a complete pass has found, for [`Log::confirm`].
+    pub(crate) fn summary(&self) -> Option<Summary> {
+        let (is_intact, transactions) = (self.is_intact(), self.checks.transactions.as_ref());
+        self.is_complete().then(|| Summary {
+            offsets: self.offsets(),
+            largest: self.checks.largest_time(),
+            is_intact,
+            transactions: transactions.map(|it| it.summary(self.offsets.end, is_intact)),
+        })
     }
 
     fn entries(&self) -> OffsetIndex<'_> {
@@ -269,7 +315,7 @@ impl Verifier {
         let before = self.entries().count_up_to(offset).saturating_sub(1);
         for entry in (0..before).rev().take(RESYNC_ENTRIES_MAX) {
             if let Some(cursor) = self.cursor_at_entry(&mut walk, entry, self.offsets.start)? {
-                (self.cursor, self.entry, self.rebuilt) = (cursor, entry, None);
+                (self.cursor, self.entry, self.is_from_start) = (cursor, entry, false);
                 break;
             }
         }
@@ -288,19 +334,22 @@ impl Verifier {
         let chunk_bytes = (bytes_max as usize).clamp(RESYNC_CHUNK_BYTES, 1 << 20);
         let mut walk = Walk::in_chunks(log, self.size.min(log.length()), chunk_bytes);
         if self.cursor.position == 0 {
-            self.is_index_wrong = !self.entries().fits(self.size);
+            let index = self.index.clone().unwrap_or_default();
+            self.checks.offsets = Some(OffsetCheck::new(self.offsets.start, index));
         }
         while self.cursor.position < until {
-            match self.check(&mut walk, self.cursor)? {
-                Ok(header) => {
-                    if let Some(transactions) = &mut self.transactions {
-                        transactions
-                            .pass(&header, marker(&mut walk, self.cursor.position, &header)?);
-                    }
-                    self.advance(&header);
-                }
+            let header = match self.check(&mut walk, self.cursor)? {
+                Ok(header) => header,
                 Err(flaw) => return self.skip(log, flaw).map(Some),
-            }
+            };
+            let position = self.cursor.position;
+            let time = largest_time(log, position, &header)?;
+            let marker = marker(&mut walk, position, &header)?;
+            self.checks.pass(position, &header, time, marker);
+            self.advance(&header);
+        }
+        if let Some(gap) = self.missing() {
+            self.checks.skip_markers(gap.offsets);
         }
         Ok(None)
     }
@@ -381,16 +430,14 @@ impl Verifier {
         Ok(Ok(header))
     }
 
-    /// Passes an intact batch. A look-up must miss nothing if it starts at an index entry there.
+    /// Passes an intact batch.
     fn advance(&mut self, header: &Header) {
         let Cursor { position, next, .. } = self.cursor;
-        while let Some(entry) = self
+        while self
             .entries()
             .get(self.entry)
-            .filter(|entry| entry.position <= position)
+            .is_some_and(|entry| entry.position <= position)
         {
-            self.is_index_wrong |=
-                entry.position < position || entry.offset < next && !header.is_legacy();
             self.entry += 1;
         }
         let span = header.next_offset().0 - header.base_offset.0;
@@ -398,30 +445,6 @@ impl Verifier {
             || header.base_offset > next
             || i64::from(header.record_count) < span
             || header.delete_horizon().is_some();
-        let is_far = header.last_offset().0.abs_diff(self.offsets.start.0) > i32::MAX as u64;
-        self.rebuilt.take_if(|_| header.is_legacy() || is_far);
-        // These headers do not tell when their records were written.
-        let is_timeless = header.contradicts_its_times() || header.record_count <= 0;
-        self.times
-            .take_if(|_| self.rebuilt.is_none() || is_timeless);
-        if let Some(times) = &mut self.times {
-            times.pass(header);
-        }
-        if let Some((indexes, last_position)) = &mut self.rebuilt
-            && position - *last_position > self.index_interval_bytes
-        {
-            *last_position = position;
-            if let Some(times) = &mut self.times {
-                times.add_entry();
-            }
-            indexes.add_offset(
-                self.offsets.start,
-                OffsetEntry {
-                    offset: header.last_offset(),
-                    position,
-                },
-            );
-        }
         self.cursor = self.cursor.after(header);
     }
 
@@ -456,7 +479,9 @@ impl Verifier {
             next: self.offsets.end,
             epoch: None,
         });
-        self.rebuilt = None;
+        self.corrupt_end = Some(self.cursor.next);
+        self.checks
+            .skip(self.cursor.position, from.next..self.cursor.next);
         Ok(Corruption {
             segment: self.offsets.start,
             bytes: from.position..self.cursor.position,

@@ -8,9 +8,11 @@ use super::files::FileSource;
 use super::{Found, Scan, Slice, Store, Want, files, quarantine};
 use crate::batch::Header;
 use crate::integrity::{Integrity, Repairs};
-use crate::io::{Disk, File, OpenMode};
+use crate::io::{Disk, File, FileRange, OpenMode};
 use crate::job::jobs;
-use crate::log::{self, Corruption, FileKind, IntactPrefix, Source, Verifier};
+use crate::log::{
+    self, Corruption, FileKind, IntactPrefix, Segment, Source, Summary, Verifier, Walk,
+};
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -28,8 +30,20 @@ pub(crate) struct Verification {
     generation: u32,
     /// The offset before which it is to begin, until it has.
     from: Option<Offset>,
-    /// A scrub reads the device. A check of what was just served reads the page cache.
+    /// A scrub reads the device. Other checks read the page cache, which serves the same bytes to readers.
     is_scrub: bool,
+    indexes: CheckedIndexes,
+    /// The first step has read the indexes.
+    is_loaded: bool,
+}
+
+/// What a verification compares with the batches.
+#[derive(Debug)]
+enum CheckedIndexes {
+    None,
+    Files,
+    /// This transaction index, of a segment whose files are not complete yet.
+    Memory(Vec<u8>),
 }
 
 /// What a step has read and found.
@@ -105,6 +119,7 @@ impl Store {
     pub(crate) fn scrub_segment(&self, offset: Offset) -> Option<Box<Verification>> {
         let mut verification = self.verify_from(offset);
         (verification.from, verification.is_scrub) = (None, true);
+        verification.indexes = CheckedIndexes::Files;
         let end = verification.verifier.offsets().end;
         let is_sealed =
             offset < self.log.active_segment().base && end < self.durability.first_unsealed_end();
@@ -119,6 +134,46 @@ impl Store {
         verification
     }
 
+    /// A verification of a segment and its indexes, for [`Store::confirm`].
+    pub(crate) fn confirm_segment(&self, segment: Offset) -> Box<Verification> {
+        let mut verification = self.scrub_segment(segment).unwrap_or_else(|| {
+            let mut verification = self.verify_segment(segment);
+            let aborted = self
+                .log
+                .txn_index_in_memory(verification.verifier.offsets());
+            verification.indexes = CheckedIndexes::Memory(aborted);
+            verification
+        });
+        verification.is_scrub = false;
+        self.log
+            .check_transactions(&mut verification.verifier, None);
+        verification
+    }
+
+    /// A verification that begins shortly before the batch that is said to have the segment's largest timestamp.
+    pub(crate) fn verify_from_largest_time(&self, segment: &Segment) -> Box<Verification> {
+        let mut verification = self.verify_segment(segment.base);
+        verification.from = Some(segment.max_timestamp_offset);
+        verification
+    }
+
+    /// Takes in what a verification of this log has found, if it has read a whole segment.
+    pub(crate) fn confirm(&mut self, summary: Option<Summary>) {
+        if let Some(summary) = summary {
+            self.log.confirm(summary);
+        }
+    }
+
+    /// See [`log::Log::corroborate_age`].
+    pub(crate) fn corroborate_age(&mut self, segment: Offset) {
+        self.log.corroborate_age(segment);
+    }
+
+    /// See [`log::Log::await_previous_segment`].
+    pub(crate) fn await_previous_segment(&mut self, segment: Offset) -> bool {
+        self.log.await_previous_segment(segment)
+    }
+
     /// A verification that begins shortly before the offset.
     pub(crate) fn verify_from(&self, offset: Offset) -> Box<Verification> {
         let mut verifier = self.log.verifier(offset);
@@ -131,6 +186,8 @@ impl Store {
             generation: self.generation,
             from: Some(offset),
             is_scrub: false,
+            indexes: CheckedIndexes::None,
+            is_loaded: false,
         })
     }
 }
@@ -189,6 +246,14 @@ fn path_of(directory: &Path, segment: Offset, kind: FileKind) -> PathBuf {
 }
 
 impl Verification {
+    /// The indexes that replace wrong files, after a complete pass.
+    pub(crate) fn correct_indexes(&self) -> Vec<(FileKind, Vec<u8>)> {
+        match self.indexes {
+            CheckedIndexes::Files => self.verifier.correct_indexes(),
+            CheckedIndexes::None | CheckedIndexes::Memory(_) => Vec::new(),
+        }
+    }
+
     /// Verifies one step's bytes, or fewer if that passes `until`. Returns their number too.
     fn step(
         &mut self,
@@ -198,23 +263,36 @@ impl Verification {
         let (verifier, segment) = (&mut self.verifier, self.directory.clone());
         let base = verifier.offsets().start;
         let file = disk.open(&path_of(&segment, base, FileKind::Log), OpenMode::Read)?;
-        if verifier.index.is_none() {
+        if !self.is_loaded {
             let read = |kind| {
                 files::read_if_there(disk, &path_of(&segment, base, kind))
                     .map(Option::unwrap_or_default)
             };
-            verifier.index = Some(read(FileKind::Index)?.into());
-            if self.is_scrub {
-                verifier.check_time_index(read(FileKind::TimeIndex)?.into());
-                verifier.load_transactions(&read(FileKind::TxnIndex)?, &read(FileKind::Snapshot)?);
+            if verifier.index.is_none() {
+                verifier.index = Some(read(FileKind::Index)?.into());
             }
+            match &self.indexes {
+                CheckedIndexes::None => {}
+                CheckedIndexes::Files => {
+                    verifier.check_time_index(read(FileKind::TimeIndex)?.into());
+                    verifier
+                        .load_transactions(&read(FileKind::TxnIndex)?, &read(FileKind::Snapshot)?);
+                }
+                CheckedIndexes::Memory(aborted) => {
+                    verifier.load_transactions(aborted, &read(FileKind::Snapshot)?)
+                }
+            }
+            self.is_loaded = true;
         }
         if self.is_scrub {
             file.bypass_cache();
         }
         let file = FileSource::new(disk, file)?;
         let tolerant = PastBadSectors::new(&file);
-        let source: &dyn Source = if self.is_scrub { &tolerant } else { &file };
+        let source: &dyn Source = match self.indexes {
+            CheckedIndexes::None => &file,
+            CheckedIndexes::Files | CheckedIndexes::Memory(_) => &tolerant,
+        };
         if let Some(offset) = self.from.take() {
             verifier.seek(source, offset)?;
         }
@@ -259,6 +337,19 @@ jobs! {
     /// Verifies what a follower is about to be sent.
     VerifySlice(disk, verifier: Box<Verifier>, file: File, bytes: Range<u64>, offset: Offset) in Disk -> io::Result<IntactPrefix> {
         verifier.intact_prefix(&FileSource::new(disk, file)?, bytes, offset)
+    }
+
+    /// Whether a batch that begins in the range has records of a transaction.
+    FindTransactions(disk, range: FileRange) in Disk -> io::Result<bool> {
+        let file = FileSource::new(disk, range.file)?;
+        let (mut walk, mut position) = (Walk::headers(&file, file.length()), range.position);
+        while position < range.position + range.length && let Some(header) = walk.header(position)? {
+            if header.is_transactional() && !header.is_control() {
+                return Ok(true);
+            }
+            position += header.size() as u64;
+        }
+        Ok(false)
     }
 
     /// Overwrites the start of a corrupt range, whose bytes go to quarantine.

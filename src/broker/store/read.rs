@@ -171,6 +171,12 @@ impl Store {
                 is_dense: position - scan.from < SCAN_BYTES as u64,
                 ..*scan
             }),
+            // The index entry that has bounded the scan names a later batch than the one that it points at.
+            ScanStep::End if scan.to < self.log.segment_size(segment) => Found::ReadHeaders(Scan {
+                to: self.log.segment_size(segment),
+                is_dense: true,
+                ..*scan
+            }),
             ScanStep::End => match self.log.first_of_next(segment) {
                 Some(offset) => self.locate(&Want { offset, ..*want }, out),
                 None => Found::End,

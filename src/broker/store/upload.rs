@@ -6,7 +6,7 @@
 use super::Store;
 use super::files::{self, FileSource};
 use crate::io::{Disk, OpenMode};
-use crate::log::{self, Corruption, FileKind, Source, Verifier};
+use crate::log::{self, Corruption, FileKind, Source, Summary, Verifier};
 use crate::types::Offset;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -29,6 +29,9 @@ pub(crate) struct SegmentUpload {
     /// Corruption before it does not matter.
     log_start: Offset,
     may_end_early: bool,
+    /// What the remote segment's metadata says, if that rests on unverified indexes: the segment, and whether it has a
+    /// transaction index.
+    unconfirmed: Option<(log::Segment, bool)>,
     /// The leader epoch checkpoint up to the segment's end.
     epochs: String,
 }
@@ -54,6 +57,8 @@ pub(crate) enum Defect {
     Gap(Corruption),
     /// These are the right ones.
     Indexes(Vec<(FileKind, Vec<u8>)>),
+    /// The log has taken its largest timestamp or its aborted transactions from a wrong index.
+    Metadata,
 }
 
 impl Store {
@@ -70,12 +75,17 @@ impl Store {
         self.log.check_transactions(&mut verifier, None);
         let mut epochs = self.log.epochs().clone();
         epochs.give_up_from(verifier.offsets().end);
+        let has_aborts = self.log.has_abort_markers(verifier.offsets());
         SegmentUpload {
             directory: self.directory.clone(),
             verifier,
             size: segment.size,
             log_start: self.log.log_start(),
             may_end_early: !self.integrity().suspects_gap_behind(segment.base),
+            unconfirmed: self
+                .log
+                .is_unconfirmed(segment.base)
+                .then_some((*segment, has_aborts)),
             epochs: epochs.text(),
         }
     }
@@ -114,6 +124,7 @@ impl SegmentUpload {
         self.verifier.check_time_index(time_index.clone().into());
         self.verifier
             .load_transactions(txn_index.as_deref().unwrap_or_default(), &before);
+        let has_txn_index = txn_index.is_some();
         let derived = DerivedFiles {
             index,
             time_index,
@@ -132,6 +143,8 @@ impl SegmentUpload {
                 bytes: Vec::new(),
             },
             consumed: 0,
+            has_txn_index,
+            summary: None,
             is_cancelled,
             defect: gap.map(Defect::Gap),
         };
@@ -150,8 +163,11 @@ pub(crate) struct VerifiedReader<'a> {
     window: Window<'a>,
     /// Bytes of the window that have been passed on.
     consumed: usize,
+    has_txn_index: bool,
     is_cancelled: Arc<AtomicBool>,
     pub(crate) defect: Option<Defect>,
+    /// For [`Store::confirm`], after the last batch.
+    pub(crate) summary: Option<Summary>,
 }
 
 impl Read for VerifiedReader<'_> {
@@ -179,7 +195,7 @@ impl VerifiedReader<'_> {
             Some(Defect::Corrupt(corruption) | Defect::Gap(corruption)) => {
                 corruption.flaw.description()
             }
-            Some(Defect::Indexes(_)) => "an index does not match the segment",
+            Some(Defect::Indexes(_) | Defect::Metadata) => "an index does not match the segment",
         };
         Err(io::Error::new(io::ErrorKind::InvalidData, cause))
     }
@@ -199,8 +215,16 @@ impl VerifiedReader<'_> {
         if let Some(gap) = upload.gap() {
             return Ok(Some(Defect::Gap(gap)));
         }
+        self.summary = upload.verifier.summary();
         let indexes = upload.verifier.correct_indexes();
-        Ok((!indexes.is_empty()).then_some(Defect::Indexes(indexes)))
+        if !indexes.is_empty() {
+            return Ok(Some(Defect::Indexes(indexes)));
+        }
+        let described = upload.unconfirmed.zip(self.summary.as_ref());
+        let is_misdescribed = described.is_some_and(|((segment, has_aborts), summary)| {
+            summary.contradicts_age(&segment) || self.has_txn_index && !has_aborts
+        });
+        Ok(is_misdescribed.then_some(Defect::Metadata))
     }
 }
 

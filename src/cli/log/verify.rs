@@ -1,7 +1,7 @@
 //! `log verify`: whether the files are what a broker relies on.
 //!
 //! Checked are the batches (whole, CRC, records that can be read, offsets and epochs that ascend), the
-//! indexes against the batches, the producer snapshots' CRC, and the checkpoints against the logs.
+//! indexes by the scrubber's rules, the producer snapshots' CRC, and the checkpoints against the logs.
 
 use super::batches::{Batch, Batches, Next};
 use super::dump::is_sound_snapshot;
@@ -9,15 +9,14 @@ use super::places::{Kind, entries, holds_metadata, is_directory, kind_of, partit
 use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
-use millstream::batch::Header;
+use millstream::internal::{IndexFiles, LogIndexCheck};
 use millstream::log::{
-    Epochs, FileKind, OffsetEntry, OffsetIndex, Stage, TimeEntry, TimeIndex, file_name,
-    parse_aborted, parse_offsets, parse_partition_metadata,
+    Epochs, FileKind, Stage, file_name, parse_offsets, parse_partition_metadata,
 };
 use millstream::metadata::{MetaProperties, State, parse_snapshot_name};
 use millstream::sorted::SortedMap;
 use millstream::store::quarantine::EntryName;
-use millstream::types::{LeaderEpoch, Offset, Timestamp};
+use millstream::types::{LeaderEpoch, Offset};
 use millstream::wire::{MetadataRecord, Reader};
 use serde_json::{Value, json};
 use std::fs;
@@ -70,11 +69,11 @@ impl Verify {
 }
 
 /// Where the segments before the present one have led.
-#[derive(Clone, Copy)]
 struct Walk {
     /// The offset behind the last batch.
     next: Offset,
     epoch: LeaderEpoch,
+    indexes: LogIndexCheck,
 }
 
 /// What is known of a partition while its segments are gone through.
@@ -182,6 +181,7 @@ impl Findings {
                 let mut walk = Walk {
                     next: base,
                     epoch: LeaderEpoch::UNKNOWN,
+                    indexes: LogIndexCheck::new(None),
                 };
                 self.segment(&partition, path, base, None, &mut walk)
             }
@@ -236,6 +236,7 @@ impl Findings {
         let mut walk = Walk {
             next: first,
             epoch: LeaderEpoch::UNKNOWN,
+            indexes: LogIndexCheck::new(partition.epochs.as_ref()),
         };
         for (at, (base, path)) in logs.iter().enumerate() {
             let next_base = logs.get(at + 1).map(|(base, _)| *base);
@@ -262,10 +263,12 @@ impl Findings {
         }
         walk.next = walk.next.max(base);
         let beside = |kind| partition.directory.join(file_name(base, kind));
-        let index_path = beside(FileKind::Index);
-        let times_path = beside(FileKind::TimeIndex);
-        let mut offsets = OffsetCheck::new(read_if_there(&index_path)?.as_deref(), base);
-        let mut times = TimeCheck::new(read_if_there(&times_path)?.as_deref(), base);
+        let indexes = IndexFiles {
+            offsets: read_if_there(&beside(FileKind::Index))?,
+            times: read_if_there(&beside(FileKind::TimeIndex))?,
+            transactions: read_if_there(&beside(FileKind::TxnIndex))?,
+        };
+        walk.indexes.begin_segment(base, next_base, indexes);
         let unreadable = |error| Failure::new(format!("{}: {error}", path.display()));
         let mut batches = Batches::open(path).map_err(unreadable)?;
         let mut epoch_told = false;
@@ -279,6 +282,7 @@ impl Findings {
                     zero,
                     cut,
                 } => {
+                    walk.indexes.skip(u64::MAX, Offset(i64::MAX));
                     let what = match (zero, cut) {
                         (true, _) => "zeros, not a batch",
                         (_, true) => "a batch that is cut off",
@@ -295,8 +299,6 @@ impl Findings {
             self.batches += 1;
             self.bytes += batch.bytes.len() as u64;
             self.batch(partition, path, &batch, walk, &mut epoch_told);
-            offsets.batch(batch.position, &batch.header);
-            times.batch(&batch.header);
         }
         if let Some(next_base) = next_base
             && walk.next > next_base
@@ -306,17 +308,10 @@ impl Findings {
                 format!("goes on to {}, beyond the next segment", walk.next),
             );
         }
-        for what in offsets.finish() {
-            self.problem(&index_path, what);
-        }
-        for what in times.finish() {
-            self.problem(&times_path, what);
-        }
-        let aborted_path = beside(FileKind::TxnIndex);
-        if let Some(bytes) = read_if_there(&aborted_path)?
-            && parse_aborted(base, &bytes).is_none()
-        {
-            self.problem(&aborted_path, "cannot be read");
+        let snapshot = file_name(walk.next, FileKind::Snapshot);
+        let has_snapshot = partition.directory.join(snapshot).exists();
+        for (kind, what) in walk.indexes.end_segment(has_snapshot) {
+            self.problem(&beside(kind), what);
         }
         Ok(())
     }
@@ -336,10 +331,15 @@ impl Findings {
         );
         if let Err(fault) = batch.check() {
             self.problem(path, format!("{place}: {fault}"));
-        } else if !self.shallow {
-            match self.records(partition, path, batch) {
-                Ok(count) => self.records += count,
-                Err(what) => self.problem(path, format!("{place}: {what}")),
+            let end = batch.position + batch.bytes.len() as u64;
+            walk.indexes.skip(end, header.next_offset());
+        } else {
+            walk.indexes.pass(batch.position, header, batch.bytes);
+            if !self.shallow {
+                match self.records(partition, path, batch) {
+                    Ok(count) => self.records += count,
+                    Err(what) => self.problem(path, format!("{place}: {what}")),
+                }
             }
         }
         if header.base_offset < walk.next {
@@ -479,130 +479,6 @@ impl Findings {
                  indexes anew; what is cut is only on other replicas",
             )),
         }
-    }
-}
-
-/// An offset index beside its batches. An entry sends readers to a position: a batch must begin
-/// there, and none before it may reach the entry's offset.
-struct OffsetCheck {
-    /// What is not compared yet, the next one last.
-    entries: Vec<OffsetEntry>,
-    problems: Vec<String>,
-}
-
-impl OffsetCheck {
-    fn new(bytes: Option<&[u8]>, base: Offset) -> OffsetCheck {
-        let index = OffsetIndex::new(base, bytes.unwrap_or_default());
-        // An open file is as long as it may become, with zeros behind its entries.
-        let entries = (0..index.len()).map_while(|at| index.get(at));
-        let mut entries: Vec<OffsetEntry> = entries.take_while(|it| it.position > 0).collect();
-        let mut problems = Vec::new();
-        let disorder = entries
-            .windows(2)
-            .find(|two| two[0].offset >= two[1].offset || two[0].position >= two[1].position);
-        if let Some(two) = disorder {
-            problems.push(format!(
-                "the entry behind offset {} does not ascend",
-                two[0].offset
-            ));
-            entries.clear();
-        }
-        entries.reverse();
-        OffsetCheck { entries, problems }
-    }
-
-    fn batch(&mut self, position: u64, header: &Header) {
-        while let Some(entry) = self.entries.last()
-            && entry.position <= position
-        {
-            if entry.position < position {
-                self.problems.push(format!(
-                    "the entry of offset {} points at {}, where no batch begins",
-                    entry.offset, entry.position
-                ));
-            } else if entry.offset < header.base_offset {
-                self.problems.push(format!(
-                    "the entry of offset {} points at the batch of {}",
-                    entry.offset, header.base_offset
-                ));
-            }
-            self.entries.pop();
-        }
-    }
-
-    fn finish(mut self) -> Vec<String> {
-        if let Some(entry) = self.entries.last() {
-            self.problems.push(format!(
-                "the entry of offset {} points at {}, behind the last batch",
-                entry.offset, entry.position
-            ));
-        }
-        self.problems
-    }
-}
-
-/// A time index beside its batches. An entry says what the largest timestamp is up to an offset.
-struct TimeCheck {
-    /// What is not compared yet, the next one last.
-    entries: Vec<TimeEntry>,
-    largest: Timestamp,
-    /// The same with the batches that have no records, which count in an index that was rebuilt or replicated.
-    largest_of_all: Timestamp,
-    problems: Vec<String>,
-}
-
-impl TimeCheck {
-    fn new(bytes: Option<&[u8]>, base: Offset) -> TimeCheck {
-        let index = TimeIndex::new(base, bytes.unwrap_or_default());
-        let entries = (0..index.len()).map_while(|at| index.get(at));
-        let mut entries: Vec<TimeEntry> = entries.take_while(|it| it.timestamp.0 > 0).collect();
-        let mut problems = Vec::new();
-        let disorder = entries
-            .windows(2)
-            .find(|two| two[0].timestamp >= two[1].timestamp || two[0].offset > two[1].offset);
-        if let Some(two) = disorder {
-            problems.push(format!(
-                "the entry behind offset {} does not ascend",
-                two[0].offset
-            ));
-            entries.clear();
-        }
-        entries.reverse();
-        TimeCheck {
-            entries,
-            largest: Timestamp::NONE,
-            largest_of_all: Timestamp::NONE,
-            problems,
-        }
-    }
-
-    fn batch(&mut self, header: &Header) {
-        self.compare_before(header.base_offset);
-        self.largest_of_all = self.largest_of_all.max(header.max_timestamp);
-        // Compaction keeps a producer's last batch without records; nobody looks for its time.
-        if header.record_count > 0 {
-            self.largest = self.largest.max(header.max_timestamp);
-        }
-    }
-
-    /// Compares the entries whose batches have all been seen.
-    fn compare_before(&mut self, offset: Offset) {
-        while let Some(entry) = self.entries.last()
-            && entry.offset < offset
-        {
-            if !(self.largest..=self.largest_of_all).contains(&entry.timestamp) {
-                self.problems.push(format!(
-                    "the entry of offset {} says {}, the largest timestamp up to there is {}",
-                    entry.offset, entry.timestamp, self.largest
-                ));
-            }
-            self.entries.pop();
-        }
-    }
-
-    fn finish(mut self) -> Vec<String> {
-        self.compare_before(Offset(i64::MAX));
-        self.problems
     }
 }
 

@@ -1,12 +1,14 @@
 //! The partitions in a bucket, from its listing and its manifests alone.
 
-use super::aborts::AbortCheck;
-use super::batches::BatchCheck;
+use super::batches::{self, RemoteBatches};
 use super::damage::Damage;
 use super::in_parallel;
 use crate::failure::{Failure, warn};
-use millstream::internal::{History, SegmentRun, check_indexes, newest_segment, segment_runs};
-use millstream::log::parse_aborted;
+use millstream::internal::{
+    History, IndexFiles, SegmentRun, check_indexes, newest_segment, segment_runs,
+    verify_closed_segment,
+};
+use millstream::log::FileKind;
 use millstream::types::PartitionId;
 use millstream_remote::{
     Error, ErrorKind, Manifest, RemoteStorage, SegmentMetadata, StoredSegment,
@@ -219,7 +221,7 @@ fn check(
     let indexes = storage
         .fetch_indexes(segment, manifest)
         .map_err(Fault::Indexes)?;
-    check_indexes(segment, &indexes).map_err(|why| Fault::Indexes(damaged(why)))?;
+    let epochs = check_indexes(segment, &indexes).map_err(|why| Fault::Indexes(damaged(why)))?;
     let size = manifest.size();
     if depth == Depth::Manifests {
         let last_byte = size.saturating_sub(1)..size;
@@ -227,21 +229,25 @@ fn check(
             .fetch_range(segment, manifest, last_byte, &mut std::io::sink())
             .map_err(Fault::Log);
     }
-    let mut aborts = parse_aborted(
-        segment.start_offset,
-        &indexes.transaction.unwrap_or_default(),
-    )
-    .filter(|_| !manifest.has_checksums())
-    .map(AbortCheck::new);
-    let mut batches = BatchCheck::new(segment, aborts.as_mut());
-    storage
-        .fetch_range(segment, manifest, 0..size, &mut batches)
-        .map_err(Fault::Log)?;
-    if let Some(why) = batches.finish() {
-        return Err(Fault::Log(damaged(why)));
+    let files = IndexFiles {
+        offsets: Some(indexes.offset),
+        times: Some(indexes.timestamp),
+        transactions: indexes.transaction,
+    };
+    let log = RemoteBatches::new(storage, segment, manifest);
+    let offsets = segment.start_offset..segment.end_offset.plus(1);
+    match verify_closed_segment(&log, offsets, files, &epochs) {
+        Ok(None) => Ok(()),
+        Ok(Some((FileKind::Log, why))) => Err(Fault::Log(damaged(why))),
+        Ok(Some((FileKind::Index, why))) => Err(Fault::Indexes(damaged(format!(
+            "the offset index is wrong: {why}"
+        )))),
+        Ok(Some((FileKind::TimeIndex, why))) => Err(Fault::Indexes(damaged(format!(
+            "the time index is wrong: {why}"
+        )))),
+        Ok(Some((_, why))) => Err(Fault::Indexes(damaged(why))),
+        Err(error) => Err(Fault::Log(batches::cause(error))),
     }
-    let mismatch = aborts.and_then(AbortCheck::finish);
-    mismatch.map_or(Ok(()), |why| Err(Fault::Indexes(damaged(why))))
 }
 
 fn check_size(suffix: &str, found: Option<u64>, expected: u64) -> Result<(), Error> {

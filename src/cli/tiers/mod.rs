@@ -1,6 +1,5 @@
 //! `millstream tiers`: where the records of tiered topics are, and commands that read the bucket itself.
 
-mod aborts;
 mod archive;
 mod batches;
 mod damage;

@@ -285,3 +285,87 @@ fn a_lost_transaction_index_is_rebuilt_and_no_flipped_bit_of_one_reaches_readers
         }
     }
 }
+
+/// Loads a log and verifies what a reader of that offset waits for. Returns the log and the verified segments.
+fn confirmed_for(disk: &Disk, config: LogConfig, offset: Offset) -> (Log, Vec<Offset>) {
+    let (mut log, mut verified) = (disk.load(config, 60, true).log, Vec::new());
+    while let Some(base) = log.next_abort_check(log.rest_of_segment(offset)) {
+        let file = |kind| disk.files.get(&(base, kind)).map_or(&[][..], |file| file);
+        let mut verifier = log.verifier(base);
+        log.check_transactions(&mut verifier, None);
+        verifier.load_transactions(file(FileKind::TxnIndex), file(FileKind::Snapshot));
+        while !verifier.is_at_end() {
+            verifier.step(&Bytes(file(FileKind::Log)), 200).unwrap();
+        }
+        log.confirm(verifier.summary().unwrap());
+        verified.push(base);
+        assert!(verified.len() < 20, "{verified:?}");
+    }
+    (log, verified)
+}
+
+#[test]
+fn a_reader_waits_only_for_the_segments_that_decide_its_transactions() {
+    let store = with_transactions();
+    let (live, mut disk) = (store.log.clone(), store.close());
+    disk.files
+        .retain(|(_, kind), _| *kind != FileKind::TxnIndex);
+    let mut without_snapshots = disk.clone();
+    without_snapshots
+        .files
+        .retain(|(at, kind), _| *kind != FileKind::Snapshot || at.0 == 60);
+    for offset in (0..60).map(Offset) {
+        let end = live.rest_of_segment(offset).end;
+        for (disk, has_snapshots) in [(&disk, true), (&without_snapshots, false)] {
+            let (log, verified) = confirmed_for(disk, config(), offset);
+            assert_eq!(
+                log.aborted_between(offset, end),
+                live.aborted_between(offset, end),
+                "{offset}"
+            );
+            assert!(
+                !has_snapshots || verified.len() <= 2,
+                "{offset}: {verified:?}"
+            );
+        }
+    }
+    assert!(!live.has_unconfirmed_aborts(Offset(0)));
+}
+
+#[test]
+fn a_corrupt_batch_changes_no_aborted_transaction() {
+    let store = with_transactions();
+    let (live, mut disk) = (store.log.clone(), store.close());
+    let base = live.segments().nth(1).unwrap().base;
+    let (intact, mut end) = (disk.log(base.0).clone(), 0);
+    while end < intact.len() {
+        end += header(&intact[end..]).size();
+        disk.log(base.0)[end - 1] ^= 1;
+        assert_eq!(
+            confirmed_for(&disk, config(), base).0.aborted,
+            live.aborted,
+            "{end}"
+        );
+        *disk.log(base.0) = intact.clone();
+    }
+}
+
+#[test]
+fn an_abort_in_a_compacted_log_covers_its_records_in_earlier_segments() {
+    let store = with_transactions();
+    let (live, mut disk) = (store.log.clone(), store.close());
+    let base = live.segments().nth(1).unwrap().base;
+    let index = disk.files.get_mut(&(base, FileKind::TxnIndex)).unwrap();
+    let mut entries = parse_aborted(base, index).unwrap();
+    assert!(entries[0].first < base);
+    entries[0].first = base;
+    *index = entries.iter().flat_map(Aborted::encode).collect();
+    let compacted = LogConfig {
+        compact: true,
+        ..config()
+    };
+    assert_eq!(
+        confirmed_for(&disk, compacted, Offset(0)).0.aborted,
+        live.aborted
+    );
+}

@@ -302,7 +302,7 @@ impl Scrubber {
         out: &mut Outbox,
     ) {
         let Verified {
-            mut verification,
+            verification,
             bytes,
             found,
         } = verified;
@@ -349,7 +349,11 @@ impl Scrubber {
             .verifier
             .open_transactions()
             .map(|open| ((id, offsets.end), open));
-        let indexes = verification.verifier.correct_indexes();
+        partitions
+            .slot(slot)
+            .store
+            .confirm(verification.verifier.summary());
+        let indexes = verification.correct_indexes();
         if !indexes.is_empty() {
             rewrite_indexes(partitions, slot, offsets.start, indexes, out);
         }

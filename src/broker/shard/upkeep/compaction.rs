@@ -9,6 +9,7 @@
 //! Tombstones and transaction markers are removed only while every assigned replica is in the ISR. Compaction stays
 //! below the high watermark, so all replicas have them then.
 
+use super::Confirmations;
 use crate::config::TopicConfig;
 use crate::io::{Loan, Semaphore};
 use crate::limits::{
@@ -76,11 +77,17 @@ impl Cleaner {
     }
 
     /// Does what is due of compaction.
-    pub(crate) fn compact(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+    pub(crate) fn compact(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let now = partitions.env_mut().expiry_time(now);
         match self.of {
             Some((id, _)) => self.go_on_compacting(partitions, now, id, out),
-            None => self.begin_compaction(partitions, now, out),
+            None => self.begin_compaction(partitions, confirmations, now, out),
         }
     }
 
@@ -91,7 +98,20 @@ impl Cleaner {
         }
     }
 
-    fn begin_compaction(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+    /// Another log may be compacted now.
+    pub(crate) fn end_backoff(&mut self) {
+        if self.of.is_none() {
+            self.due_us = 0;
+        }
+    }
+
+    fn begin_compaction(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let retry_us = now.monotonic_us + COMPACTION_RETRY_US;
         if self.loan.as_ref().is_some_and(|loan| !loan.is_granted()) {
             self.due_us = retry_us;
@@ -105,11 +125,10 @@ impl Cleaner {
                 return None;
             }
             let rules = rules(&partition.config);
-            Some((
-                partition.store.compaction_due(&rules, now)?,
-                partition.id,
-                slot,
-            ))
+            let ratio = partition.store.compaction_due(&rules, now)?;
+            confirmations
+                .admits_compaction(partition)
+                .then_some((ratio, partition.id, slot))
         });
         let Some((_, id, slot)) = dirty.max_by(|a, b| a.0.total_cmp(&b.0)) else {
             self.loan = None;

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod compaction;
+mod confirmations;
 mod delete_records;
 mod moves;
 mod preferred_dirs;
@@ -11,9 +12,11 @@ pub(crate) use checkpoints::{
     checkpoint_log_start, correct_checkpoints, durable, tell_high_watermarks,
 };
 pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
+pub(crate) use confirmations::Confirmations;
 pub(crate) use moves::Moves;
 pub(crate) use retention::{local_retention_rules, retention_rules};
 
+use confirmations::Waiter;
 use delete_records::Deletions;
 use preferred_dirs::PreferredDirs;
 use retention::Retention;
@@ -22,7 +25,19 @@ use retention::Retention;
 pub(super) struct Upkeep {
     pub(super) retention: Retention,
     pub(super) cleaner: Cleaner,
+    pub(super) confirmations: Confirmations,
     pub(super) moves: Moves,
     pub(super) preferred_dirs: PreferredDirs,
     pub(super) deletions: Deletions,
+}
+
+impl Upkeep {
+    /// The indexes of the partition in that slot no longer hold a service up.
+    pub(super) fn on_confirmed(&mut self, waiter: Waiter, slot: u32) {
+        match waiter {
+            Waiter::Retention => self.retention.look_again(slot),
+            Waiter::Compaction => self.cleaner.end_backoff(),
+            Waiter::Readers => {}
+        }
+    }
 }

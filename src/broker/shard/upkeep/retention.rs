@@ -5,12 +5,15 @@
 //! in whose way something is in flight, or whose settings of retention have changed, does not wait for the
 //! next round.
 //!
+//! No segment goes by its age until its batches have confirmed what its time index says.
+//!
 //! A tiered log loses only local segments here, once they are copied. Its leader moves the log start (`tiers::expiry`).
 //!
 //! A deleted segment's files are renamed at once and unlinked after `file.delete.delay.ms`, off the shard;
 //! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait, and
 //! rounds follow each other more closely.
 
+use super::Confirmations;
 use super::checkpoints::checkpoint_log_start;
 use crate::config::{RetentionClock, TopicConfig};
 use crate::limits::{
@@ -76,7 +79,13 @@ impl Retention {
     }
 
     /// Does what is due of retention.
-    pub(crate) fn retain(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+    pub(crate) fn retain(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let now = partitions.env_mut().expiry_time(now);
         if partitions.env().is_stopping() {
             return *self = Retention {
@@ -92,14 +101,14 @@ impl Retention {
                 self.due_us = Some(now.monotonic_us + delay_us);
             }
             Some(due_us) if now.monotonic_us >= due_us => {
-                self.go_on_retaining(partitions, now, out)
+                self.go_on_retaining(partitions, confirmations, now, out)
             }
             Some(_) => {}
         }
         if now.monotonic_us >= self.again_us {
             self.again_us = now.monotonic_us.saturating_add(RETENTION_RETRY_US);
             for slot in std::mem::take(&mut self.again) {
-                self.trim(partitions, slot, now, out);
+                self.trim(partitions, confirmations, slot, now, out);
             }
         }
         self.unlink_deleted(partitions, now, out);
@@ -123,7 +132,13 @@ impl Retention {
     }
 
     /// Looks at the next partitions of the round.
-    fn go_on_retaining(&mut self, partitions: &mut Partitions, now: Now, out: &mut Outbox) {
+    fn go_on_retaining(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         if self.next_slot == 0 {
             self.is_begun = true;
             self.begun_us = now.monotonic_us;
@@ -143,14 +158,21 @@ impl Retention {
         };
         self.due_us = Some(due_us);
         for slot in first..end {
-            self.trim(partitions, slot, now, out);
+            self.trim(partitions, confirmations, slot, now, out);
             if let Some(partition) = partitions.get_mut(slot) {
                 partition.store.retry_epochs(&mut out.operations);
             }
         }
     }
 
-    fn trim(&mut self, partitions: &mut Partitions, slot: u32, now: Now, out: &mut Outbox) {
+    fn trim(
+        &mut self,
+        partitions: &mut Partitions,
+        confirmations: &mut Confirmations,
+        slot: u32,
+        now: Now,
+        out: &mut Outbox,
+    ) {
         let clock = partitions.env().config.retention_clock;
         let idle_ms = i64::try_from(partitions.env().config.retention_check_ms).unwrap_or(i64::MAX);
         let is_begun = self.is_begun;
@@ -165,6 +187,14 @@ impl Retention {
         let remote = env.remote_segments(partition.id).map(|it| &**it);
         let rules = retention_rules(&partition.config, clock)
             .map(|rules| expiry::rules_without_copying(partition.store.log(), remote, rules));
+        let mut confirmed = |rules: RetentionRules| match !is_begun
+            || confirmations.admits_retention(partition, &rules, now.wall)
+        {
+            true => rules,
+            false => RetentionRules { ms: -1, ..rules },
+        };
+        let local_rules = local_rules.map(&mut confirmed);
+        let rules = rules.filter(|_| local_rules.is_none()).map(confirmed);
         let store = &mut partition.store;
         if !is_begun {
             // Settings may change before the first round, too, but only deleted records go.

@@ -31,6 +31,8 @@ pub(crate) struct LookUp {
     pub(super) is_repeated: bool,
     /// The batches that were just found begin after the wanted offset, in a log without gaps.
     begins_late: bool,
+    /// Their headers have shown that none belongs to a transaction.
+    pub(super) has_no_transactions: bool,
 }
 
 /// Where the result goes.
@@ -72,6 +74,7 @@ impl LookUp {
             is_for_any_replica: false,
             is_repeated: false,
             begins_late: false,
+            has_no_transactions: false,
         }
     }
 
@@ -171,7 +174,7 @@ impl Readers {
         self.go_on(partitions, slot, lookup, found, out);
     }
 
-    fn go_on(
+    pub(super) fn go_on(
         &mut self,
         partitions: &mut Partitions,
         slot: u32,
@@ -180,7 +183,18 @@ impl Readers {
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
+        let may_be_aborted = lookup.want.isolation == Isolation::ReadCommitted
+            && !std::mem::take(&mut lookup.has_no_transactions);
         let result = match found {
+            Found::Slice(slice)
+                if may_be_aborted
+                    && partition
+                        .store
+                        .log()
+                        .has_unconfirmed_aborts(lookup.want.offset.max(slice.segment)) =>
+            {
+                return self.read_unconfirmed(partitions, slot, lookup, slice, out);
+            }
             // A replica needs batches without records, too: they hold their producers' sequences.
             Found::Slice(slice)
                 if partition.store.log().may_hold_emptied(slice.segment)

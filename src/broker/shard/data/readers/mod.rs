@@ -9,6 +9,7 @@ mod results;
 mod subscriptions;
 mod suspects;
 mod times;
+mod unconfirmed;
 mod watches;
 
 pub(crate) use fetch::{LookUp, To};
@@ -26,6 +27,7 @@ use crate::sorted::SortedMap;
 use crate::store::Scan;
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use bytes::BytesMut;
+use std::ops::Range;
 
 /// The read of a coordinator that loads its state, with its partition and the number of the load.
 type InternalRead = ((PartitionId, u64), ReadResult);
@@ -39,6 +41,10 @@ pub(crate) struct Readers {
     awaiting_segment: SortedMap<(u32, Offset), Vec<LookUp>>,
     /// Look-ups that wait for headers, by slot and the store's operation.
     awaiting_headers: SortedMap<(u32, u32), (LookUp, Scan)>,
+    /// Look-ups that wait for transaction indexes to be verified.
+    awaiting_aborts: SortedMap<PartitionId, Vec<LookUp>>,
+    /// Their offsets, for `upkeep::confirmations` to take.
+    pub(crate) wanted_aborts: Vec<(PartitionId, Range<Offset>)>,
     /// The number of jobs in flight that look for their partition when they end.
     jobs: SortedMap<PartitionId, u32>,
     /// For the headers of batches, empty.
@@ -80,7 +86,7 @@ impl Readers {
     }
 
     pub(crate) fn has_jobs(&self, id: PartitionId) -> bool {
-        self.jobs.contains_key(&id)
+        self.jobs.contains_key(&id) || self.awaiting_aborts.contains_key(&id)
     }
 
     pub(crate) fn has_internal_reads(&self) -> bool {

@@ -14,7 +14,7 @@ use super::results::read_slice;
 use super::watches::wake;
 use crate::io::{AppendedBytes, Pieces};
 use crate::limits::COPIED_APPEND_BYTES_MAX;
-use crate::log::{Log, ReadEnd};
+use crate::log::{Isolation, Log, ReadEnd};
 use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
 };
@@ -207,7 +207,12 @@ impl Subscription {
     ) -> Option<ReadResult> {
         let may_redirect = matches!(feed.params.replicas, Replicas::InRack(_))
             && partition.leadership.waits_for_others();
-        if may_redirect || partition.store.is_shut() {
+        let is_unconfirmed = feed.params.isolation == Isolation::ReadCommitted
+            && partition
+                .store
+                .log()
+                .has_unconfirmed_aborts(self.part.offset);
+        if may_redirect || is_unconfirmed || partition.store.is_shut() {
             return None;
         }
         let want = Want {

@@ -176,7 +176,7 @@ impl Readers {
         self.submit(env, (id, partition.log_dir), job, out, then);
     }
 
-    fn verification_failed(
+    pub(super) fn verification_failed(
         &mut self,
         partitions: &mut Partitions,
         slot: u32,

@@ -4,7 +4,7 @@
 use super::{Copier, Failures, RETRY_US, in_state};
 use crate::config::TopicTiering;
 use crate::job::jobs;
-use crate::log::{Corruption, FileKind, Flaw, Segment, file_name};
+use crate::log::{Corruption, FileKind, Flaw, Segment, Summary, file_name};
 use crate::mail::Outbox;
 use crate::shard::data::Partitions;
 use crate::shard::integrity::rewrite_indexes;
@@ -41,6 +41,7 @@ pub(crate) struct Uploaded {
     /// The segment's custom metadata.
     result: Result<Option<Box<[u8]>>, Error>,
     defect: Option<Defect>,
+    summary: Option<Summary>,
     rebuilt_snapshot: Option<Vec<u8>>,
 }
 
@@ -56,7 +57,7 @@ jobs! {
     ) in RemoteWrite -> Uploaded {
         let (mut reader, files) = match upload.open(disk, snapshot.as_deref(), is_cancelled) {
             Ok(opened) => opened,
-            Err(error) => return Uploaded { result: Err(Error::local(error)), defect: None, rebuilt_snapshot: None },
+            Err(error) => return Uploaded { result: Err(Error::local(error)), defect: None, summary: None, rebuilt_snapshot: None },
         };
         let indexes = SegmentIndexes {
             offset: files.index,
@@ -69,6 +70,7 @@ jobs! {
         Uploaded {
             result: checked.and_then(|()| storage.copy_segment(&segment, &mut reader, &indexes)),
             defect: reader.defect,
+            summary: reader.summary,
             rebuilt_snapshot: files.is_snapshot_rebuilt.then_some(indexes.producer_snapshot),
         }
     }
@@ -256,13 +258,14 @@ impl Copier {
             return self.abandon(partitions, now, &attempt, None, out);
         };
         let segment = &attempt.segment;
+        partitions.slot(slot).store.confirm(uploaded.summary);
         match uploaded.defect {
             Some(Defect::Corrupt(corruption)) => partitions.add_corruption(slot, corruption),
             Some(Defect::Gap(gap)) => partitions.add_gap(slot, gap),
             Some(Defect::Indexes(indexes)) => {
                 rewrite_indexes(partitions, slot, segment.start_offset, indexes, out)
             }
-            None => {}
+            Some(Defect::Metadata) | None => {}
         }
         let bytes_max = self.settings().custom_metadata_bytes_max;
         let custom_metadata = match uploaded.result {

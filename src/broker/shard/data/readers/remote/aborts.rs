@@ -80,20 +80,21 @@ impl Transactions {
 }
 
 /// The transactions of which `offsets`, which are in `located` and below the last stable offset, may have aborted records.
+/// Also the offset from which the local log may have further ones.
 pub(super) fn aborted_in(
     cache: &mut Cache,
     (log, epoch): (&Log, LeaderEpoch),
     segments: &RemoteSegments,
     located: &Located<'_>,
     offsets: Range<Offset>,
-) -> Result<Vec<Aborted>, Stall> {
+) -> Result<(Vec<Aborted>, Option<Offset>), Stall> {
     let mut found = Vec::new();
     let own = &mut cache.index(located.segment)?.transactions;
     if own.collect(offsets.start..located.end, offsets.end, &mut found)
         || own.is_decided(located.end, offsets.end)
         || Bug::RemoteAbortMissed.is_planted()
     {
-        return Ok(found);
+        return Ok((found, None));
     }
     let kept = own.search.take();
     let mut search = kept
@@ -109,10 +110,7 @@ pub(super) fn aborted_in(
     let next = search.next;
     cache.index(located.segment)?.transactions.search = Some(search);
     searched?;
-    if let Some(next) = next {
-        found.extend(log.aborted_between(next, offsets.end));
-    }
-    Ok(found)
+    Ok((found, next))
 }
 
 impl Search {

@@ -37,6 +37,7 @@ use crate::wire::ErrorCode;
 use cache::{Cache, Stall};
 use scheduler::Scheduler;
 use searches::Searches;
+use std::ops::Range;
 
 /// The sequential readers that a shard keeps track of.
 const STREAMS_MAX: usize = 4096;
@@ -73,6 +74,8 @@ enum Polled {
     Done(ReadResult),
     /// The remote tier has no more records, and the local log goes on at that offset.
     Local(Offset),
+    /// A transaction ends in the local log, whose indexes must be verified for these offsets.
+    Unconfirmed(Range<Offset>),
 }
 
 impl Readers {
@@ -127,6 +130,7 @@ impl Readers {
                 lookup.want.offset = offset;
                 return self.look_up(partitions, slot, lookup, out);
             }
+            Ok(Polled::Unconfirmed(offsets)) => return self.await_aborts(id, offsets, lookup),
             Err(Stall::Failed(error)) => {
                 partition.traffic.fetches_failed += u64::from(!lookup.is_of_follower());
                 read_state(partition, want.isolation, error)
@@ -206,7 +210,7 @@ impl RemoteReads {
                 offset = located.end;
                 continue;
             };
-            let aborted = match want.isolation {
+            let (mut aborted, local) = match want.isolation {
                 Isolation::ReadCommitted
                     if partition.store.integrity().may_lack_markers_after(offset) =>
                 {
@@ -219,8 +223,14 @@ impl RemoteReads {
                     &located,
                     offset..slice.next,
                 )?,
-                Isolation::ReadUncommitted | Isolation::Replica => Vec::new(),
+                Isolation::ReadUncommitted | Isolation::Replica => (Vec::new(), None),
             };
+            if let Some(local) = local {
+                if log.next_abort_check(offset..slice.next).is_some() {
+                    return Ok(Polled::Unconfirmed(offset..slice.next));
+                }
+                aborted.extend(log.aborted_between(local, slice.next));
+            }
             let chunk = self.cache.chunk(located.segment, plan.position())?;
             chunk.is_consumed = slice.next == chunk.batches.next() || chunk.is_consumed;
             let range = FileRange {

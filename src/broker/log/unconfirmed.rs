@@ -1,0 +1,268 @@
+//! What a log has taken from index files when it was loaded, until the batches have confirmed it.
+//!
+//! No checksum covers a `.timeindex` or a `.txnindex`. Retention waits for the age of a segment, and `read_committed`
+//! readers and compaction wait for its aborted transactions. What this process has appended, recovered or verified is
+//! confirmed already.
+
+use super::txn_check::OpenTransactions;
+use super::{Aborted, Found, Log, Rebuilt, Segment, TimeEntry};
+use crate::mutation::bug::Bug;
+use crate::sorted::{SortedMap, SortedSet};
+use crate::types::Offset;
+use std::ops::Range;
+
+/// Both maps are keyed by base offset, and may name segments that are gone.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Unconfirmed {
+    /// No record from this offset on is affected.
+    end: Offset,
+    ages: SortedMap<Offset, Age>,
+    aborts: SortedMap<Offset, Aborts>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Age {
+    Indexed,
+    /// It has enough evidence for retention, but not every batch has been read.
+    Corroborated,
+}
+
+#[derive(Clone, Debug)]
+enum Aborts {
+    Indexed,
+    /// The segment has no producer snapshot, so only the previous one can tell which transactions are open at its base.
+    AwaitsPrevious,
+    Confirmed(TransactionsAtEnd),
+}
+
+/// The transactions that are open after a pass over a segment.
+#[derive(Clone, Debug)]
+pub(super) struct TransactionsAtEnd {
+    pub(super) end: Offset,
+    /// Every transaction with a batch of this pass before that offset has ended.
+    pub(super) last_stable: Offset,
+    /// `None` unless all are known.
+    pub(super) open: Option<OpenTransactions>,
+}
+
+/// What a pass over all batches of a segment has found.
+#[derive(Debug)]
+pub(crate) struct Summary {
+    pub(super) offsets: Range<Offset>,
+    pub(super) largest: TimeEntry,
+    /// No batch was corrupt or missing.
+    pub(super) is_intact: bool,
+    pub(super) transactions: Option<TxnSummary>,
+}
+
+#[derive(Debug)]
+pub(super) struct TxnSummary {
+    pub(super) aborted: Vec<Aborted>,
+    /// The pass knew which transactions were open at the segment's base.
+    pub(super) knows_base: bool,
+    pub(super) at_end: TransactionsAtEnd,
+}
+
+impl Unconfirmed {
+    /// For a log that has just been loaded. The rebuilt indexes of a damaged segment end at the damage.
+    pub(super) fn of(log: &Log, rebuilt: &[Rebuilt], found: &[Found]) -> Unconfirmed {
+        let mut recovered: SortedSet<Offset> = rebuilt.iter().map(|it| it.base).collect();
+        for found in found {
+            if let Found::Damaged { segment, .. } = found {
+                recovered.remove(segment);
+            }
+        }
+        let mut unconfirmed = Unconfirmed::default();
+        let ends = log.segments().skip(1).map(|next| next.base);
+        for (segment, end) in log.segments().zip(ends.chain([log.log_end])) {
+            if segment.size == 0 || recovered.contains(&segment.base) {
+                continue;
+            }
+            unconfirmed.end = end;
+            if !Bug::TimeIndexTrusted.is_planted() {
+                unconfirmed.ages.insert(segment.base, Age::Indexed);
+            }
+            if !Bug::TxnIndexTrusted.is_planted() {
+                unconfirmed.aborts.insert(segment.base, Aborts::Indexed);
+            }
+        }
+        unconfirmed
+    }
+}
+
+impl Summary {
+    /// Whether the segment has another largest timestamp than this description of it.
+    pub(crate) fn contradicts_age(&self, segment: &Segment) -> bool {
+        let found = self.largest.timestamp;
+        found > segment.max_timestamp || self.is_intact && found < segment.max_timestamp
+    }
+}
+
+impl Log {
+    pub(super) fn has_indexed_ages(&self) -> bool {
+        self.local_start < self.unconfirmed.end && !self.unconfirmed.ages.is_empty()
+    }
+
+    /// Whether only its time index tells the age of the segment with that base.
+    pub(super) fn has_indexed_age(&self, base: Offset) -> bool {
+        self.unconfirmed.ages.get(&base) == Some(&Age::Indexed)
+    }
+
+    /// Lets retention go by the segment's largest timestamp.
+    pub(crate) fn corroborate_age(&mut self, base: Offset) {
+        if let Some(age) = self.unconfirmed.ages.get_mut(&base) {
+            *age = Age::Corroborated;
+        }
+    }
+
+    /// Whether a pass over that segment may still change its largest timestamp or its aborted transactions.
+    pub(crate) fn is_unconfirmed(&self, base: Offset) -> bool {
+        self.unconfirmed.ages.contains_key(&base) || self.has_indexed_aborts(base)
+    }
+
+    fn has_indexed_aborts(&self, base: Offset) -> bool {
+        let aborts = self.unconfirmed.aborts.get(&base);
+        matches!(aborts, Some(Aborts::Indexed | Aborts::AwaitsPrevious))
+    }
+
+    /// Whether the aborted transactions that a reader of that offset is told rest on an index alone.
+    #[inline]
+    pub(crate) fn has_unconfirmed_aborts(&self, offset: Offset) -> bool {
+        offset < self.unconfirmed.end
+            && self
+                .next_abort_check(self.rest_of_segment(offset))
+                .is_some()
+    }
+
+    /// The offsets from this one to the next segment.
+    pub(crate) fn rest_of_segment(&self, offset: Offset) -> Range<Offset> {
+        let after = self.sealed.partition_point(|it| it.base <= offset);
+        let next = self.sealed.get(after).map(|next| next.base);
+        let active = Some(self.active.tail.base).filter(|base| *base > offset);
+        offset..next.or(active).unwrap_or(self.log_end)
+    }
+
+    /// The next segment to verify before it is known which records with these offsets are aborted. A marker may lie in any
+    /// later segment.
+    pub(crate) fn next_abort_check(&self, offsets: Range<Offset>) -> Option<Offset> {
+        let aborts = &self.unconfirmed.aborts;
+        let start = offsets.start.max(self.local_start);
+        if start >= self.unconfirmed.end {
+            return None;
+        }
+        for (&base, state) in aborts.range(self.segment_of(start).base..) {
+            match state {
+                Aborts::Confirmed(at_end)
+                    if at_end.last_stable >= offsets.end.min(self.unconfirmed.end) =>
+                {
+                    break;
+                }
+                Aborts::Confirmed(_) => {}
+                _ if self.segment_of(base).base != base => {}
+                _ => return Some(self.first_awaited(base)),
+            }
+        }
+        None
+    }
+
+    fn first_awaited(&self, mut base: Offset) -> Offset {
+        while let Some(Aborts::AwaitsPrevious) = self.unconfirmed.aborts.get(&base)
+            && let Some(previous) = self.previous_segment(base)
+            && self.has_indexed_aborts(previous)
+        {
+            base = previous;
+        }
+        base
+    }
+
+    fn previous_segment(&self, base: Offset) -> Option<Offset> {
+        let previous = self.segment_of(base.plus(-1)).base;
+        (previous < base && base > self.local_start).then_some(previous)
+    }
+
+    /// The transactions that are open at a segment's base, if the previous segment has been verified.
+    pub(super) fn confirmed_open_at(&self, base: Offset) -> Option<OpenTransactions> {
+        match self.unconfirmed.aborts.get(&self.previous_segment(base)?)? {
+            Aborts::Confirmed(at_end) if at_end.end == base => at_end.open.clone(),
+            _ => None,
+        }
+    }
+
+    /// For a pass that does not know the open transactions at its base: has the previous segment verified first. Returns
+    /// `false` if that cannot help.
+    pub(crate) fn await_previous_segment(&mut self, base: Offset) -> bool {
+        let previous = self.previous_segment(base);
+        let Some(previous) = previous.filter(|_| self.has_indexed_aborts(base)) else {
+            return false;
+        };
+        let aborts = &mut self.unconfirmed.aborts;
+        match aborts.entry(previous).or_insert(Aborts::Indexed) {
+            // It was confirmed while the pass ran, and a new pass inherits from it.
+            Aborts::Confirmed(at_end) => return at_end.end == base && at_end.open.is_some(),
+            Aborts::Indexed | Aborts::AwaitsPrevious => {}
+        }
+        aborts.insert(base, Aborts::AwaitsPrevious);
+        true
+    }
+
+    /// Replaces what is unconfirmed of a segment with what its batches say.
+    pub(crate) fn confirm(&mut self, summary: Summary) {
+        let base = summary.offsets.start;
+        let segment = self.segment_of(base);
+        if segment.base != base {
+            return;
+        }
+        if self.unconfirmed.ages.remove(&base).is_some() && summary.contradicts_age(&segment) {
+            self.set_largest_time(&segment, &summary);
+        }
+        let Some(transactions) = summary.transactions else {
+            return;
+        };
+        if self.has_indexed_aborts(base)
+            && (transactions.knows_base || !self.await_previous_segment(base))
+        {
+            self.replace_aborted(summary.offsets, &transactions.aborted);
+            let confirmed = Aborts::Confirmed(transactions.at_end);
+            self.unconfirmed.aborts.insert(base, confirmed);
+        }
+    }
+
+    fn set_largest_time(&mut self, segment: &Segment, summary: &Summary) {
+        let TimeEntry { timestamp, offset } = summary.largest;
+        // A segment that was active may have got later timestamps during the pass.
+        let is_all = self.rest_of_segment(segment.base).end == summary.offsets.end;
+        let is_later = timestamp > segment.max_timestamp;
+        let at = self.sealed_at(segment.base);
+        match self.sealed.get_mut(at).filter(|it| it.base == segment.base) {
+            Some(sealed) if is_later || is_all => {
+                (sealed.max_timestamp, sealed.max_timestamp_offset) = (timestamp, offset);
+            }
+            Some(_) => {}
+            None => {
+                for tail in [&mut self.active.tail, &mut self.ahead] {
+                    if tail.base == segment.base && tail.max_timestamp < timestamp {
+                        (tail.max_timestamp, tail.max_timestamp_offset) = (timestamp, offset);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A repair has restored batches that an earlier pass may have had to skip.
+    pub(crate) fn unconfirm(&mut self, base: Offset) {
+        if let Some(aborts) = self.unconfirmed.aborts.get_mut(&base) {
+            *aborts = Aborts::Indexed;
+            self.unconfirmed.ages.insert(base, Age::Indexed);
+        }
+    }
+
+    /// The transaction index of these offsets, as readers are told it.
+    pub(crate) fn txn_index_in_memory(&self, offsets: Range<Offset>) -> Vec<u8> {
+        let first = self.aborted.partition_point(|it| it.marker < offsets.start);
+        let aborted = self.aborted.range(first..);
+        aborted
+            .take_while(|it| it.marker < offsets.end)
+            .flat_map(Aborted::encode)
+            .collect()
+    }
+}
