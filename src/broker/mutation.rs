@@ -146,6 +146,8 @@ pub(crate) mod bug {
         EpochsTrimmedToLocalStart,
         /// A remote read reports only the aborts whose markers are in the segment that it reads.
         RemoteAbortMissed,
+        /// A replica takes every move of its own log start offset for the partition's, and announces it when it leads.
+        OwnLogStartAnnounced,
         /// The balancer removes a replica before its successor is in sync.
         ReplicaRemovedBeforeCopy,
         /// Records are delivered before the first start offset is stored.

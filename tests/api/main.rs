@@ -99,6 +99,7 @@ mod list_partition_reassignments;
 mod list_transactions;
 mod log_files;
 mod log_levels;
+mod log_starts;
 mod maintenance;
 mod members;
 mod metadata;

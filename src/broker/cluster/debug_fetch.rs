@@ -8,7 +8,7 @@ use crate::wire::{
 };
 
 pub(super) const VERSION: i16 = 17;
-const DEBUGGING_REPLICA_ID: i32 = -2;
+pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// With a `replica_epoch` other than -1, a Millstream broker sends what it would send to a follower.
 pub(super) fn request(

@@ -214,6 +214,7 @@ impl Followers {
                 fetcher.append_failed(context.now, id, None);
             }
             ReplicaNews::Moved { id, position } => {
+                shard.want_start_review(id);
                 let Some(fetcher) = self.fetcher(id) else {
                     return;
                 };
@@ -230,6 +231,10 @@ impl Followers {
                 unreachable!("that is the controller's")
             }
         }
+    }
+
+    pub(super) fn is_following(&self) -> bool {
+        !self.followed.is_empty()
     }
 
     fn fetcher(&mut self, id: PartitionId) -> Option<&mut Fetcher> {
@@ -675,7 +680,7 @@ fn offset_told(
     Ok(told.map(|it| Offset(it.offset)))
 }
 
-fn offsets(
+pub(super) fn offsets(
     node: NodeId,
     topic: &str,
     index: PartitionIndex,

@@ -33,6 +33,7 @@ mod quorum_link;
 mod repairs;
 mod replacement;
 mod roll_call;
+mod starts;
 mod stored_metadata;
 mod unsupported;
 mod voters;
@@ -64,6 +65,7 @@ use peers::{News, PeerId, Peers};
 use quorum_link::QuorumLink;
 use repairs::Repairs;
 use replacement::Replacement;
+use starts::Starts;
 use voters::Voters;
 use watch::Watch;
 
@@ -121,6 +123,8 @@ enum Question {
     Tier(Box<crate::replica::TierInquiry>),
     /// Records for a corrupt range.
     Repair,
+    /// What another replica has before the log start offset here.
+    Start,
     /// Whether a silent broker follows another controller.
     Replacement,
     /// WriteTxnMarkers or AddPartitionsToTxn.
@@ -151,6 +155,7 @@ pub struct Cluster {
     followers: Followers,
     leader_requests: LeaderRequests,
     repairs: Repairs,
+    starts: Starts,
     /// On shard 0 of a broker that is the controller itself.
     watch: Watch,
     /// On shard 0 of a single controller.
@@ -169,6 +174,7 @@ impl Cluster {
             followers: Followers::new(config.node_id, replication),
             leader_requests: LeaderRequests::default(),
             repairs: Repairs::default(),
+            starts: Starts::default(),
             watch: Watch::default(),
             replacement: Replacement::default(),
             voters: Voters::default(),
@@ -355,6 +361,7 @@ impl Cluster {
             .chain(self.voters.poll_timeout())
             .chain(self.watch.poll_timeout())
             .chain(self.repairs.poll_timeout())
+            .chain(self.starts.poll_timeout())
             .chain(self.replacement.poll_timeout())
             .min()
     }
@@ -513,6 +520,7 @@ impl Cluster {
                 News::Connected(peer) => {
                     self.watch.connected(peer);
                     self.repairs.connected(peer, &mut self.peers, context);
+                    self.starts.ask_next(peer, shard, &mut self.peers, context);
                     self.replacement.connected(peer, &mut self.peers, context);
                     self.voters.connected(peer, &mut self.peers, context);
                 }
@@ -534,6 +542,7 @@ impl Cluster {
                         .finish(peer, None, shard, &mut self.peers, context);
                     self.replacement
                         .finish(peer, None, shard, &mut self.peers, context);
+                    self.starts.close(peer, &mut self.peers, context);
                     self.followers.lost(peer, &questions, context.now);
                     if let Some(controllers) = &mut self.controllers {
                         controllers.lost(peer, questions, &mut self.peers, context);
@@ -553,6 +562,8 @@ impl Cluster {
         self.followers.drive(epoch, shard, peers, context);
         self.leader_requests.drive(shard, peers, context);
         self.repairs.drive(shard, peers, context);
+        self.starts
+            .drive(self.followers.is_following(), shard, peers, context);
         self.replacement.drive(shard, peers, context);
     }
 
@@ -576,6 +587,7 @@ impl Cluster {
                     .repairs
                     .finish(peer, Some(&frame), shard, peers, context);
             }
+            Question::Start => return self.starts.on_response(peer, &frame, shard, peers, context),
             Question::Replacement => {
                 return self
                     .replacement

@@ -152,6 +152,8 @@ pub struct Log {
     pub(crate) has_quarantined: bool,
     /// What loading it has left for the other replicas to repair.
     pub(crate) damage: Option<Box<super::Damage>>,
+    /// What loading it has found of the agreed start, for its store.
+    pub(crate) agreed_start: Option<Box<super::AgreedStart>>,
     /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
     pub(super) unconfirmed: Unconfirmed,
@@ -305,6 +307,7 @@ impl Log {
             lacks_derived_files: false,
             has_quarantined: false,
             damage: None,
+            agreed_start: None,
             doubted_batch: None,
             unconfirmed: Unconfirmed::default(),
             is_sole_replica: false,

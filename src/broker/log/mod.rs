@@ -20,6 +20,7 @@
 //! log the local files begin at `local_log_start`, which lies between the log start and the high watermark.
 
 mod aborted;
+mod agreed_start;
 mod checkpoint;
 mod chunks;
 mod compaction;
@@ -53,6 +54,7 @@ mod unconfirmed;
 mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
+pub(crate) use agreed_start::{AgreedStart, NoSource, ReplicaRole, StartCause};
 pub use checkpoint::{
     OffsetCheckpoint, offsets_text, parse_offsets, parse_partition_metadata,
     partition_metadata_text,

@@ -170,6 +170,8 @@ struct Followed {
     floor: Offset,
     /// What the leader has told last.
     leader: Marks,
+    /// The leader's log start offset as far as the log has been told it. The log's own may be later.
+    taken_start: Offset,
     phase: Phase,
     /// The leader's session has it.
     in_session: bool,
@@ -309,6 +311,7 @@ impl Fetcher {
                 high_watermark: position.high_watermark,
                 log_start: position.log_start,
             },
+            taken_start: Offset(0),
             phase: Phase::Aside,
             in_session: false,
             queued: false,
@@ -746,21 +749,27 @@ impl Fetcher {
     /// The log was cut, begun anew or opened in another directory, and stands there. Records that were on their way into
     /// it are gone.
     pub fn moved(&mut self, id: PartitionId, position: Position) {
-        if let Some(followed) = self.partitions.get_mut(&id)
-            && (followed.phase == Phase::Moving || followed.phase.is_appending())
-        {
+        let Some(followed) = self.partitions.get_mut(&id) else {
+            return;
+        };
+        if followed.phase == Phase::Moving || followed.phase.is_appending() {
             followed.position = position;
+            followed.taken_start = followed.taken_start.min(position.log_start);
             self.lagging.insert(id);
             self.agenda.enter(id, followed, Phase::Fetching);
+        } else if followed.position.log_start > position.log_start.max(followed.taken_start) {
+            // The log has got records back before its start.
+            followed.position.log_start = position.log_start.max(followed.taken_start);
+            self.agenda.name(id, followed);
         }
     }
 
     /// The offsets that the partition's log should have taken over from the leader by now.
     pub(crate) fn marks(&self, id: PartitionId) -> Option<Marks> {
-        let position = self.partitions.get(&id)?.position;
+        let followed = self.partitions.get(&id)?;
         Some(Marks {
-            high_watermark: position.high_watermark,
-            log_start: position.log_start,
+            high_watermark: followed.position.high_watermark,
+            log_start: followed.taken_start,
         })
     }
 
@@ -892,10 +901,11 @@ impl Followed {
         let high_watermark = high_watermark.max(position.high_watermark);
         // Only what is committed can have been deleted.
         let log_start = self.leader.log_start.min(high_watermark);
-        let log_start = log_start.max(position.log_start);
-        let moves = (high_watermark, log_start) != (position.high_watermark, position.log_start);
+        let log_start = log_start.max(self.taken_start);
+        let moves = (high_watermark, log_start) != (position.high_watermark, self.taken_start);
+        self.taken_start = log_start;
         position.high_watermark = high_watermark;
-        position.log_start = log_start;
+        position.log_start = position.log_start.max(log_start);
         moves.then_some(Marks {
             high_watermark,
             log_start,

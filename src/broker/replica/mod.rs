@@ -21,6 +21,7 @@ mod errors;
 mod fetcher;
 mod leadership;
 mod membership;
+mod start;
 mod tier;
 
 pub use divergence::{Comparison, EpochEnd, compare};
@@ -35,6 +36,7 @@ pub use leadership::{
     LeadershipConfig, MinInSync, NotEnoughReplicas,
 };
 pub use membership::{ChangeAnswer, InSyncBroker, IsrChange};
+pub(crate) use start::{StartFinding, StartInquiry, StartQuery};
 pub(crate) use tier::{TierInquiry, TierQuery, TierStart, TierStep, TierTicket};
 
 #[cfg(test)]

@@ -46,6 +46,7 @@ pub(crate) use data::{
 };
 pub use lifecycle::{FoundDirectory, FoundPartition, MissingPartition, effective};
 pub(crate) use lifecycle::{InFlight, LogCounts};
+pub(crate) use replication::StartTicket;
 pub use replication::address_of;
 pub(crate) use shared_limits::SharedLimits;
 

@@ -26,6 +26,8 @@ pub(super) enum Background {
         range: Range<u64>,
     },
     Epochs,
+    /// That agreed start is being written.
+    AgreedStart(Offset),
     /// The list of closed segments is written.
     Listing,
     /// Files of segments that are out of the log get their new names.

@@ -7,6 +7,7 @@ use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
+use super::start::StoredStart;
 use super::topic_id;
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
@@ -162,6 +163,7 @@ impl LogToLoad {
             }
         }
         let is_compacted = self.config.compact;
+        let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         let mut opened = open_cut(
             disk,
             &self.directory,
@@ -174,6 +176,9 @@ impl LogToLoad {
         let end = opened.log.log_end();
         opened.log.set_cleaned(self.remembered.cleaned.min(end));
         opened.log.has_quarantined |= has_quarantined;
+        if let Some(stored) = stored_start {
+            stored.apply(&self.directory, &mut opened.log);
+        }
         if is_compacted {
             opened.log.expect_emptied();
         }

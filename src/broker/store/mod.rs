@@ -58,6 +58,7 @@ mod replica;
 pub(crate) mod reserve;
 mod segment_list;
 mod shard_moves;
+mod start;
 mod syncs;
 mod topic_id;
 mod trim;
@@ -79,6 +80,7 @@ pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
+pub(crate) use start::Extension;
 pub(crate) use topic_id::probable_topic_of;
 pub use unsynced::Unsynced;
 pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
@@ -233,6 +235,7 @@ pub struct Store {
     /// Counts swaps of segments.
     generation: u32,
     replica: replica::ReplicaState,
+    agreed_start: log::AgreedStart,
     damage: DamagedRanges,
     listed: segment_list::Listed,
 }
@@ -256,6 +259,10 @@ impl Store {
             durability: Durability::new(&log, inherited),
             replica: replica::ReplicaState::new(log.log_start(), log.log_end()),
             listed: segment_list::Listed::new(&log),
+            agreed_start: match log.agreed_start.take() {
+                Some(loaded) => *loaded,
+                None => log::AgreedStart::trusting(log.log_start()),
+            },
             touched: log.lacks_derived_files(),
             directory,
             log,
@@ -430,10 +437,18 @@ impl Store {
                 self.cleaning.removed(bars, result, &self.directory);
                 Some(Event::CompactionEnded { cleaned: None })
             }
+            (Background::AgreedStart(offset), Outcome::Done(output)) => {
+                self.agreed_start_written(offset, output.of::<start::WriteAgreedStart>(), out);
+                None
+            }
             (Background::Epochs, Outcome::Done(output)) => {
                 let result = output.of::<jobs::Note>();
                 let is_outdated = self.durability.epochs_mut().end_write(result.is_ok());
                 if let Err(error) = result {
+                    // Only local retention makes room on a full disk, so it cannot wait for the sync.
+                    if !is_disk_full(&error) {
+                        self.durability.epochs_mut().require_sync();
+                    }
                     self.put_off("writing the leader epochs", &error);
                 } else if is_outdated && !self.is_offline() {
                     self.write_epochs(out);

@@ -6,6 +6,7 @@ use super::{Lane, Remembered, Store};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
 use crate::job::Operations;
+use crate::log::StartCause;
 use crate::types::{LeaderEpoch, Now, Offset};
 
 /// State that is carried over when a log is closed and opened again by the same process.
@@ -43,6 +44,19 @@ impl Store {
         durable.min(start)
     }
 
+    /// No crash brings records before this offset back, nor does another replica afterwards.
+    pub(crate) fn durably_deleted_end(&self) -> Offset {
+        let start = self.durable_log_start();
+        self.agreed_start
+            .lagging_offset()
+            .map_or(start, |agreed| agreed.min(start))
+    }
+
+    /// The log was opened with an earlier start than `log-start-offset-checkpoint` has.
+    pub(crate) fn forget_checkpointed_start(&mut self) {
+        self.replica.checkpointed_start = Offset(0);
+    }
+
     /// Where the log starts if `log-start-offset-checkpoint` has no entry for it.
     pub(crate) fn implied_log_start(&self) -> Offset {
         if self.log.is_tiered() {
@@ -55,8 +69,14 @@ impl Store {
     /// Applies `remote.storage.enable`.
     pub(crate) fn set_tiered(&mut self, is_tiered: bool) {
         if is_tiered != self.log.is_tiered() {
+            let epochs = self.log.epochs().clone();
             if self.log.set_tiered(is_tiered) {
                 self.durability.epochs_mut().mark_stale();
+                self.agreed_start.start_moved(
+                    self.log.log_start(),
+                    &epochs,
+                    StartCause::TieringEnded,
+                );
             }
             if is_tiered {
                 // Its entry is removed whenever the log starts with its first segment.
@@ -107,6 +127,7 @@ impl Store {
         self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();
         self.replica.checkpointed_start = before.durable_log_start().min(start);
+        self.update_agreed_start(out, |agreed| agreed.inherit(&before.agreed_start, start));
         if let Some(epoch) = before.replica.truncated_in
             && start > Offset(0)
             && start == self.log.log_end()

@@ -2,7 +2,7 @@
 
 use super::{Background, Event, Lane, Store, is_of_the_disk, jobs};
 use crate::job::Operations;
-use crate::log::RetentionRules;
+use crate::log::{RetentionRules, StartCause};
 use crate::types::{Now, Offset};
 use std::io;
 
@@ -27,8 +27,11 @@ impl Store {
         let from = self.integrity().retention_limit(from);
         let moved = from > start;
         if moved {
-            let deleted = self.advance_log_start(from, out);
+            let epochs = self.log.epochs().clone();
+            let deleted = self.move_log_start(from, out);
             deleted.expect("retention ends at the high watermark");
+            self.agreed_start
+                .start_moved(from, &epochs, StartCause::Retention);
         }
         let is_due = self.log.is_due_to_roll(idle_ms, now.wall);
         self.roll_and_delete(is_due, now, out);
@@ -70,6 +73,7 @@ impl Store {
     }
 
     fn roll_and_delete(&mut self, is_due: bool, now: Now, out: &mut Operations) {
+        self.write_agreed_start(out);
         let is_all_deleted = self.log.local_log_start() == self.log.next_offset();
         let is_due = is_due || is_all_deleted;
         let is_at_rest = matches!(self.lane, Lane::Idle) && self.log.staged() == 0;
@@ -107,7 +111,23 @@ impl Store {
         })
     }
 
-    /// Deletes what lies before `offset` (DeleteRecords). Says whether the log's start moved.
+    /// Deletes the records before `offset` for the whole partition: on DeleteRecords, or because the leader has. That holds
+    /// also if this log starts later already. Returns whether the agreed start has moved.
+    ///
+    /// # Errors
+    /// Above the high watermark, which is returned: OFFSET_OUT_OF_RANGE.
+    pub(crate) fn delete_before(
+        &mut self,
+        offset: Offset,
+        out: &mut Operations,
+    ) -> Result<bool, Offset> {
+        let moves = offset > self.agreed_start.offset();
+        self.move_log_start(offset, out)?;
+        self.update_agreed_start(out, |start| start.agree(offset));
+        Ok(moves)
+    }
+
+    /// [`Store::delete_before`] if that moves the log's start. Returns whether it has.
     ///
     /// # Errors
     /// Above the high watermark, which is returned: OFFSET_OUT_OF_RANGE.
@@ -116,12 +136,19 @@ impl Store {
         offset: Offset,
         out: &mut Operations,
     ) -> Result<bool, Offset> {
+        match offset > self.log.log_start() {
+            true => self.delete_before(offset, out),
+            false => Ok(false),
+        }
+    }
+
+    fn move_log_start(&mut self, offset: Offset, out: &mut Operations) -> Result<(), Offset> {
         let before = self.log.epochs().entries().to_vec();
-        let moved = self.log.advance_log_start(offset)?;
+        self.log.advance_log_start(offset)?;
         if before != self.log.epochs().entries() {
             self.write_epochs(out);
         }
-        Ok(moved)
+        Ok(())
     }
 
     /// Takes the segments out of the log that lie before its start, and has their files renamed. A fetch

@@ -203,6 +203,7 @@ impl Shard {
             self.resume_fetching(now, id, out);
             // This enters it into the timers of replicated partitions.
             self.partitions.commit(now, slot, out);
+            self.want_start_review(id);
             self.tiers.on_attached(&self.partitions, now, id);
         }
         topic

@@ -12,6 +12,7 @@ use crate::log::{Cut, LogSeed};
 use crate::mail::{CheckpointMail, ControlMessage, Outbox};
 use crate::shard::Shard;
 use crate::shard::data::{Activity, CutStep, Life};
+use crate::shard::upkeep::checkpoint_log_start;
 use crate::store::quarantine::{Swap, SwapAndLoad};
 use crate::store::{LoadFault, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId, Timestamp};
@@ -122,7 +123,15 @@ impl Shard {
                 if cut.at() <= was || matches!(cut, Cut::All(_)) {
                     tracing::info!(directory = %directory.display(), "the log was cut from {was} to {log_end}");
                 }
+                let swap = self.replication.recopies.swaps.get(&partition.id);
+                let is_extended = matches!(swap, Some(Swap::Extend(_)));
                 self.install_store(slot, directory, opened, out);
+                if is_extended {
+                    let partition = self.partitions.slot(slot);
+                    partition.store.forget_checkpointed_start();
+                    out.send_control(partition.log_start());
+                    checkpoint_log_start(&mut self.partitions, slot, out);
+                }
                 self.lower_high_watermark_checkpoint(slot, out);
             }
             Err(fault) => {

@@ -139,14 +139,11 @@ impl Shard {
             self.partitions.commit(now, slot, out);
         }
         let partition = self.partitions.slot(slot);
-        let log = partition.store.log();
-        if marks.log_start > log.log_start() && marks.log_start <= log.high_watermark() {
-            let moved = partition
-                .store
-                .advance_log_start(marks.log_start, &mut out.operations);
-            if moved == Ok(true) {
-                checkpoint_log_start(&mut self.partitions, slot, out);
-            }
+        let store = &mut partition.store;
+        if marks.log_start > store.agreed_start().offset()
+            && store.delete_before(marks.log_start, &mut out.operations) == Ok(true)
+        {
+            checkpoint_log_start(&mut self.partitions, slot, out);
         }
     }
 
@@ -185,7 +182,7 @@ impl Shard {
     /// Where a log would start after a crash.
     pub(crate) fn durable_log_start(&self, id: PartitionId) -> Option<Offset> {
         let partition = self.partitions.by_id(id)?;
-        Some(partition.store.durable_log_start())
+        Some(partition.store.durably_deleted_end())
     }
 
     /// Does what a repair needs of the replica's role.

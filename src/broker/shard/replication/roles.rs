@@ -6,8 +6,9 @@
 
 use super::following::position;
 use super::isr::{leadership_config, take_followers};
+use super::start::set_role;
 use crate::config::Address;
-use crate::log::Cut;
+use crate::log::{Cut, ReplicaRole};
 use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
@@ -34,6 +35,7 @@ impl Shard {
                 .env_mut()
                 .note_directory(id, Some(log_dir), image);
         }
+        self.want_start_review(id);
         let partition = self.partitions.slot(slot);
         if assigned.leader_epoch < partition.epoch {
             return;
@@ -88,6 +90,9 @@ impl Shard {
             .replica_news
             .push(ReplicaNews::Unfollow(id));
         if assigned.leader != me {
+            if assigned.replicas.len() > 1 {
+                set_role(&mut self.partitions, slot, ReplicaRole::Follower, out);
+            }
             self.step_down(slot, out);
         } else {
             self.partitions.wake_watchers(slot, out);
@@ -220,6 +225,11 @@ impl Shard {
                         )))
                     }
                 };
+                let role = match partition.leadership.is_shared() {
+                    true => ReplicaRole::Leader,
+                    false => ReplicaRole::Sole,
+                };
+                set_role(&mut self.partitions, slot, role, out);
                 self.coordinators.coordinate(&mut self.partitions, slot);
                 self.partitions.commit(now, slot, out);
             }

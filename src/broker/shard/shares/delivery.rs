@@ -219,6 +219,10 @@ impl Entry {
         }
         let (isolation, now_us) = (self.isolation(), context.now.monotonic_us);
         let (slot, partition) = context.partitions.leading(self.key.partition).ok()?;
+        // A share partition never returns to the offsets before a log start that it has seen.
+        if partition.store.agreed_start().holds_readers() {
+            return None;
+        }
         let (log, generation) = (partition.store.log(), partition.store.generation());
         let (log_start, readable_to) = (log.log_start(), log.bound(isolation));
         let log_end = log.log_end();

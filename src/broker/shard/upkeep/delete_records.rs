@@ -119,7 +119,7 @@ impl Deletions {
 /// Where a log would start after a crash, if that is before its present start.
 fn lagging_durable_start(partitions: &Partitions, id: PartitionId) -> Option<Offset> {
     let store = &partitions.by_id(id)?.store;
-    Some(store.durable_log_start()).filter(|start| *start < store.log().log_start())
+    Some(store.durably_deleted_end()).filter(|start| *start < store.log().log_start())
 }
 
 /// Records before this offset are deleted on all replicas that are not fenced.
@@ -152,7 +152,7 @@ fn delete_before(
     }
     partition
         .store
-        .advance_log_start(offset, &mut out.operations)
+        .delete_before(offset, &mut out.operations)
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
     checkpoint_log_start(partitions, slot, out);
     Ok(offset)

@@ -46,6 +46,11 @@ impl EpochCheckpoint {
         self.has_begun_sync() && !self.is_writing
     }
 
+    /// The latest write has failed, and does not count as a sync.
+    pub(in crate::store) fn require_sync(&mut self) {
+        self.last_write = None;
+    }
+
     pub(in crate::store) fn mark_stale(&mut self) {
         self.is_stale = true;
     }

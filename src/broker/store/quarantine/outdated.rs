@@ -6,7 +6,7 @@ use crate::job::{Job, Pool};
 use crate::log::{Log, LogSeed, Tier};
 use crate::store::files::sync_parent;
 use crate::store::full_disk::is_disk_full;
-use crate::store::{LoadFault, LogToLoad, OpenedLog, files};
+use crate::store::{Extension, LoadFault, LogToLoad, OpenedLog, files};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
@@ -161,6 +161,8 @@ pub(crate) enum Swap {
     Restore(OutdatedLog),
     /// It is emptied, and the log continues after records of the remote tier.
     Restart(Box<LogSeed>),
+    /// It stays, and the log starts earlier.
+    Extend(Box<Extension>),
 }
 
 /// Exchanges a partition's directory with a quarantine entry, then opens the log.
@@ -185,6 +187,16 @@ impl Job for SwapAndLoad {
             .map_or(load.remembered, |cut| load.remembered.without(cut));
         match swap {
             Swap::Restart(seed) => return load.open(disk, Tier::Restarted(seed)),
+            Swap::Extend(extension) => {
+                match extension.prepare(disk, directory) {
+                    Ok(()) => load.remembered.log_start = extension.log_start,
+                    Err(error) => tracing::error!(
+                        "failed to move the start of {} back: {error}",
+                        directory.display()
+                    ),
+                }
+                return load.open(disk, Tier::of(extension.is_tiered));
+            }
             Swap::SetAside(outdated) => match outdated.set_aside(disk, directory) {
                 Ok(()) => {
                     sync_parent(disk, directory)?;

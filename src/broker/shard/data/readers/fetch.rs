@@ -249,6 +249,15 @@ impl Readers {
             Found::OutOfRange if partition.store.log().is_remote_only(lookup.want.offset) => {
                 return self.read_remote(partitions, slot, lookup, out);
             }
+            Found::OutOfRange
+                if !lookup.is_of_repair()
+                    && partition
+                        .store
+                        .agreed_start()
+                        .holds_read(lookup.want.offset) =>
+            {
+                ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR)
+            }
             // As Kafka, which tells nothing of a partition with an error.
             Found::OutOfRange => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
             Found::Corrupt => {

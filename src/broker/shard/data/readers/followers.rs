@@ -72,6 +72,14 @@ fn hear_follower(
         return Err(refused(ErrorCode::UNKNOWN_LEADER_EPOCH));
     }
     let log = partition.store.log();
+    if part.offset < log.log_start()
+        && partition
+            .store
+            .agreed_start()
+            .holds_follower(follower, log_start..part.offset)
+    {
+        return Err(refused(ErrorCode::OFFSET_NOT_AVAILABLE));
+    }
     let (epoch, end) = log.epochs().end_offset_for(last_epoch, log.log_end());
     match replica::compare(last_epoch, part.offset, EpochEnd { epoch, end }) {
         Comparison::Agree => {}

@@ -89,6 +89,13 @@ impl Readers {
                 return self.offset_done(gather, index, OffsetResult::refused(error), out);
             }
         };
+        if matches!(part.timestamp, EARLIEST | 0..)
+            && isolation != Isolation::Replica
+            && partitions.slot(slot).store.agreed_start().holds_readers()
+        {
+            let refused = OffsetResult::refused(ErrorCode::OFFSET_NOT_AVAILABLE);
+            return self.offset_done(gather, index, refused, out);
+        }
         let target = match part.timestamp {
             MAX_TIMESTAMP => TimeTarget::Largest,
             at => TimeTarget::AtOrAfter(Timestamp(at)),

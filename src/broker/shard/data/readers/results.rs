@@ -3,7 +3,8 @@
 use crate::log::Isolation;
 use crate::mail::ReadResult;
 use crate::shard::data::partition::Partition;
-use crate::store::{Slice, Want};
+use crate::store::{Slice, Store, Want};
+use crate::types::Offset;
 use crate::wire::ErrorCode;
 
 pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
@@ -30,6 +31,15 @@ pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> Re
     }
 }
 
+/// The log start offset that a reader is told. A follower deletes the records before it.
+#[inline]
+pub(super) fn announced_start(store: &Store, isolation: Isolation) -> Offset {
+    match isolation {
+        Isolation::Replica => store.agreed_start().offset(),
+        Isolation::ReadCommitted | Isolation::ReadUncommitted => store.log().log_start(),
+    }
+}
+
 pub(super) fn read_state(
     partition: &Partition,
     isolation: Isolation,
@@ -40,7 +50,7 @@ pub(super) fn read_state(
         error,
         high_watermark: log.high_watermark(),
         last_stable: log.last_stable(),
-        log_start: log.log_start(),
+        log_start: announced_start(&partition.store, isolation),
         readable_to: log.bound(isolation),
         range: None,
         first_batch: 0,

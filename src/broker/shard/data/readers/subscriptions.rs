@@ -10,18 +10,18 @@
 //! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
 //! closed sessions are dropped before a partition's list grows.
 
-use super::results::read_slice;
+use super::results::{announced_start, read_slice};
 use super::watches::wake;
 use crate::io::{AppendedBytes, Pieces};
 use crate::limits::COPIED_APPEND_BYTES_MAX;
-use crate::log::{Isolation, Log, ReadEnd};
+use crate::log::{Isolation, ReadEnd};
 use crate::mail::{
     LogOffsets, Outbox, PartitionChange, ReadPart, ReadResult, Replicas, SessionFeed,
 };
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
-use crate::store::{Found, Want};
+use crate::store::{Found, Store, Want};
 use std::sync::{Arc, Weak};
 
 /// The weight of a change that wakes a request whatever its `min_bytes`.
@@ -65,15 +65,18 @@ impl Subscriptions {
             self.0.resize_with(slot + 1, Vec::new);
         }
         let subscriptions = &mut self.0[slot];
-        let log = partition.store.log();
+        let (store, isolation) = (&partition.store, feed.params.isolation);
         debug_assert!(
             subscriptions
                 .iter()
-                .all(|subscription| subscription.is_current(log)),
+                .all(|subscription| subscription.is_current(store)),
             "a change of {:?} was not published",
             part.partition
         );
-        let (read_end, offsets) = (log.read_end(feed.params.isolation), offsets_of(log));
+        let (read_end, offsets) = (
+            store.log().read_end(isolation),
+            offsets_of(store, isolation),
+        );
         let is_own =
             |subscription: &&mut Subscription| subscription.feed.as_ptr() == Arc::as_ptr(feed);
         if let Some(own) = subscriptions.iter_mut().find(is_own) {
@@ -128,9 +131,7 @@ impl Subscriptions {
         partition: &mut Partition,
         out: &mut Outbox,
     ) {
-        let offsets = offsets_of(partition.store.log());
-        self.0[slot as usize]
-            .retain_mut(|subscription| subscription.publish(partition, offsets, out));
+        self.0[slot as usize].retain_mut(|subscription| subscription.publish(partition, out));
     }
 
     /// Ends a partition's subscriptions, and has their sessions read it again.
@@ -152,12 +153,7 @@ impl Subscriptions {
 
 impl Subscription {
     /// Publishes what has changed, if anything. Returns whether the subscription continues.
-    fn publish(
-        &mut self,
-        partition: &mut Partition,
-        offsets: LogOffsets,
-        out: &mut Outbox,
-    ) -> bool {
+    fn publish(&mut self, partition: &mut Partition, out: &mut Outbox) -> bool {
         let Some(feed) = self.feed.upgrade() else {
             return false;
         };
@@ -165,6 +161,7 @@ impl Subscription {
             .store
             .log()
             .more_since(&mut self.read_end, feed.params.isolation);
+        let offsets = offsets_of(&partition.store, feed.params.isolation);
         let before = std::mem::replace(&mut self.offsets, offsets);
         let wait = feed.current_wait();
         if (bytes == 0 && before == offsets)
@@ -228,18 +225,22 @@ impl Subscription {
         }
     }
 
-    fn is_current(&self, log: &Log) -> bool {
+    fn is_current(&self, store: &Store) -> bool {
         self.feed.upgrade().is_none_or(|feed| {
-            self.offsets == offsets_of(log)
-                && log.more_since(&mut { self.read_end }, feed.params.isolation) == 0
+            self.offsets == offsets_of(store, feed.params.isolation)
+                && store
+                    .log()
+                    .more_since(&mut { self.read_end }, feed.params.isolation)
+                    == 0
         })
     }
 }
 
-fn offsets_of(log: &Log) -> LogOffsets {
+fn offsets_of(store: &Store, isolation: Isolation) -> LogOffsets {
+    let log = store.log();
     LogOffsets {
         high_watermark: log.high_watermark(),
         last_stable: log.last_stable(),
-        log_start: log.log_start(),
+        log_start: announced_start(store, isolation),
     }
 }

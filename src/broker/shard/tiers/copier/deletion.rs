@@ -280,7 +280,8 @@ fn apply_retention(
 
 /// Followers report their durable log starts, and only to their current leader.
 fn deleted_end(partition: &Partition) -> Offset {
-    let own = partition.store.durable_log_start();
+    let agreed = partition.store.agreed_start().offset();
+    let own = partition.store.durable_log_start().min(agreed);
     match &partition.leadership {
         Leadership::Leading(leadership) => leadership.low_watermark(own),
         Leadership::Alone | Leadership::Following { .. } => own,
