@@ -16,6 +16,7 @@ mod metadata_copy;
 mod planner;
 mod source;
 mod target;
+mod tiering;
 mod topics;
 
 pub use election::Outcome;

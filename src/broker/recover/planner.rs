@@ -114,7 +114,12 @@ pub fn plan(
         apply(&mut state.image, metadata::abort_transaction())?;
     }
     let is_surviving_voter = is_voter && own.iter().any(|source| source.metadata.is_some());
-    unknown.extend(topics::add_missing(config, &mut state.image, &sources)?);
+    unknown.extend(topics::add_missing(
+        config,
+        disk,
+        &mut state.image,
+        &sources,
+    )?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;
     survivors.fence_stopped(&mut state.image)?;

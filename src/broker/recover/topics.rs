@@ -1,13 +1,15 @@
 //! Adds the topics and partitions that exist as directories but in no copy of the metadata.
 
 use super::planner::apply;
-use super::{RecoverError, Source};
+use super::{RecoverError, Source, tiering};
 use crate::config::BrokerConfig;
+use crate::io::Disk;
 use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SHARE_STATE_TOPIC_NAME};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use millstream_remote::METADATA_TOPIC;
 
 /// Bounds the partitions that a directory's name can make the recovery create.
 const PARTITIONS_MAX: i32 = 200_000;
@@ -18,6 +20,7 @@ type Holders = SortedMap<i32, SortedSet<NodeId>>;
 /// Completes the image. Returns what had to be assumed.
 pub(super) fn add_missing(
     config: &BrokerConfig,
+    disk: &dyn Disk,
     image: &mut Image,
     sources: &[&Source],
 ) -> Result<Vec<String>, RecoverError> {
@@ -69,8 +72,40 @@ pub(super) fn add_missing(
             rebuilt.join(", ")
         ));
         unknown.push("whether those topics had more partitions or replicas than were found".into());
+        unknown.extend(keep_tiered(
+            config,
+            image,
+            &rebuilt,
+            &tiering::tiered_topics(disk, sources)?,
+        )?);
     }
     Ok(unknown)
+}
+
+/// Enables remote storage for the rebuilt topics that have remote segments. Returns what had to be assumed.
+fn keep_tiered(
+    config: &BrokerConfig,
+    image: &mut Image,
+    rebuilt: &[&str],
+    tiered: &SortedSet<TopicId>,
+) -> Result<Option<String>, RecoverError> {
+    let mut names = rebuilt.to_vec();
+    names.retain(|name| image.topic(name).is_some_and(|it| tiered.contains(&it.id)));
+    if names.is_empty() {
+        return Ok(None);
+    }
+    let list = names.join(", ");
+    if config.is_broker() && !config.has_tiered_storage() {
+        return Ok(Some(format!(
+            "where the remote segments of {list} are: these properties name no store, so only local records are recovered"
+        )));
+    }
+    for name in names {
+        set(image, name, ("remote.storage.enable", "true"))?;
+    }
+    Ok(Some(format!(
+        "whether {list} were still tiered: they have remote segments, so remote.storage.enable is set"
+    )))
 }
 
 /// Refuses to replace a topic in the metadata with its namesake on the controller's node while it may have logs.
@@ -154,6 +189,12 @@ fn add_topic(
             ("segment.bytes", &segment_bytes),
         ],
         txn::TOPIC_NAME => &[("cleanup.policy", "compact")],
+        METADATA_TOPIC => &[
+            ("cleanup.policy", "delete"),
+            ("retention.ms", "-1"),
+            ("retention.bytes", "-1"),
+            ("flush.messages", "1"),
+        ],
         _ => &[
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
@@ -167,15 +208,19 @@ fn add_topic(
             topic_id,
         }),
     )?;
-    settings.iter().try_for_each(|(key, value)| {
-        let record = ConfigRecord {
-            resource_type: Resource::TOPIC,
-            resource_name: name.into(),
-            name: (*key).into(),
-            value: Some((*value).into()),
-        };
-        apply(image, MetadataRecord::Config(record))
-    })
+    settings
+        .iter()
+        .try_for_each(|setting| set(image, name, *setting))
+}
+
+fn set(image: &mut Image, topic: &str, (key, value): (&str, &str)) -> Result<(), RecoverError> {
+    let record = ConfigRecord {
+        resource_type: Resource::TOPIC,
+        resource_name: topic.into(),
+        name: key.into(),
+        value: Some(value.into()),
+    };
+    apply(image, MetadataRecord::Config(record))
 }
 
 /// Partitions have no gaps: one without a directory is placed like the topic's last one.
@@ -203,6 +248,10 @@ fn add_partitions(
         OFFSETS_TOPIC_NAME if has_gaps => config.offsets_topic_partitions.max(last + 1),
         txn::TOPIC_NAME if has_gaps => config.transactions().log_partitions.max(last + 1),
         SHARE_STATE_TOPIC_NAME if has_gaps => config.share_state().log_partitions.max(last + 1),
+        // Tiering pauses under any other count.
+        METADATA_TOPIC if config.has_tiered_storage() => {
+            config.remote_metadata_topic().partitions.max(last + 1)
+        }
         _ => last + 1,
     };
     let indexes: Vec<i32> = (0..count).filter(is_new).collect();
