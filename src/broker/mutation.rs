@@ -144,6 +144,12 @@ pub(crate) mod bug {
         LocalDeletionBeforeCopy,
         /// The leader epochs of a tiered log are trimmed to its local start.
         EpochsTrimmedToLocalStart,
+        /// Segments that the metadata topic has lost are not recorded again from their manifests.
+        RemoteMetadataNotRebuilt,
+        /// A replica that has lost its log leads without looking at the remote tier.
+        ArchiveIgnored,
+        /// The log start offset alone deletes remote segments.
+        CondemnedDeletedAtOnce,
         /// A remote read reports only the aborts whose markers are in the segment that it reads.
         RemoteAbortMissed,
         /// A replica takes every move of its own log start offset for the partition's, and announces it when it leads.

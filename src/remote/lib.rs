@@ -23,5 +23,5 @@ pub use records::{
     METADATA_TOPIC, MetadataRecord, SegmentUpdate, decode_record, encode_record, metadata_partition,
 };
 pub use segment::{IndexKind, SegmentIndexes, SegmentMetadata, SegmentState};
-pub use storage::{Listing, RemoteStorage, StoredSegment};
+pub use storage::{DeletionMark, Listing, RemoteStorage, StoredSegment};
 pub use store::{MemoryStore, ObjectInfo, ObjectStore, Page};

@@ -3,8 +3,11 @@
 //! A segment is three objects. The manifest is written last and deleted first, so a segment that has one is complete.
 //! A restored segment has only a manifest of its own, and borrows the other two from the archive.
 
+mod marks;
 #[cfg(test)]
 mod tests;
+
+pub use marks::DeletionMark;
 
 use crate::config::CustomFields;
 use crate::keys::{self, CustomMetadata, INDEXES, LOG, MANIFEST};
@@ -67,7 +70,7 @@ impl StoredSegment {
 pub struct Listing {
     /// The segments of a partition are adjacent, and ordered by their start offsets.
     pub segments: Vec<StoredSegment>,
-    /// The number of objects whose keys are not those of a segment.
+    /// The number of objects whose keys are not those of a segment or a mark.
     pub other_objects: u64,
 }
 
@@ -249,7 +252,9 @@ impl RemoteStorage {
         loop {
             let page = self.store.list(&prefix, token.as_deref())?;
             for object in &page.objects {
-                if self.add_object(&mut listing.segments, object).is_none() {
+                if self.add_object(&mut listing.segments, object).is_none()
+                    && !marks::is_mark(&object.key)
+                {
                     listing.other_objects += 1;
                 }
             }

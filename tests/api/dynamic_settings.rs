@@ -310,6 +310,10 @@ const EFFECTS: &[(&str, &str)] = &[
         "throttled_decommission_survives_its_command_and_blocks_no_producer",
     ),
     (
+        "millstream.remote.reclaim.enable",
+        "reclaim_gives_all_replicas_the_condemned_segments_back",
+    ),
+    (
         "millstream.restore.leader.epoch",
         "restored_topic_survives_a_failover_and_its_deletion_leaves_the_archive",
     ),
@@ -352,6 +356,7 @@ fn every_setting_that_is_claimed_to_change_something_has_a_test_of_its_effect() 
         include_str!("balancer.rs"),
         include_str!("maintenance.rs"),
         include_str!("remote_copy.rs"),
+        include_str!("remote_copy/recovery.rs"),
         include_str!("tiering_settings.rs"),
         include_str!("remote_followers.rs"),
         include_str!("remote_reads.rs"),

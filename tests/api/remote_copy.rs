@@ -1,5 +1,7 @@
 //! The write path of tiered storage on a directory store: uploads, local retention, retention over both tiers, deletion.
 
+mod recovery;
+
 use crate::broker::{Broker, Directory, Topic, free_port};
 use crate::client::Client;
 use crate::command_line::run_at;

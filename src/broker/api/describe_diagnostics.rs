@@ -129,6 +129,9 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
     all.repairs.retain(|repair| may_see(&repair.range.topic));
     all.remote.damaged.retain(|range| may_see(&range.topic));
     all.remote.unserved_topics.retain(|topic| may_see(topic));
+    all.remote
+        .archives
+        .retain(|issue| may_see(&issue.range.topic));
     all.sick.retain(|replica| may_see(&replica.topic));
     if all
         .remote

@@ -461,6 +461,8 @@ const MAIN: &[Property] = &[
         .doc("Whether a record's timestamp is the producer's (CreateTime) or the broker's (LogAppendTime)."),
     int("max.decompressed.message.bytes").default(LARGEST_RECORD).between(1, 2_147_483_639).topic(&["max.decompressed.message.bytes"])
         .doc("The maximum size of one record after decompression."),
+    boolean("millstream.remote.reclaim.enable").topic(&[]).internal()
+        .doc("Set by millstream tiers reclaim while the topic's replicas take condemned remote segments back."),
     int("millstream.restore.leader.epoch").between(1, 1 << 30).topic(&[]).internal()
         .doc("Set by millstream tiers restore while it fills a topic: the topic's first leader epoch."),
     double("min.cleanable.dirty.ratio").default("0.5").between(0, 1).topic(&["log.cleaner.min.cleanable.ratio"])

@@ -71,6 +71,7 @@ pub(crate) struct TieringSettings {
     pub(crate) index_cache_ttl_ms: i64,
     pub(crate) custom_metadata_bytes_max: usize,
     pub(crate) follows_last_tiered_offset: bool,
+    pub(crate) condemned_retention_ms: i64,
 }
 
 /// The settings of a topic that is tiered, or whose remote segments are to be deleted because it no longer is.
@@ -79,6 +80,8 @@ pub(crate) struct TopicTiering {
     /// `remote.storage.enable`. If not, `remote.log.delete.on.disable` is set.
     pub(crate) is_enabled: bool,
     pub(crate) is_copy_disabled: bool,
+    /// `millstream tiers reclaim` is at work.
+    pub(crate) is_reclaiming: bool,
     /// The topic's whole retention where it sets no local one; below 0 there is no limit.
     pub(crate) local_retention_ms: i64,
     pub(crate) local_retention_bytes: i64,
@@ -265,6 +268,7 @@ impl BrokerConfig {
             index_cache_bytes: self.number("remote.log.index.file.cache.total.size.bytes"),
             index_cache_ttl_ms: self.number("remote.log.index.file.cache.ttl.ms"),
             custom_metadata_bytes_max: self.number("remote.log.metadata.custom.metadata.max.bytes"),
+            condemned_retention_ms: self.number("millstream.remote.condemned.retention.ms"),
             follows_last_tiered_offset: self.value("follower.fetch.last.tiered.offset.enable")
                 == Some("true"),
         }
@@ -364,6 +368,7 @@ impl TopicTiering {
         (is_enabled || flag(own, DELETE_ON_DISABLE)).then(|| TopicTiering {
             is_enabled,
             is_copy_disabled: flag(own, COPY_DISABLE),
+            is_reclaiming: flag(own, "millstream.remote.reclaim.enable"),
             local_retention_ms: values.local_retention("ms"),
             local_retention_bytes: values.local_retention("bytes"),
             copy_lag_ms: values.long("remote.copy.lag.ms"),

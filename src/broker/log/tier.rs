@@ -134,6 +134,16 @@ impl Log {
         }
     }
 
+    /// Moves the log start offset back over records that the remote tier still has. Their epochs are yet to be restored.
+    pub(crate) fn reclaim_from(&mut self, log_start: Offset) {
+        assert!(
+            self.is_tiered && log_start < self.log_start,
+            "log start from {} back to {log_start}",
+            self.log_start
+        );
+        self.log_start = log_start;
+    }
+
     /// Whether the segment with these offsets has a transaction index.
     pub(crate) fn has_abort_markers(&self, offsets: Range<Offset>) -> bool {
         let first = self.aborted.partition_point(|it| it.marker < offsets.start);

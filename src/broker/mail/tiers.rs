@@ -3,7 +3,7 @@
 use super::{Mail, Outbox};
 use crate::tiers::RemoteSegments;
 use crate::types::{PartitionId, ShardId};
-use millstream_remote::SegmentMetadata;
+use millstream_remote::{DeletionMark, SegmentMetadata};
 use std::sync::Arc;
 
 /// A continuation that waits for [`TiersMail::Done`]: its shard and its ticket.
@@ -17,6 +17,8 @@ pub(crate) enum TiersMail {
     Refresh(PartitionId, MetadataWaiter),
     /// To all shards: a partition's new index, or that it is no longer followed.
     Published(PartitionId, Option<Arc<RemoteSegments>>),
+    /// To the partition's own shard: note a user's deletion in the store.
+    RecordsDeleted(PartitionId, DeletionMark),
     /// The write or refresh with this ticket has been published.
     Done(u64),
 }

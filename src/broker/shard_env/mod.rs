@@ -23,7 +23,7 @@ use crate::tiers::RemoteSegments;
 use crate::types::{Now, Offset, PartitionId, ShardId};
 use clock::ExpiryClock;
 use jobs::Continuation;
-use millstream_remote::RemoteStorage;
+use millstream_remote::{DeletionMark, RemoteStorage};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -66,6 +66,8 @@ pub(crate) struct ShardEnv {
     /// The remote tier, if this broker has one.
     pub(crate) remote_storage: Option<RemoteStorage>,
     remote_segments: SortedMap<PartitionId, Arc<RemoteSegments>>,
+    /// Users' deletions that the store has yet to note, each with until when its request waits for that.
+    unmarked_deletions: SortedMap<PartitionId, (DeletionMark, u64)>,
 }
 
 /// How far the stop has come on this shard.
@@ -113,6 +115,7 @@ impl ShardEnv {
             continuations: SortedMap::new(),
             detached: Some(SortedMap::new()),
             remote_segments: SortedMap::new(),
+            unmarked_deletions: SortedMap::new(),
         }
     }
 

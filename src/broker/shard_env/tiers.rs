@@ -6,8 +6,11 @@ use crate::mail::{MetadataWaiter, Outbox, TiersMail};
 use crate::metadata::{Image, Resource};
 use crate::tiers::RemoteSegments;
 use crate::types::{Now, PartitionId, ShardId};
-use millstream_remote::SegmentMetadata;
+use millstream_remote::{DeletionMark, SegmentMetadata};
 use std::sync::Arc;
+
+/// How long a DeleteRecords request waits for a store that does not answer, in microseconds.
+const MARK_WAIT_US: u64 = 5_000_000;
 
 /// A topic's settings of tiered storage. `None` if it has nothing to do with the remote tier, or this broker has none.
 pub(crate) fn topic_tiering(
@@ -58,6 +61,36 @@ impl ShardEnv {
         then: impl FnOnce(&mut S, &mut S::Context, Now, &mut Outbox) + Send + Sync + 'static,
     ) {
         TiersMail::Refresh(id, self.await_metadata(then)).send(ShardId(0), out);
+    }
+
+    /// Has a user's deletion noted in the store, so that neither a restore nor a reclaim brings its records back.
+    pub(crate) fn mark_deletion(
+        &mut self,
+        now: Now,
+        id: PartitionId,
+        mark: DeletionMark,
+        out: &mut Outbox,
+    ) {
+        let until_us = now.monotonic_us + MARK_WAIT_US;
+        self.unmarked_deletions.insert(id, (mark, until_us));
+        TiersMail::RecordsDeleted(id, mark).send(self.id, out);
+    }
+
+    /// Whether the partition's last deletion is still worth waiting for.
+    pub(crate) fn is_marking_deletion(&self, now: Now, id: PartitionId) -> bool {
+        let unmarked = self.unmarked_deletions.get(&id);
+        unmarked.is_some_and(|(_, until_us)| now.monotonic_us < *until_us)
+    }
+
+    /// The store has the mark, or fails.
+    pub(crate) fn end_marking_deletion(&mut self, id: PartitionId, mark: DeletionMark) {
+        if self
+            .unmarked_deletions
+            .get(&id)
+            .is_some_and(|(last, _)| *last == mark)
+        {
+            self.unmarked_deletions.remove(&id);
+        }
     }
 
     fn await_metadata<S: Service>(

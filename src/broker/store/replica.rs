@@ -85,6 +85,14 @@ impl Store {
         }
     }
 
+    /// Takes remote records back that the log start offset has passed. The caller writes the checkpoint.
+    pub(crate) fn reclaim_from(&mut self, log_start: Offset, out: &mut Operations) {
+        self.log.reclaim_from(log_start);
+        self.replica.checkpointed_start = self.replica.checkpointed_start.min(log_start);
+        let before = self.agreed_start.clone();
+        self.update_agreed_start(out, |agreed| agreed.inherit(&before, log_start));
+    }
+
     /// The checkpoint on disk covers this log start.
     pub(crate) fn log_start_checkpointed(&mut self, log_start: Offset) {
         let start = self.replica.checkpointed_start.max(log_start);

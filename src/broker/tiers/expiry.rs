@@ -3,7 +3,7 @@
 //! A leader may have been replaced without knowing it, and its records reach the metadata topic at any later time. So a
 //! segment is deleted only for a reason that holds for every later leader too.
 
-use super::{History, Located, RemoteSegments};
+use super::{History, Located, RemoteSegments, copy};
 use crate::log::{AgeClock, Log, RetentionRules};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use millstream_remote::{SegmentMetadata, SegmentState};
@@ -19,8 +19,7 @@ pub(crate) fn retained_from(
     now: Timestamp,
 ) -> Offset {
     let walk = || remote.walk(History::of(log), log.log_start());
-    let uncopied = log.segments().filter(|segment| segment.base >= copied_end);
-    let local_bytes: u64 = uncopied.map(|segment| segment.size).sum();
+    let local_bytes = uncopied_bytes(log, copied_end);
     let mut excess = match u64::try_from(rules.bytes) {
         Ok(limit) if local_bytes + remote.finished_bytes() > limit => {
             (local_bytes + walk().map(bytes_of).sum::<u64>()).saturating_sub(limit)
@@ -29,11 +28,7 @@ pub(crate) fn retained_from(
     };
     let mut start = log.log_start();
     for located in walk() {
-        let written = match rules.clock {
-            AgeClock::Records => located.segment.max_timestamp,
-            AgeClock::Appends => located.segment.event_timestamp,
-        };
-        let is_too_old = rules.ms >= 0 && now.0.saturating_sub(written.0) > rules.ms;
+        let is_too_old = is_too_old(located.segment, rules, now);
         let is_too_much = excess >= bytes_of(located).max(1);
         let skips_uncopied = located.start > copied_end;
         if !(is_too_old || is_too_much) || skips_uncopied || located.end > log.high_watermark() {
@@ -43,6 +38,29 @@ pub(crate) fn retained_from(
         start = located.end;
     }
     start
+}
+
+pub(super) fn is_too_old(
+    segment: &SegmentMetadata,
+    rules: &RetentionRules,
+    now: Timestamp,
+) -> bool {
+    let written = match rules.clock {
+        AgeClock::Records => segment.max_timestamp,
+        AgeClock::Appends => segment.event_timestamp,
+    };
+    rules.ms >= 0 && now.0.saturating_sub(written.0) > rules.ms
+}
+
+/// The log's size in both tiers, as `retention.bytes` counts it.
+pub(super) fn retained_bytes(log: &Log, remote: &RemoteSegments) -> u64 {
+    let copied = remote.walk(History::of(log), log.log_start());
+    uncopied_bytes(log, copy::copied_end(log, remote)) + copied.map(bytes_of).sum::<u64>()
+}
+
+fn uncopied_bytes(log: &Log, copied_end: Offset) -> u64 {
+    let uncopied = log.segments().filter(|segment| segment.base >= copied_end);
+    uncopied.map(|segment| segment.size).sum()
 }
 
 /// The share of a segment's size that those offsets have, so that overlapping segments count once.
@@ -94,7 +112,7 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// The segments to delete. The caller leaves out the one that it is uploading.
+    /// The segments to delete. The caller leaves out the one that it is uploading, and those that are condemned (`grace`).
     ///
     /// One that an unclean election has cut off stays until the log start offset passes it, because another unclean
     /// election may bring its history back.
@@ -134,4 +152,4 @@ fn is_redundant(log: &Log, remote: &RemoteSegments, segment: &SegmentMetadata) -
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -27,7 +27,7 @@ pub struct RemoteSegments {
     finished_bytes: u64,
     deleted_end: Option<Offset>,
     current_in: Option<LeaderEpoch>,
-    has_gaps: bool,
+    gaps: u32,
 }
 
 /// Which leader wrote each offset of a replica's log.
@@ -58,7 +58,12 @@ impl RemoteSegments {
 
     /// Whether records of the metadata topic were unreadable or gone, so that segments may be missing here.
     pub fn has_gaps(&self) -> bool {
-        self.has_gaps
+        self.gaps > 0
+    }
+
+    /// It grows whenever further such records are found.
+    pub(crate) fn gap_count(&self) -> u32 {
+        self.gaps
     }
 
     /// The number of segments in any state.
@@ -329,12 +334,22 @@ impl SegmentIndexer {
         true
     }
 
+    /// Adds a segment as finished, unless it is known.
+    pub(super) fn add_finished(&mut self, segment: &SegmentMetadata) {
+        if !self.starts.contains_key(&segment.id) {
+            self.insert(Arc::new(SegmentMetadata {
+                state: SegmentState::CopyFinished,
+                ..segment.clone()
+            }));
+        }
+    }
+
     /// The metadata topic has been read to its end in that leader epoch. Returns whether that is a change.
-    pub(super) fn mark_current(&mut self, epoch: LeaderEpoch, has_gaps: bool) -> bool {
-        let is_change = !self.segments.is_current_in(epoch) || self.segments.has_gaps != has_gaps;
+    pub(super) fn mark_current(&mut self, epoch: LeaderEpoch, gaps: u32) -> bool {
+        let is_change = !self.segments.is_current_in(epoch) || self.segments.gaps != gaps;
         if is_change {
             let segments = Arc::make_mut(&mut self.segments);
-            (segments.current_in, segments.has_gaps) = (Some(epoch), has_gaps);
+            (segments.current_in, segments.gaps) = (Some(epoch), gaps);
         }
         is_change
     }

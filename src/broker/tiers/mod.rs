@@ -7,8 +7,10 @@
 pub(crate) mod copy;
 pub(crate) mod epochs;
 pub(crate) mod expiry;
+pub(crate) mod grace;
 mod index;
 pub(crate) mod pacing;
+pub(crate) mod rebuild;
 mod replay;
 mod restore;
 

@@ -3,9 +3,9 @@
 //! It reads in *passes*. A pass asks the leader for the end of the committed records and fetches up to there, so it sees
 //! every write that was acknowledged before it began. Indexes are published only at the end of a pass.
 //!
-//! The topic is the only record of what the archive holds, and an unclean election or an operator can cut it. A pass
-//! therefore first checks that the last batch that was replayed is still there. If it is not, the replay starts over, and
-//! the finished segments that the topic has lost are written again from memory.
+//! An unclean election or an operator can cut the topic. A pass therefore first checks that the last batch that was replayed
+//! is still there. If it is not, the replay starts over, and the finished segments that the topic has lost are written again
+//! from memory. Records that are deleted or corrupt leave a *gap*, after which replicas consult the store (`rebuild`).
 
 use super::{RemoteSegments, SegmentIndexer};
 use crate::batch::{self, Header};
@@ -25,7 +25,9 @@ pub(crate) struct MetadataReplay {
     check: Option<Check>,
     /// Where the current pass ends.
     end: Offset,
-    has_gaps: bool,
+    /// How often a gap was found beyond all earlier ones, and where the last of those ends.
+    gaps: u32,
+    gaps_end: Offset,
     /// The first record that the current pass could not read, and how many there were.
     skipped: Option<(String, u64)>,
     has_diverged: bool,
@@ -110,6 +112,11 @@ impl MetadataReplay {
     /// Takes the end of the committed records. Unless `is_awaited`, an end that has not moved is taken on trust.
     pub(crate) fn on_end_offset(&mut self, end: Offset, is_awaited: bool) -> NextRead {
         self.end = end;
+        // Records that were skipped after the last batch may have been replaced.
+        let replayed_end = self.last_batch.map_or(Offset(0), |(last, ..)| last.plus(1));
+        if end < self.position {
+            self.position = self.position.min(replayed_end);
+        }
         self.check = match self.last_batch {
             Some((last, ..)) if end <= last => Some(Check::LogEnd),
             Some(_) if is_awaited || end != self.position => Some(Check::Identity),
@@ -164,12 +171,27 @@ impl MetadataReplay {
             _ => return None,
         }
         if self.position < log_start {
+            self.position = log_start;
             self.skip(format!(
                 "the records before offset {log_start} have been deleted"
             ));
-            self.position = log_start;
         }
         Some(self.next_read())
+    }
+
+    /// Whether an earlier pass has skipped records from the position on.
+    pub(crate) fn is_at_known_gap(&self) -> bool {
+        self.position < self.gaps_end
+    }
+
+    /// A fetch has met a corrupt batch, which is given up. Its header cannot tell where it ends.
+    pub(crate) fn skip_corrupt(&mut self) -> NextRead {
+        if self.check.take().is_none() {
+            let offset = self.position;
+            self.position = offset.plus(1);
+            self.skip(format!("offset {offset} is corrupt"));
+        }
+        self.next_read()
     }
 
     pub(crate) fn finish_pass(&mut self) -> PassResult {
@@ -182,7 +204,7 @@ impl MetadataReplay {
             let Some(epoch) = followed.pass_epoch else {
                 continue;
             };
-            followed.is_changed |= followed.indexer.mark_current(epoch, self.has_gaps);
+            followed.is_changed |= followed.indexer.mark_current(epoch, self.gaps);
             if std::mem::take(&mut followed.is_changed) {
                 result
                     .changed
@@ -204,7 +226,7 @@ impl MetadataReplay {
 
     fn start_over(&mut self) {
         (self.position, self.last_batch) = (Offset(0), None);
-        self.has_diverged = true;
+        (self.has_diverged, self.gaps_end) = (true, Offset(0));
         for followed in self.followed.values_mut() {
             let segments = followed.indexer.segments().iter();
             let finished = segments.filter(|segment| segment.state == SegmentState::CopyFinished);
@@ -245,7 +267,9 @@ impl MetadataReplay {
     }
 
     fn skip(&mut self, why: String) {
-        self.has_gaps = true;
+        if self.position > self.gaps_end {
+            (self.gaps, self.gaps_end) = (self.gaps.saturating_add(1), self.position);
+        }
         self.skipped.get_or_insert((why, 0)).1 += 1;
     }
 }

@@ -6,15 +6,14 @@
 //! whose outcome was not uploaded. Its producer snapshot is empty, because the new cluster hands out the old producer
 //! ids again. Its leader epoch is new, so that a client which had read further finds that the log was truncated.
 
+use super::rebuild::last_epoch;
 use super::{History, SegmentIndexer};
 use crate::batch::{Header, STAMP_BYTES};
 use crate::log::{
     Aborted, Epochs, TxnMarker, empty_snapshot, parse_aborted, producers_in_snapshot,
 };
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use millstream_remote::{
-    MetadataRecord, SegmentIndexes, SegmentMetadata, SegmentState, SegmentUpdate,
-};
+use millstream_remote::{SegmentIndexes, SegmentMetadata};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -44,11 +43,9 @@ pub struct TailSegment {
 pub fn newest_segment<'a>(
     segments: impl IntoIterator<Item = &'a SegmentMetadata>,
 ) -> Option<&'a SegmentMetadata> {
-    segments.into_iter().max_by_key(|segment| {
-        let mut epochs = segment.leader_epochs.iter();
-        let last = epochs.rfind(|(_, start)| *start <= segment.end_offset);
-        (last.map(|(epoch, _)| *epoch), segment.end_offset)
-    })
+    segments
+        .into_iter()
+        .max_by_key(|segment| (last_epoch(segment), segment.end_offset))
 }
 
 /// The leader epochs up to a segment's end, if its indexes can be parsed.
@@ -89,19 +86,7 @@ pub fn segment_runs<'a>(
 ) -> Vec<SegmentRun> {
     let mut indexer = SegmentIndexer::default();
     for segment in segments {
-        let state = SegmentState::CopyStarted;
-        indexer.apply(MetadataRecord::Segment(SegmentMetadata {
-            state,
-            ..segment.clone()
-        }));
-        indexer.apply(MetadataRecord::Update(SegmentUpdate {
-            partition: segment.partition,
-            id: segment.id,
-            broker: segment.broker,
-            event_timestamp: segment.event_timestamp,
-            custom_metadata: segment.custom_metadata.clone(),
-            state: SegmentState::CopyFinished,
-        }));
+        indexer.add_finished(segment);
     }
     // The history comes from an uploaded checkpoint, which may have been wrong. Damaged segments are left out here.
     let offsets = Offset(0)..history.log_end;

@@ -16,7 +16,9 @@ use millstream::sorted::SortedSet;
 use millstream::types::{NodeId, Timestamp};
 use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use millstream_client::clock::wall_ms;
-use millstream_client::internal::{Availability, Degraded, present};
+use millstream_client::internal::{
+    ArchiveIssue, ArchiveIssueKind, Availability, Degraded, present,
+};
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
@@ -139,6 +141,7 @@ impl Verdict {
         load_degraded(client, &mut snapshot)?;
         verdict.judge_partitions(&snapshot, excused);
         verdict.judge_stores(client, &snapshot);
+        verdict.judge_archives(client, &snapshot);
         // It takes DescribeConfigs on the cluster, which the verdict does not.
         snapshot.load_marks(client);
         verdict.add_notes(&snapshot);
@@ -287,6 +290,42 @@ impl Verdict {
             let details = json!({"broker": id, "topics": topics});
             self.reasons
                 .push(reason("missing_remote_storage", message, details));
+        }
+    }
+
+    /// Asks the brokers that respond about their tiered partitions. Condemned segments that cannot be taken back are a note.
+    fn judge_archives(&mut self, client: &mut Client, snapshot: &Snapshot) {
+        if !snapshot
+            .topics
+            .contains_key(millstream_remote::METADATA_TOPIC)
+        {
+            return;
+        }
+        let responding = snapshot.log_dirs.iter().filter(|(_, dirs)| dirs.is_ok());
+        let issues = responding.flat_map(|(&id, _)| client.archive_issues(NodeId(id)));
+        let mut issues = Vec::from_iter(issues);
+        let is_note = |it: &ArchiveIssue| {
+            it.kind == ArchiveIssueKind::Condemned && it.reclaimable_from.is_none()
+        };
+        let class = |it: &ArchiveIssue| (it.kind as u8, is_note(it));
+        issues.sort_by_key(|it| (class(it), it.range.topic.clone(), it.range.partition));
+        for alike in issues.chunk_by(|a, b| class(a) == class(b)) {
+            let mut message = alike[0].to_string();
+            if let Some(cause) = &alike[0].cause {
+                message += &format!(" ({cause})");
+            }
+            if let others @ 1.. = alike.len() as u64 - 1 {
+                message += &format!(
+                    ", and likewise {others} more {}",
+                    plural(others, "partition")
+                );
+            }
+            message += &format!(". {}", alike[0].remedy());
+            let found = reason("remote_segments", message, json!({"partitions": alike}));
+            match is_note(&alike[0]) {
+                true => self.notes.push(found),
+                false => self.reasons.push(found),
+            }
         }
     }
 

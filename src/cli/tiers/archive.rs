@@ -11,7 +11,7 @@ use millstream::internal::{
 use millstream::log::FileKind;
 use millstream::types::PartitionId;
 use millstream_remote::{
-    Error, ErrorKind, Manifest, RemoteStorage, SegmentMetadata, StoredSegment,
+    DeletionMark, Error, ErrorKind, Manifest, RemoteStorage, SegmentMetadata, StoredSegment,
 };
 use std::sync::Arc;
 
@@ -100,8 +100,9 @@ pub(super) fn read(
             Examined::Orphan => partition.orphans.push(stored),
         }
     }
-    for partition in &mut partitions {
-        partition.find_runs(storage)?;
+    let marks = in_parallel(&partitions, |it| Ok(storage.list_marks(&it.topic, it.id)?))?;
+    for (partition, marks) in partitions.iter_mut().zip(marks) {
+        partition.find_runs(storage, &marks)?;
     }
     Ok(partitions)
 }
@@ -141,14 +142,21 @@ impl ArchivedPartition {
         readable
     }
 
-    /// Takes the history from the newest segment whose indexes are intact.
-    fn find_runs(&mut self, storage: &RemoteStorage) -> Result<(), Failure> {
+    /// Takes the history from the newest segment whose indexes are intact, without the records that a user has deleted.
+    fn find_runs(
+        &mut self,
+        storage: &RemoteStorage,
+        marks: &[DeletionMark],
+    ) -> Result<(), Failure> {
         while let Some(newest) = newest_segment(&self.intact) {
             let indexes = storage
                 .fetch_manifest(newest)
                 .and_then(|manifest| storage.fetch_indexes(newest, &manifest));
             match indexes.and_then(|indexes| check_indexes(newest, &indexes).map_err(damaged)) {
-                Ok(epochs) => {
+                Ok(mut epochs) => {
+                    let entries = epochs.entries().iter().map(|it| (it.epoch, it.start));
+                    let deleted_end = DeletionMark::deleted_end(marks, entries);
+                    epochs.cut_before(deleted_end);
                     let history = History {
                         epochs: &epochs,
                         log_end: newest.end_offset.plus(1),

@@ -3,6 +3,7 @@
 mod archive;
 mod batches;
 mod damage;
+mod reclaim;
 mod restore;
 mod show;
 mod verify;
@@ -46,6 +47,7 @@ pub(super) struct Tiers {
 enum Command {
     Verify(verify::Verify),
     Restore(restore::Restore),
+    Reclaim(reclaim::Reclaim),
 }
 
 impl Tiers {
@@ -55,6 +57,7 @@ impl Tiers {
         match self.command {
             None => show::run(&self.connect, &self.topic, self.partitions),
             Some(Command::Verify(verify)) => verify.run(&self.topic, self.connect.json),
+            Some(Command::Reclaim(reclaim)) => reclaim.run(&self.connect, &self.topic),
             Some(Command::Restore(restore)) => restore.run(&self.connect, &self.topic),
         }
     }

@@ -1,5 +1,6 @@
-//! `millstream tiers` without a subcommand. It uses only Kafka's APIs, so it works with Apache Kafka's brokers too.
+//! `millstream tiers` without a subcommand. It works with Apache Kafka's brokers too, which report no condemned segments.
 
+use super::reclaim;
 use crate::client::{
     At, Client, Connect, Deadline, Partitions, Parts, To, TopicState, accepted, group_by, is_stale,
 };
@@ -71,28 +72,38 @@ impl Silent {
 pub(super) fn run(connect: &Connect, names: &[String], by_partition: bool) -> Result<(), Failure> {
     let mut client = Client::new(connect);
     let topics = tiered_topics(&mut client, names)?;
-    let mut rows = Vec::new();
+    let (mut rows, mut condemned) = (Vec::new(), Vec::new());
     if !topics.is_empty() {
         let silent = Silent::probe(&mut client)?;
         for topic in &topics {
             rows.extend(rows_of(&mut client, topic, &silent)?);
         }
         add_local_sizes(&mut client, &topics, &silent, &mut rows);
+        condemned = reclaim::condemned(&mut client, &topics, &silent.0);
         add_remote_sizes(&mut client, &silent, &mut rows)
             .unwrap_or_else(|failure| warn(format!("remote sizes are missing: {failure}")));
     }
     let mut out = Out::new(connect.json);
     match (connect.json, by_partition) {
-        (true, _) => {
-            out.document(&json!({ "partitions": rows.iter().map(document).collect::<Value>() }))?
-        }
+        (true, _) => out.document(&json!({
+            "partitions": rows.iter().map(document).collect::<Value>(),
+            "condemned": condemned.iter().map(reclaim::document).collect::<Value>(),
+        }))?,
         (false, true) => out.table(&partition_table(&rows))?,
         (false, false) => out.table(&topic_table(&rows))?,
+    }
+    if !connect.json && !condemned.is_empty() {
+        out.line("")?;
+        out.table(&reclaim::table(&condemned))?;
+        out.line("No known deletion explains these segments; `millstream tiers reclaim` takes them back.")?;
     }
     out.flush()
 }
 
-fn tiered_topics(client: &mut Client, names: &[String]) -> Result<Vec<TopicState>, Failure> {
+pub(super) fn tiered_topics(
+    client: &mut Client,
+    names: &[String],
+) -> Result<Vec<TopicState>, Failure> {
     const ENABLE: &str = "remote.storage.enable";
     let mut topics = match names {
         [] => client.topics(None, false)?,

@@ -57,6 +57,8 @@ pub struct RemoteHealth {
     pub damaged: Vec<DamagedSegment>,
     /// An entry for each tiered topic and each shard that leads partitions of it.
     pub backlogs: Vec<UploadBacklog>,
+    /// The partitions that it leads whose remote tier needs attention.
+    pub archives: Vec<super::ArchiveIssue>,
     /// The topics, sorted, whose replicas it keeps offline because it has no store.
     pub unserved_topics: Vec<String>,
 }
@@ -166,6 +168,7 @@ impl Health {
         remote.read_errors += other.read_errors;
         remote.damaged.extend_from_slice(&other.damaged);
         remote.backlogs.extend_from_slice(&other.backlogs);
+        remote.archives.extend_from_slice(&other.archives);
         remote
             .unserved_topics
             .extend_from_slice(&other.unserved_topics);

@@ -16,6 +16,7 @@
 //! [`Outcome`]s, because the tools word them differently, and some carry on without the failed part.
 
 mod aborted;
+mod archives;
 mod balancer;
 mod cluster;
 mod configs;
@@ -44,6 +45,7 @@ mod topics;
 mod transactions;
 
 pub use aborted::Aborted;
+pub use archives::{ArchiveIssue, ArchiveIssueKind, RECLAIM_ENABLE};
 pub use balancer::{BalancerStatus, BrokerBalance, BrokerShare, PartitionMove};
 pub use cluster::{Cluster, ClusterState, Quorum, describe_controllers};
 pub use configs::{ConfigChange, ConfigDetails, ConfigProperty, resource};

@@ -1,5 +1,6 @@
 //! The rules, which are pure functions from an observation to findings, and the kinds of finding that they report.
 
+mod archives;
 mod balance;
 mod clients;
 mod groups;
@@ -115,6 +116,12 @@ kinds! {
     UploadBacklog "upload_backlog" UnavailableReplicas Warning "broker";
     /// An object in tiered storage is damaged or missing\*
     DamagedRemoteObject "damaged_remote_object" UnavailableReplicas Critical "broker";
+    /// No remote segment has a tiered partition's older records\*
+    MissingRemoteSegments "missing_remote_segments" UnavailableReplicas Critical "broker";
+    /// A replica waits for the store [before it leads](tiered-storage.md#a-lost-log)\*
+    AwaitedRemoteStorage "awaited_remote_storage" UnavailableReplicas Critical "broker";
+    /// Remote segments are [condemned](tiered-storage.md#condemned-segments)\*
+    CondemnedRemoteSegments "condemned_remote_segments" UnavailableReplicas Warning "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
     /// Clients bootstrap, but never reach an advertised address\*
@@ -151,6 +158,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     shares::failing_dead_letters,
     shares::unfetched_partitions,
     tiers::remote_storage,
+    archives::archives,
     tiers::missing_stores,
 ];
 

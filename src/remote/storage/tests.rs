@@ -430,3 +430,36 @@ fn listing_joins_objects_across_pages() {
     );
     assert_eq!(storage.list("").unwrap().other_objects, 1);
 }
+
+#[test]
+fn marks_are_listed_by_partition_and_are_no_segments() {
+    let store = Arc::new(MemoryStore::default());
+    let storage = storage(&store, &[("rsm.config.key.prefix", "p/")]);
+    let own = segment(0).partition;
+    let other = PartitionId {
+        index: PartitionIndex(30),
+        ..own
+    };
+    let marks = Vec::from_iter((0..10).map(|end| match end % 2 {
+        0 => DeletionMark::Deleted {
+            end: Offset(end),
+            epoch: LeaderEpoch(7),
+        },
+        _ => DeletionMark::Condemned {
+            end: Offset(end),
+            at: Timestamp(-1),
+        },
+    }));
+    for mark in &marks {
+        storage.put_mark("events", own, *mark).unwrap();
+    }
+    storage.put_mark("events", other, marks[0]).unwrap();
+    storage.delete_mark("events", own, marks[0]).unwrap();
+    assert_eq!(storage.list_marks("events", own).unwrap(), marks[1..]);
+    assert_eq!(storage.list("").unwrap(), Listing::default());
+    let deleted_end = |start| {
+        let epochs = [(LeaderEpoch(7), Offset(0)), (LeaderEpoch(8), Offset(start))];
+        DeletionMark::deleted_end(&marks, epochs.into_iter()).0
+    };
+    assert_eq!([5, 20].map(deleted_end), [5, 8]);
+}

@@ -981,6 +981,7 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.quarantine.retention.bytes",
             "millstream.quarantine.retention.ms",
             "millstream.remote.cache.bytes",
+            "millstream.remote.condemned.retention.ms",
             "millstream.retention.clock",
             "millstream.scrub.bytes.per.second",
             "millstream.scrub.interval.ms",

@@ -1,5 +1,6 @@
 //! A shard's part in replication. The rules are in [`crate::replica`], the connections in [`crate::cluster`].
 
+mod archive;
 mod cut;
 mod following;
 mod handovers;

@@ -189,6 +189,9 @@ impl Shard {
         if is_unclean && self.restore_outdated_log(slot, out) {
             return;
         }
+        if self.waits_for_archive(now, slot) {
+            return;
+        }
         let partition = self.partitions.slot(slot);
         let (id, epoch) = (partition.id, partition.epoch);
         match partition.state.take_pending_role() {

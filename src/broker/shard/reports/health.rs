@@ -76,6 +76,7 @@ impl Shard {
             read_errors: self.readers.remote_counters().fetch_errors,
             damaged: self.readers.damaged_remote_segments(&self.partitions),
             backlogs: backlogs.collect(),
+            archives: self.tiers.copier.archive_issues(&self.partitions),
             unserved_topics: self.unserved_topics(),
             last_error: writes.last_error,
         }

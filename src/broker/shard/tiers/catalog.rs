@@ -32,6 +32,8 @@ const FETCH_BYTES_MAX: u32 = 256 << 10;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The least time between two warnings, in microseconds.
 const WARNING_INTERVAL_US: u64 = 30_000_000;
+/// How long a replay waits for the repair of a corrupt batch that another replica may have, in microseconds.
+const REPAIR_WAIT_US: u64 = 30_000_000;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -59,6 +61,8 @@ struct MetadataLog {
     writes: VecDeque<Write>,
     /// How many of the first writes are in flight.
     writing: usize,
+    /// Since when passes have failed at a corrupt batch.
+    corrupt_since_us: Option<u64>,
 }
 
 struct Write {
@@ -308,11 +312,12 @@ impl Catalog {
         out: &mut Outbox,
     ) {
         let log = self.log(index);
+        log.corrupt_since_us = None;
         let result = log.replay.finish_pass();
         if let Some((first, count)) = result.skipped {
             tracing::error!(
-                "skipped unreadable records of {METADATA_TOPIC}-{index} in {count} places, so remote segments may be \
-                 missing; the first: {first}"
+                "skipped unreadable records of {METADATA_TOPIC}-{index} in {count} places, and looking for their \
+                 segments in the store; the first: {first}"
             );
         }
         if result.has_diverged {
@@ -376,6 +381,15 @@ impl MetadataLog {
         self.is_pass_wanted = true;
     }
 
+    /// Whether to pass a corrupt batch instead of trying again. The store has all that it said of finished segments.
+    fn gives_up_repair(&mut self, env: &ShardEnv, now: Now, id: PartitionId) -> bool {
+        let since_us = *self.corrupt_since_us.get_or_insert(now.monotonic_us);
+        let assigned = env.image.partition(id.topic, id.index);
+        assigned.is_some_and(|(_, it)| it.replicas.len() == 1)
+            || self.replay.is_at_known_gap()
+            || now.monotonic_us - since_us >= REPAIR_WAIT_US
+    }
+
     /// Puts the first writes in flight.
     fn next_batch(&mut self, now: Now) -> Vec<u8> {
         let (mut builder, mut bytes) = (Builder::new(Offset(0), LeaderEpoch::UNKNOWN), 0);
@@ -434,8 +448,16 @@ fn fetch(partitions: &mut Partitions, now: Now, partition: PartitionId, offset: 
                     log.replay.on_log_start(start)
                 });
             }
-            let replay = &mut tiers.catalog.log(partition.index).replay;
-            let next = result.map(|fetched| replay.on_batches(&fetched.batches));
+            let log = tiers.catalog.log(partition.index);
+            let next = match result {
+                Err(refusal)
+                    if refusal.code == ErrorCode::CORRUPT_MESSAGE
+                        && log.gives_up_repair(partitions.env(), now, partition) =>
+                {
+                    Ok(Some(log.replay.skip_corrupt()))
+                }
+                result => result.map(|fetched| log.replay.on_batches(&fetched.batches)),
+            };
             tiers
                 .catalog
                 .continue_pass(partitions, now, partition, next, out);

@@ -9,6 +9,7 @@ use crate::shard::data::Partitions;
 use crate::types::{Now, PartitionId, TopicId};
 use catalog::Catalog;
 use copier::Copier;
+pub(crate) use copier::Resume;
 use restores::Restores;
 pub(crate) use restores::is_being_restored;
 
@@ -77,6 +78,9 @@ impl Tiers {
                     Some(last) if !is_followed => self.copier.on_unfollowed(id, last),
                     _ => {}
                 }
+            }
+            TiersMail::RecordsDeleted(id, mark) => {
+                self.copier.on_records_deleted(partitions, now, id, mark)
             }
             TiersMail::Done(ticket) => return Some(ticket),
         }

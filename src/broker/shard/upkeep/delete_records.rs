@@ -9,6 +9,7 @@ use crate::mail::{Answer, DeletePart, Outbox};
 use crate::shard::data::{Activity, Leadership, Partitions};
 use crate::types::{Now, Offset, PartitionId, ReturnTo};
 use crate::wire::ErrorCode;
+use millstream_remote::DeletionMark;
 
 /// Kafka's name for the high watermark in the place of an offset.
 const HIGH_WATERMARK: i64 = -1;
@@ -58,7 +59,7 @@ impl Deletions {
             results: Vec::with_capacity(parts.len()),
         };
         for part in parts {
-            match delete_before(partitions, &part, out) {
+            match delete_before(partitions, now, &part, out) {
                 Ok(offset) => {
                     partitions.claim(part.partition, Activity::DeleteRecords);
                     deletion.open.push((part, offset));
@@ -98,6 +99,12 @@ impl Deletions {
                     return true;
                 }
                 Ok(_) if !is_durable => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+                Ok(_)
+                    if now.monotonic_us < deletion.until_us
+                        && partitions.env().is_marking_deletion(now, part.partition) =>
+                {
+                    return true;
+                }
                 Ok(low) if low >= *wanted => Ok(low),
                 Ok(_) if partitions.env().is_leaving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 Ok(_) if now.monotonic_us < deletion.until_us => return true,
@@ -135,6 +142,7 @@ fn low_watermark(partitions: &mut Partitions, id: PartitionId) -> Result<Offset,
 /// Moves the start of the log here. Returns the offset that the part stands for.
 fn delete_before(
     partitions: &mut Partitions,
+    now: Now,
     part: &DeletePart,
     out: &mut Outbox,
 ) -> Result<Offset, ErrorCode> {
@@ -154,6 +162,15 @@ fn delete_before(
         .store
         .delete_before(offset, &mut out.operations)
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    if partition.tiering.is_some() && offset > Offset(0) {
+        let mark = DeletionMark::Deleted {
+            end: offset,
+            epoch: partition.epoch,
+        };
+        partitions
+            .env_mut()
+            .mark_deletion(now, part.partition, mark, out);
+    }
     checkpoint_log_start(partitions, slot, out);
     Ok(offset)
 }

@@ -8,10 +8,10 @@ use crate::types::{NodeId, PartitionId, PartitionIndex, Uuid};
 use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
 use millstream_remote::{decode_record, encode_record};
 
-const NOW: Timestamp = Timestamp(1_700_000_000_000);
+pub(crate) const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 /// A log that is local from `start` on, with a segment of one 100-byte batch for each of these epochs.
-fn log_of(start: i64, epochs: &[i32]) -> Log {
+pub(crate) fn log_of(start: i64, epochs: &[i32]) -> Log {
     let config = LogConfig {
         segment_bytes: 100,
         segment_ms: i64::MAX,
@@ -48,7 +48,7 @@ fn log_of(start: i64, epochs: &[i32]) -> Log {
 }
 
 /// Segments by state, start offset and the epoch of each record, which has 100 bytes. Their ids are their positions.
-fn remote_of(segments: &[(SegmentState, i64, &[i32])]) -> Arc<RemoteSegments> {
+pub(crate) fn remote_of(segments: &[(SegmentState, i64, &[i32])]) -> Arc<RemoteSegments> {
     let mut indexer = SegmentIndexer::default();
     for (id, &(state, start, epochs)) in (0..).zip(segments) {
         let mut leader_epochs: Vec<_> = (start..)

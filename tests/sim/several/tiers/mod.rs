@@ -117,6 +117,7 @@ impl Plan {
                 "remote.log.manager.task.interval.ms",
                 random.between(200, 600).to_string(),
             ),
+            ("millstream.remote.condemned.retention.ms", "2000".into()),
             ("remote.log.manager.task.retry.backoff.ms", "100".into()),
             (
                 "remote.log.manager.task.retry.backoff.max.ms",

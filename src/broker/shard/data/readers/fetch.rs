@@ -258,6 +258,14 @@ impl Readers {
             {
                 ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR)
             }
+            // It may be about to continue after the remote tier, and a consumer would reset its position.
+            Found::OutOfRange
+                if partition.is_tiered()
+                    && partition.state.has_pending_role()
+                    && !partition.leadership.leads() =>
+            {
+                ReadResult::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
             // As Kafka, which tells nothing of a partition with an error.
             Found::OutOfRange => ReadResult::refused(ErrorCode::OFFSET_OUT_OF_RANGE),
             Found::Corrupt => {

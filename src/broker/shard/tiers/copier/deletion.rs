@@ -26,7 +26,6 @@ pub(super) const BATCH_SEGMENTS: usize = 32;
 /// The deletions of one partition.
 #[derive(Default)]
 pub(super) struct Deletions {
-    pub(super) is_retention_due: bool,
     pub(super) failures: Failures,
     is_running: bool,
     /// Paces the wait for replicas to learn the log start offset.
@@ -67,9 +66,6 @@ impl Copier {
         let id = partitions.slot(slot).id;
         let task = self.tasks.get_mut(&id).expect("it is being reviewed");
         let (uploading, deletions) = (task.uploads.current_id(), &mut task.deletions);
-        if std::mem::take(&mut deletions.is_retention_due) && tiering.is_enabled {
-            apply_retention(partitions, now, slot, remote, out);
-        }
         if deletions.is_running {
             return;
         }
@@ -86,7 +82,13 @@ impl Copier {
         if remote.finished_count() == remote.len() {
             deletions.awaiting_late_puts.clear();
         }
-        let due = expiry.obsolete(log, remote).filter_map(|segment| {
+        let grace = task.marks.grace(partition, remote, env, now);
+        let may_end_grace = task.marks.are_listed_in(partition.epoch) && !tiering.is_reclaiming;
+        let obsolete = expiry.obsolete(log, remote).filter(|segment| {
+            !grace.is_condemned(segment)
+                || may_end_grace && grace.has_waited(segment, settings.condemned_retention_ms)
+        });
+        let due = obsolete.filter_map(|segment| {
             let (is_due, is_final) = match deletions.awaiting_late_puts.get(&segment.id) {
                 Some(due_us) => (*due_us <= now_us, true),
                 None => (true, segment.state == SegmentState::CopyFinished),
@@ -250,17 +252,17 @@ pub(super) type Continuation =
     Box<dyn FnOnce(&mut Copier, &mut Partitions, Now, &mut Outbox) + Send + Sync>;
 
 /// Moves the log start offset past the remote segments that have expired or are gone.
-fn apply_retention(
+pub(super) fn apply_retention(
     partitions: &mut Partitions,
     now: Now,
-    slot: u32,
-    remote: &RemoteSegments,
+    (slot, remote): (u32, &RemoteSegments),
+    is_index_complete: bool,
     out: &mut Outbox,
 ) {
     let (partition, env) = partitions.slot_with_env(slot);
     let log = partition.store.log();
     let mut start = log.log_start();
-    if !remote.has_gaps() {
+    if is_index_complete && !remote.has_gaps() {
         start = expiry::first_available(log, remote);
     }
     if let Some(rules) = retention_rules(&partition.config, env.config.retention_clock) {

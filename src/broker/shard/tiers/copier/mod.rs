@@ -6,9 +6,14 @@
 //! checks again what it relies on.
 
 mod deletion;
+mod marks;
 mod purge;
 mod report;
+mod resume;
+mod survey;
 mod upload;
+
+pub(crate) use resume::Resume;
 
 use crate::config::{TieringSettings, TopicConfig, TopicTiering};
 use crate::mail::Outbox;
@@ -21,10 +26,13 @@ use crate::tiers::pacing::{Backoff, TransferPacer};
 use crate::tiers::{RemoteSegments, copy, epochs};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, TopicId};
 use deletion::Deletions;
+use marks::Marks;
 use millstream_remote::{SegmentMetadata, SegmentState};
 use purge::Purges;
+use resume::Resumption;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use survey::Survey;
 use upload::Uploads;
 
 /// How soon a task is reviewed again that waits for its own log, in microseconds.
@@ -49,6 +57,8 @@ pub(crate) struct Copier {
     deletion_slots: Slots,
     pub(crate) pacer: TransferPacer,
     purges: Purges,
+    /// What partitions are to do that have waited for the remote tier in that leader epoch.
+    resumable: VecDeque<(PartitionId, LeaderEpoch, Resume)>,
     counters: RemoteWriteCounters,
 }
 
@@ -64,6 +74,11 @@ struct Task {
     last_index: Option<Arc<RemoteSegments>>,
     uploads: Uploads,
     deletions: Deletions,
+    survey: Survey,
+    marks: Marks,
+    resumption: Resumption,
+    /// The next review also does what is done once in each task interval.
+    is_round_due: bool,
 }
 
 /// The failures in a row of one kind of work.
@@ -73,7 +88,7 @@ struct Failures {
     last: Option<String>,
 }
 
-/// Limits the jobs of one kind that a shard has in flight. Tasks get their turns in order.
+/// Limits the jobs of one kind (surveys count as deletions) that a shard has in flight. Tasks get their turns in order.
 #[derive(Default)]
 struct Slots {
     used: usize,
@@ -161,7 +176,7 @@ impl Copier {
         }
     }
 
-    pub(super) fn on_segments_changed(
+    pub(crate) fn on_segments_changed(
         &mut self,
         partitions: &Partitions,
         now: Now,
@@ -210,7 +225,7 @@ impl Copier {
             if (self.track(partition) || is_round)
                 && let Some(task) = self.tasks.get_mut(&id)
             {
-                task.deletions.is_retention_due = true;
+                task.is_round_due = true;
                 self.schedule(id, now.monotonic_us);
             }
         }
@@ -227,6 +242,9 @@ impl Copier {
             }
             let task = self.tasks.remove(&id).expect("just listed");
             task.uploads.cancel();
+            if let Some(mark) = task.marks.unwritten {
+                env.end_marking_deletion(id, mark);
+            }
             // As for local logs, only a metadata record deletes: a topic may be missing from a snapshot by mistake.
             if is_gone
                 && before
@@ -257,6 +275,9 @@ impl Copier {
                 || !Arc::ptr_eq(&config, &partition.config)
                 || old != *tiering;
         }
+        // A log that leads from offset 0 has nothing in the store that this broker does not know of.
+        let is_new = partition.leadership.leads() && partition.store.log().log_end() == Offset(0);
+        let new_in = is_new.then_some(partition.epoch);
         let task = Task {
             topic: partition.topic.clone(),
             log_dir: partition.log_dir,
@@ -267,6 +288,10 @@ impl Copier {
             last_index: None,
             uploads: Uploads::default(),
             deletions: Deletions::default(),
+            survey: Survey::new(new_in),
+            marks: Marks::new(new_in),
+            resumption: Resumption::default(),
+            is_round_due: true,
         };
         self.tasks.insert(partition.id, task);
         true
@@ -286,10 +311,17 @@ impl Copier {
         }
         if !task.is_leader {
             task.deletions.failures = Failures::default();
+            task.marks.condemned = None;
         }
         if partition.store.is_offline() || env.is_stopping() {
             return;
         }
+        self.review_unwritten_mark(partitions, now, slot, out);
+        let (partition, env) = partitions.slot_with_env(slot);
+        if self.awaits_archive(partition, env) {
+            return self.review_resumption(partitions, now, slot, out);
+        }
+        self.task(id).resumption.failures = Failures::default();
         if !partition.may_begin(Activity::Tiering) {
             return self.schedule(id, now.monotonic_us + RETRY_US);
         }
@@ -309,15 +341,35 @@ impl Copier {
             }
         }
         // An empty log may be about to be restored from the remote tier.
-        if !task.is_leader || partition.store.log().log_end().0 == 0 {
+        let is_active = partition.leadership.leads() && partition.store.log().log_end().0 > 0;
+        let (epoch, subject) = (partition.epoch, (slot, &*remote));
+        let is_round = std::mem::take(&mut self.task(id).is_round_due);
+        if is_active && self.closes_gate(partitions, now, subject) {
             return;
         }
-        self.review_deletions(partitions, now, slot, (&*remote, tiering), out);
-        if tiering.is_enabled && !tiering.is_copy_disabled {
-            self.review_uploads(partitions, now, slot, (&*remote, tiering), out);
-        } else if let Some(task) = self.tasks.get_mut(&id) {
-            task.uploads.failures = Failures::default();
+        if is_active && is_round && tiering.is_enabled {
+            let is_index_complete = self.task(id).survey.is_complete_in(epoch);
+            deletion::apply_retention(partitions, now, subject, is_index_complete, out);
         }
+        self.review_survey(partitions, now, subject, is_round, out);
+        if tiering.is_enabled && tiering.is_reclaiming {
+            self.review_reclaim(partitions, now, subject, out);
+        }
+        if !is_active {
+            return;
+        }
+        self.review_condemned(partitions, now, subject, is_round, out);
+        self.review_deletions(partitions, now, slot, (&*remote, tiering), out);
+        if !tiering.is_enabled || tiering.is_copy_disabled {
+            self.task(id).uploads.failures = Failures::default();
+        } else if self.task(id).survey.was_attempted_in(epoch) {
+            self.review_uploads(partitions, now, slot, (&*remote, tiering), out);
+        }
+    }
+
+    /// The task of a partition that is being reviewed.
+    fn task(&mut self, id: PartitionId) -> &mut Task {
+        self.tasks.get_mut(&id).expect("it is being reviewed")
     }
 
     /// Has a task reviewed by then.

@@ -67,7 +67,7 @@ jobs! {
 }
 
 /// Deletes the last segments of a listing of the partition's prefix, which is made first if `listed` is empty. Uploads
-/// share the threads, so it stops after one batch. Returns how many are gone, and why not the next.
+/// share the threads, so it stops after one batch. The deletion marks go last. Returns how many are gone, and why not the next.
 fn purge_batch(
     storage: &RemoteStorage,
     topic: &str,
@@ -84,6 +84,12 @@ fn purge_batch(
     let mut batch = listed.iter().rev().take(BATCH_SEGMENTS);
     let result = batch.try_for_each(|segment| storage.delete_stored(segment).map(|()| count += 1));
     listed.truncate(listed.len() - count);
+    if result.is_err() || !listed.is_empty() {
+        return (count, result.err());
+    }
+    let delete = |mark| storage.delete_mark(topic, id, mark);
+    let marks = storage.list_marks(topic, id);
+    let result = marks.and_then(|marks| marks.into_iter().try_for_each(delete));
     (count, result.err())
 }
 

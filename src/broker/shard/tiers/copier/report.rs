@@ -6,11 +6,15 @@ use crate::shard::data::{Partition, Partitions};
 use crate::shard::upkeep::{local_retention_rules, retention_rules};
 use crate::shard_env::ShardEnv;
 use crate::tiers::{RemoteSegments, copy};
-use crate::types::{Now, Outlook};
+use crate::types::{Now, Offset, Outlook};
+use millstream_client::internal::{ArchiveIssue, ArchiveIssueKind, OffsetRange};
 use millstream_remote::SegmentState;
 
 /// Copying has stalled if a segment that local retention would delete was last written so long ago, in ms.
 const STALLED_AFTER_MS: i64 = 5 * 60 * 1000;
+
+/// A shard reports no further partition once it has so many issues.
+const ISSUES_MAX: usize = 1000;
 
 impl Copier {
     pub(crate) fn report(&self, partitions: &Partitions) -> RemoteWriteReport {
@@ -19,8 +23,13 @@ impl Copier {
             ..RemoteWriteReport::default()
         };
         let of_tasks = self.tasks.values().map(|task| {
-            let of_uploads = task.uploads.failures.last.as_ref();
-            of_uploads.or(task.deletions.failures.last.as_ref())
+            let all = [
+                &task.uploads.failures,
+                &task.deletions.failures,
+                &task.survey.failures,
+                &task.marks.failures,
+            ];
+            all.into_iter().find_map(|failures| failures.last.as_ref())
         });
         let of_purges = self
             .purges
@@ -60,6 +69,59 @@ impl Copier {
             }
         }
         report
+    }
+
+    /// The partitions whose remote tier needs an operator's attention.
+    pub(crate) fn archive_issues(&self, partitions: &Partitions) -> Vec<ArchiveIssue> {
+        let mut issues = Vec::new();
+        for (id, task) in &self.tasks {
+            let Some(partition) = partitions.by_id(*id).filter(|_| issues.len() < ISSUES_MAX)
+            else {
+                continue;
+            };
+            let issue = |kind, first: Offset, last: Offset| ArchiveIssue {
+                kind,
+                range: OffsetRange {
+                    topic: task.topic.to_string(),
+                    partition: id.index.0,
+                    first: first.0,
+                    last: last.0,
+                },
+                ..ArchiveIssue::default()
+            };
+            if self.awaits_archive(partition, partitions.env()) {
+                let end = partition.store.log().log_end();
+                let of_survey = task.survey.failures.last.as_ref();
+                issues.push(ArchiveIssue {
+                    cause: of_survey
+                        .or(task.resumption.failures.last.as_ref())
+                        .cloned(),
+                    ..issue(ArchiveIssueKind::Waiting, end, end)
+                });
+                continue;
+            }
+            if let Some(missing) = &task.survey.missing {
+                let kind = match task.survey.is_complete_in(partition.epoch) {
+                    true => ArchiveIssueKind::Missing,
+                    false => ArchiveIssueKind::Rebuilding,
+                };
+                issues.push(ArchiveIssue {
+                    cause: task.survey.failures.last.clone(),
+                    ..issue(kind, missing.start, missing.end.plus(-1))
+                });
+            }
+            if let Some(condemned) = &task.marks.condemned {
+                let retention_ms = self.settings().condemned_retention_ms;
+                issues.push(ArchiveIssue {
+                    segments: condemned.segments,
+                    bytes: condemned.bytes,
+                    deleted_at_ms: condemned.since.map(|it| it.0.saturating_add(retention_ms)),
+                    reclaimable_from: condemned.reclaimable_from.map(|it| it.0),
+                    ..issue(ArchiveIssueKind::Condemned, condemned.first, condemned.last)
+                });
+            }
+        }
+        issues
     }
 
     /// What is to be expected of a log's local segments. While they cannot be copied,

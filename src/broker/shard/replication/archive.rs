@@ -1,0 +1,48 @@
+//! The roles of replicas that wait for the remote tier before they lead (`shard/tiers/copier/resume.rs`).
+
+use crate::mail::Outbox;
+use crate::shard::Shard;
+use crate::shard::tiers::Resume;
+use crate::types::Now;
+
+impl Shard {
+    /// Whether the partition's pending role has to wait. [`Shard::resume_after_archives`] ends that.
+    pub(super) fn waits_for_archive(&mut self, now: Now, slot: u32) -> bool {
+        let (partition, env) = self.partitions.slot_with_env(slot);
+        let (id, waits) = (
+            partition.id,
+            self.tiers.copier.awaits_archive(partition, env),
+        );
+        if waits {
+            let copier = &mut self.tiers.copier;
+            copier.on_segments_changed(&self.partitions, now, id);
+        }
+        waits
+    }
+
+    pub(crate) fn resume_after_archives(&mut self, now: Now, out: &mut Outbox) {
+        while let Some((id, epoch, resume)) = self.tiers.copier.pop_resumable() {
+            let Some(slot) = self.partitions.slot_of(id) else {
+                continue;
+            };
+            let (partition, env) = self.partitions.slot_with_env(slot);
+            let Resume::Restart(seed) = resume else {
+                self.take_turn_if_due(now, slot, out);
+                continue;
+            };
+            let (topic, start) = (partition.topic.clone(), seed.start());
+            let log_end = partition.store.log().log_end();
+            if partition.epoch == epoch
+                && log_end < start
+                && self.tiers.copier.awaits_archive(partition, env)
+                && self.restart_log(id, *seed, out).is_ok()
+            {
+                tracing::warn!(
+                    "{topic}-{} ended at offset {log_end}, and continues after its remote segments at offset {start}; \
+                     records that were not uploaded are lost",
+                    id.index
+                );
+            }
+        }
+    }
+}

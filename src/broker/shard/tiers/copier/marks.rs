@@ -1,0 +1,301 @@
+//! Keeps a partition's deletion marks in the store, and reclaims its condemned segments. The rules are in `tiers::grace`.
+//!
+//! A leader lists the marks once in each leader epoch, and in each task interval while segments are condemned. A partition
+//! has at most one job on them in flight.
+
+use super::{Copier, Failures};
+use crate::job::jobs;
+use crate::mail::{ControlMessage, Outbox};
+use crate::shard::data::{Partition, Partitions};
+use crate::shard::tiers::Tiers;
+use crate::shard::upkeep::retention_rules;
+use crate::shard_env::ShardEnv;
+use crate::tiers::grace::{self, Condemned, Grace};
+use crate::tiers::{RemoteSegments, copy};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Timestamp};
+use millstream_remote::{DeletionMark, RemoteStorage, Result};
+use std::sync::Arc;
+
+/// How soon a user's deletion is looked at again while its checkpoint is written, in microseconds.
+const CHECKPOINT_POLL_US: u64 = 20_000;
+/// The same for a replica during a reclaim.
+const RECLAIM_POLL_US: u64 = 1_000_000;
+
+/// The marks of one partition.
+#[derive(Default)]
+pub(super) struct Marks {
+    pub(super) failures: Failures,
+    /// As the leader has last found them.
+    pub(super) condemned: Option<Condemned>,
+    /// The last listing, and `unwritten`.
+    known: Vec<DeletionMark>,
+    listed_in: Option<LeaderEpoch>,
+    /// No review has used the last listing yet.
+    is_fresh: bool,
+    /// A user's deletion. It is written whoever leads by then.
+    pub(super) unwritten: Option<DeletionMark>,
+    is_running: bool,
+}
+
+jobs! {
+    /// Returns the marks that remain. It runs among the downloads, because a DeleteRecords request may wait for it.
+    UpdateMarks(
+        _disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId, added: Option<DeletionMark>, removed: Vec<DeletionMark>
+    ) in RemoteRead -> Result<Vec<DeletionMark>> {
+        added.map_or(Ok(()), |mark| storage.put_mark(&topic, id, mark))?;
+        removed.iter().try_for_each(|mark| storage.delete_mark(&topic, id, *mark))?;
+        let mut marks = storage.list_marks(&topic, id)?;
+        let all = marks.clone();
+        // One that stays does no harm.
+        marks.retain(|&mark| {
+            let is_included = all.iter().any(|&other| other != mark && grace::includes(other, mark));
+            !is_included || storage.delete_mark(&topic, id, mark).is_err()
+        });
+        Ok(marks)
+    }
+}
+
+impl Marks {
+    /// There are none in the leader epoch in which the log is new.
+    pub(super) fn new(new_in: Option<LeaderEpoch>) -> Marks {
+        Marks {
+            listed_in: new_in,
+            ..Marks::default()
+        }
+    }
+
+    pub(super) fn grace<'a>(
+        &'a self,
+        partition: &Partition,
+        remote: &'a RemoteSegments,
+        env: &mut ShardEnv,
+        now: Now,
+    ) -> Grace<'a> {
+        let rules = retention_rules(&partition.config, env.config.retention_clock);
+        let log = partition.store.log();
+        Grace::new((log, remote), &self.known, rules, env.expiry_time(now).wall)
+    }
+
+    /// Whether the marks are those that earlier leaders have left.
+    pub(super) fn are_listed_in(&self, epoch: LeaderEpoch) -> bool {
+        self.listed_in == Some(epoch)
+    }
+}
+
+impl Copier {
+    /// A DeleteRecords request has moved the log start offset.
+    pub(crate) fn on_records_deleted(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        mark: DeletionMark,
+    ) {
+        self.on_segments_changed(partitions, now, id);
+        let Some(Marks {
+            known,
+            unwritten,
+            failures,
+            ..
+        }) = self.tasks.get_mut(&id).map(|task| &mut task.marks)
+        else {
+            return partitions.env_mut().end_marking_deletion(id, mark);
+        };
+        let is_included = |by: &DeletionMark| grace::includes(*by, mark);
+        if !known.iter().any(is_included) {
+            known.retain(|other| !grace::includes(mark, *other));
+            known.push(mark);
+            *unwritten = Some(mark);
+        }
+        if *unwritten != Some(mark) || failures.last.is_some() {
+            partitions.env_mut().end_marking_deletion(id, mark);
+        }
+    }
+
+    /// Writes the mark of a user's deletion, once a crash cannot bring its offsets back into use.
+    pub(super) fn review_unwritten_mark(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        let (id, store) = (partition.id, &partition.store);
+        let Some(mark @ DeletionMark::Deleted { end, .. }) = self.task(id).marks.unwritten else {
+            return;
+        };
+        if store.durable_log_start() < end.min(store.log().log_start()) {
+            return self.schedule(id, now.monotonic_us + CHECKPOINT_POLL_US);
+        }
+        self.update_marks(partitions, now, slot, (Some(mark), Vec::new()), out);
+    }
+
+    /// A leader starts the period of condemned segments, and ends that of others.
+    pub(super) fn review_condemned(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        (slot, remote): (u32, &RemoteSegments),
+        is_round: bool,
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, marks) = (partition.id, &mut self.task(partition.id).marks);
+        let (grace, is_listed) = (
+            marks.grace(partition, remote, env, now),
+            marks.are_listed_in(partition.epoch),
+        );
+        let added = (is_listed && grace.lacks_mark()).then(|| DeletionMark::Condemned {
+            end: partition.store.log().log_start(),
+            at: Timestamp(now.wall.0.saturating_add(env.clock.behind_ms(now))),
+        });
+        let removed = grace.outdated_marks();
+        // An earlier leader's mark of a deletion may arrive late.
+        let wants_listing = !is_listed || is_round && grace.has_condemned();
+        let condemned = grace.condemned().filter(|_| is_listed);
+        if let Some(Condemned { first, last, .. }) = &condemned
+            && marks.condemned.is_none()
+        {
+            tracing::warn!(
+                "the log start offset of {}-{} has passed the remote offsets {first} to {last}, although neither retention \
+                 nor a user is known to have deleted them; `millstream tiers` shows how long their objects stay",
+                partition.topic,
+                id.index
+            );
+        }
+        marks.condemned = condemned;
+        if !removed.is_empty() {
+            self.update_marks(partitions, now, slot, (None, removed), out);
+        } else if added.is_some() || wants_listing {
+            self.update_marks(partitions, now, slot, (added, Vec::new()), out);
+        } else if marks.unwritten.is_none() {
+            marks.failures = Failures::default();
+        }
+    }
+
+    /// While the topic has `millstream.remote.reclaim.enable`, each replica moves its own log start offset back. A follower
+    /// that does so before its leader is moved forward again, and repeats it.
+    pub(super) fn review_reclaim(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        (slot, remote): (u32, &RemoteSegments),
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, marks) = (partition.id, &mut self.task(partition.id).marks);
+        let is_fresh = std::mem::take(&mut marks.is_fresh);
+        let condemned = marks.grace(partition, remote, env, now).condemned();
+        match condemned.and_then(|it| it.reclaimable_from) {
+            // A deletion whose mail is on its way is not among the marks yet.
+            Some(start) if is_fresh && !env.is_marking_deletion(now, id) => {
+                lower_log_start(partition, env, remote, start, out);
+            }
+            Some(_) => self.update_marks(partitions, now, slot, (None, Vec::new()), out),
+            None => {}
+        }
+        self.schedule(id, now.monotonic_us + RECLAIM_POLL_US);
+    }
+
+    fn update_marks(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        (added, removed): (Option<DeletionMark>, Vec<DeletionMark>),
+        out: &mut Outbox,
+    ) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, epoch) = (partition.id, partition.epoch);
+        let marks = &mut self.task(id).marks;
+        if marks.is_running {
+            return;
+        }
+        if let Some(until_us) = marks.failures.backoff.pending(now.monotonic_us) {
+            return self.schedule(id, until_us);
+        }
+        marks.is_running = true;
+        let job = UpdateMarks {
+            storage: env.remote_storage.clone().expect("the partition is tiered"),
+            topic: partition.topic.clone(),
+            id,
+            added,
+            removed,
+        };
+        env.submit(
+            job,
+            out,
+            move |tiers: &mut Tiers, partitions: &mut Partitions, now, listed, _| {
+                let env = partitions.env_mut();
+                tiers
+                    .copier
+                    .marks_updated(env, now, (id, epoch), added, listed);
+            },
+        );
+    }
+
+    fn marks_updated(
+        &mut self,
+        env: &mut ShardEnv,
+        now: Now,
+        (id, epoch): (PartitionId, LeaderEpoch),
+        added: Option<DeletionMark>,
+        listed: Result<Vec<DeletionMark>>,
+    ) {
+        let settings = self.settings();
+        if let Some(mark) = added {
+            env.end_marking_deletion(id, mark);
+        }
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return;
+        };
+        let marks = &mut task.marks;
+        marks.is_running = false;
+        match listed {
+            Ok(listed) => {
+                marks.unwritten.take_if(|mark| Some(*mark) == added);
+                marks.known = listed;
+                // A store's listing may lag behind its puts.
+                let own = added.into_iter().chain(marks.unwritten);
+                let unlisted = Vec::from_iter(own.filter(|mark| !marks.known.contains(mark)));
+                marks.known.extend(unlisted);
+                (marks.listed_in, marks.is_fresh) = (Some(epoch), task.basis.2.is_reclaiming);
+                marks.failures = Failures::default();
+            }
+            Err(error) => {
+                let (topic, index) = (&task.topic, id.index);
+                let message =
+                    format!("failed to update the deletion marks of {topic}-{index}: {error}");
+                marks.failures.note(env, now, &settings, message);
+            }
+        }
+        self.schedule(id, now.monotonic_us);
+    }
+}
+
+/// Gives the log its older remote records back, with their leader epochs.
+fn lower_log_start(
+    partition: &mut Partition,
+    env: &ShardEnv,
+    remote: &RemoteSegments,
+    log_start: Offset,
+    out: &mut Outbox,
+) {
+    let (store, index) = (&mut partition.store, partition.id.index);
+    tracing::info!(
+        "reclaimed the remote offsets {log_start} to {} of {}-{index}",
+        store.log().log_start().plus(-1),
+        partition.topic
+    );
+    store.reclaim_from(log_start, &mut out.operations);
+    let lost = copy::lost_epochs(store.log(), remote);
+    store.restore_epochs(&lost, &mut out.operations);
+    out.send_control(partition.log_start());
+    out.send_control(ControlMessage::WriteLogStart {
+        from: env.id,
+        log_dir: partition.log_dir,
+        partition: partition.id,
+        log_start,
+    });
+}

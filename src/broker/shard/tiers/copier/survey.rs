@@ -1,0 +1,379 @@
+//! Compares a partition's objects with its index, and records the segments that `__remote_log_metadata` has lost.
+//!
+//! A leader does so once in each leader epoch, and any replica after its broker has skipped records of that topic. The
+//! order is: list the objects, read the topic to its end, download the manifests that the index lacks (`tiers::rebuild`).
+
+use super::deletion::BATCH_SEGMENTS;
+use super::{Copier, Failures};
+use crate::job::jobs;
+use crate::mail::Outbox;
+use crate::mutation::bug::Bug;
+use crate::shard::data::{Leadership, Partition, Partitions};
+use crate::shard::tiers::{Tiers, is_being_restored};
+use crate::tiers::RemoteSegments;
+use crate::tiers::rebuild::{self, Surveyor};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
+use millstream_remote::{
+    ErrorKind, METADATA_TOPIC, RemoteStorage, Result, SegmentMetadata, SegmentState, StoredSegment,
+};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// While offsets are missing, a survey is repeated after so many task intervals: an operator may have put objects back.
+const REPEAT_INTERVALS: u64 = 10;
+
+/// The surveys of one partition.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) failures: Failures,
+    /// The first offsets that neither tier has.
+    pub(super) missing: Option<Range<Offset>>,
+    /// The last survey has found no manifest.
+    pub(super) is_store_empty: bool,
+    is_running: bool,
+    /// The leader epoch of the last survey that has ended, also with a failure.
+    attempted_in: Option<LeaderEpoch>,
+    completed: Option<Occasion>,
+    repeat_us: Option<u64>,
+}
+
+/// What a survey began under.
+#[derive(Clone, Copy)]
+pub(super) struct Occasion {
+    pub(super) epoch: LeaderEpoch,
+    /// As [`RemoteSegments::gap_count`].
+    pub(super) gaps: u32,
+    /// The replica waits to lead.
+    pub(super) is_resuming: bool,
+}
+
+/// A survey in flight.
+struct Run {
+    id: PartitionId,
+    occasion: Occasion,
+    /// The listed segments that are still to be looked at.
+    listed: Vec<StoredSegment>,
+    is_store_empty: bool,
+    recorded: usize,
+}
+
+jobs! {
+    /// The partition's segments that have a manifest.
+    ListManifests(_disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId) in RemoteWrite -> Result<Vec<StoredSegment>> {
+        let mut listed = storage.list_partition(&topic, id)?;
+        listed.retain(|stored| stored.manifest_size.is_some());
+        Ok(listed)
+    }
+
+    /// The metadata of those segments whose objects are complete.
+    ReadManifests(_disk, storage: RemoteStorage, listed: Vec<StoredSegment>) in RemoteWrite -> Result<Vec<SegmentMetadata>> {
+        listed.iter().filter_map(|stored| read_manifest(&storage, stored).transpose()).collect()
+    }
+}
+
+fn read_manifest(
+    storage: &RemoteStorage,
+    stored: &StoredSegment,
+) -> Result<Option<SegmentMetadata>> {
+    let why = match storage.describe(stored) {
+        Ok((segment, manifest)) => {
+            let is_complete = stored.log_size == Some(manifest.log_object_size())
+                && stored.indexes_size == Some(manifest.indexes_object_size());
+            if is_complete || segment.is_borrowed() {
+                return Ok(Some(segment));
+            }
+            "its objects do not have the sizes that its manifest gives".to_owned()
+        }
+        Err(error) => match error.kind() {
+            // It has been deleted since the listing.
+            ErrorKind::MissingObject => return Ok(None),
+            ErrorKind::Damaged | ErrorKind::Unsupported => error.to_string(),
+            ErrorKind::Retriable
+            | ErrorKind::Denied
+            | ErrorKind::MissingBucket
+            | ErrorKind::Local => return Err(error),
+        },
+    };
+    tracing::warn!("cannot add {} to {METADATA_TOPIC}: {why}", stored.name());
+    Ok(None)
+}
+
+impl Survey {
+    /// None is needed in the leader epoch in which the log is new.
+    pub(super) fn new(new_in: Option<LeaderEpoch>) -> Survey {
+        let occasion = new_in.map(|epoch| Occasion {
+            epoch,
+            gaps: 0,
+            is_resuming: false,
+        });
+        Survey {
+            attempted_in: new_in,
+            completed: occasion,
+            ..Survey::default()
+        }
+    }
+
+    pub(super) fn was_attempted_in(&self, epoch: LeaderEpoch) -> bool {
+        self.attempted_in == Some(epoch)
+    }
+
+    pub(super) fn is_complete_in(&self, epoch: LeaderEpoch) -> bool {
+        self.completed.is_some_and(|it| it.epoch == epoch)
+    }
+
+    pub(super) fn covers(&self, wanted: Occasion) -> bool {
+        self.completed.is_some_and(|it| {
+            it.epoch == wanted.epoch
+                && it.gaps >= wanted.gaps
+                && (it.is_resuming || !wanted.is_resuming)
+        })
+    }
+
+    /// The store has changed behind the index.
+    pub(super) fn invalidate(&mut self) {
+        self.completed = None;
+    }
+}
+
+impl Copier {
+    /// For a replica that has taken its role. `is_round` is set once in each task interval.
+    pub(super) fn review_survey(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        (slot, remote): (u32, &RemoteSegments),
+        is_round: bool,
+        out: &mut Outbox,
+    ) {
+        let pause_us = self.interval_us().saturating_mul(REPEAT_INTERVALS);
+        let partition = partitions.slot(slot);
+        let (id, leads) = (partition.id, partition.leadership.leads());
+        let survey = &mut self.task(id).survey;
+        if !leads {
+            survey.missing = None;
+        } else if is_round || survey.missing.is_some() {
+            survey.missing = rebuild::missing(partition.store.log(), remote);
+        }
+        if survey.missing.is_none() {
+            survey.repeat_us = None;
+        } else if *survey
+            .repeat_us
+            .get_or_insert(now.monotonic_us.saturating_add(pause_us))
+            <= now.monotonic_us
+        {
+            survey.invalidate();
+        }
+        if !leads && !remote.has_gaps() {
+            survey.failures = Failures::default();
+            return;
+        }
+        let occasion = Occasion {
+            epoch: partition.epoch,
+            gaps: remote.gap_count(),
+            is_resuming: false,
+        };
+        self.survey(partitions, now, id, occasion, out);
+    }
+
+    /// Begins a survey unless one has covered the occasion.
+    pub(super) fn survey(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        occasion: Occasion,
+        out: &mut Outbox,
+    ) {
+        let task = self.task(id);
+        let (survey, topic) = (&mut task.survey, task.topic.clone());
+        if survey.is_running || survey.covers(occasion) {
+            return;
+        }
+        // A restore writes manifests first, and then records them in its own order.
+        if is_being_restored(partitions, id) {
+            survey.attempted_in = Some(occasion.epoch);
+            return;
+        }
+        if let Some(until_us) = survey.failures.backoff.pending(now.monotonic_us) {
+            return self.schedule(id, until_us);
+        }
+        if !self.deletion_slots.is_free_for(id) {
+            return;
+        }
+        self.deletion_slots.used += 1;
+        self.task(id).survey.is_running = true;
+        let env = partitions.env_mut();
+        let storage = env.remote_storage.clone().expect("the partition is tiered");
+        let run = Run {
+            id,
+            occasion,
+            listed: Vec::new(),
+            is_store_empty: true,
+            recorded: 0,
+        };
+        env.submit(
+            ListManifests { storage, topic, id },
+            out,
+            move |tiers: &mut Tiers, partitions, now, listed, out| {
+                tiers.copier.listed(partitions, now, run, listed, out);
+            },
+        );
+    }
+
+    fn listed(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut run: Run,
+        listed: Result<Vec<StoredSegment>>,
+        out: &mut Outbox,
+    ) {
+        run.listed = match listed {
+            Ok(listed) => listed,
+            Err(error) => return self.end_survey(partitions, now, &run, Err(error), out),
+        };
+        run.is_store_empty = run.listed.is_empty();
+        if run.is_store_empty || Bug::RemoteMetadataNotRebuilt.is_planted() {
+            return self.end_survey(partitions, now, &run, Ok(true), out);
+        }
+        partitions.env_mut().refresh_remote_metadata(
+            run.id,
+            out,
+            move |tiers: &mut Tiers, partitions: &mut Partitions, now, out| {
+                let Some((partition, remote)) = run.subject(partitions) else {
+                    return tiers
+                        .copier
+                        .end_survey(partitions, now, &run, Ok(false), out);
+                };
+                let surveyor = match partition.leadership {
+                    Leadership::Alone => Surveyor::Sole,
+                    _ if run.occasion.is_resuming => Surveyor::Sole,
+                    Leadership::Leading(_) => Surveyor::Leader,
+                    Leadership::Following { .. } => Surveyor::Follower,
+                };
+                let listed = std::mem::take(&mut run.listed);
+                run.listed = rebuild::unrecorded((partition.store.log(), remote), listed, surveyor);
+                run.listed.reverse();
+                tiers.copier.read_manifests(partitions, now, run, out);
+            },
+        );
+    }
+
+    /// Continues with the oldest segments that remain.
+    fn read_manifests(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut run: Run,
+        out: &mut Outbox,
+    ) {
+        if run.listed.is_empty() {
+            return self.end_survey(partitions, now, &run, Ok(true), out);
+        }
+        let rest = run.listed.len().saturating_sub(BATCH_SEGMENTS);
+        let env = partitions.env_mut();
+        let job = ReadManifests {
+            storage: env.remote_storage.clone().expect("the partition is tiered"),
+            listed: run.listed.split_off(rest),
+        };
+        env.submit(
+            job,
+            out,
+            move |tiers: &mut Tiers, partitions, now, segments, out| match segments {
+                Ok(segments) => tiers.copier.record(partitions, now, run, segments, out),
+                Err(error) => tiers
+                    .copier
+                    .end_survey(partitions, now, &run, Err(error), out),
+            },
+        );
+    }
+
+    fn record(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        mut run: Run,
+        segments: Vec<SegmentMetadata>,
+        out: &mut Outbox,
+    ) {
+        let Some((_, remote)) = run.subject(partitions) else {
+            return self.end_survey(partitions, now, &run, Ok(false), out);
+        };
+        let mut records = rebuild::records(remote, segments);
+        let is_finished = |it: &&SegmentMetadata| it.state == SegmentState::CopyFinished;
+        run.recorded += records.iter().filter(is_finished).count();
+        let Some(last) = records.pop() else {
+            return self.read_manifests(partitions, now, run, out);
+        };
+        // The records of one partition are committed in order.
+        let env = partitions.env_mut();
+        for record in records {
+            env.write_remote_metadata(Arc::new(record), out, |_: &mut Tiers, _, _, _| {});
+        }
+        env.write_remote_metadata(
+            Arc::new(last),
+            out,
+            move |tiers: &mut Tiers, partitions: &mut Partitions, now, out| {
+                tiers.copier.read_manifests(partitions, now, run, out);
+            },
+        );
+    }
+
+    /// The result says whether the survey is complete, or was given up.
+    fn end_survey(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        run: &Run,
+        result: Result<bool>,
+        out: &mut Outbox,
+    ) {
+        let (settings, index) = (self.settings(), run.id.index);
+        if let Some(task) = self.tasks.get_mut(&run.id) {
+            let (survey, topic) = (&mut task.survey, &task.topic);
+            if run.recorded > 0 {
+                tracing::warn!(
+                    "added {} remote segments of {topic}-{index} to {METADATA_TOPIC} from their manifests",
+                    run.recorded
+                );
+            }
+            (survey.is_running, survey.attempted_in) = (false, Some(run.occasion.epoch));
+            match result {
+                Ok(true) => {
+                    (survey.completed, survey.repeat_us) = (Some(run.occasion), None);
+                    (survey.failures, survey.is_store_empty) =
+                        (Failures::default(), run.is_store_empty);
+                    task.is_round_due = true;
+                }
+                Ok(false) => {
+                    let (first_ms, max_ms) =
+                        (settings.retry_backoff_ms, settings.retry_backoff_ms_max);
+                    let backoff = &mut survey.failures.backoff;
+                    backoff.pause(now.monotonic_us, first_ms, max_ms, 1.0);
+                }
+                Err(error) => {
+                    let message =
+                        format!("failed to list the remote segments of {topic}-{index}: {error}");
+                    let env = partitions.env_mut();
+                    survey.failures.note(env, now, &settings, message);
+                }
+            }
+        }
+        self.release(partitions, now, |copier| &mut copier.deletion_slots, out);
+        self.schedule(run.id, now.monotonic_us);
+    }
+}
+
+impl Run {
+    /// The partition and its index, unless the leader epoch has changed.
+    fn subject<'a>(
+        &self,
+        partitions: &'a Partitions,
+    ) -> Option<(&'a Partition, &'a RemoteSegments)> {
+        let partition = partitions.by_id(self.id)?;
+        let remote = partitions.env().remote_segments(self.id)?;
+        let is_current =
+            partition.epoch == self.occasion.epoch && remote.is_current_in(partition.epoch);
+        is_current.then_some((partition, &**remote))
+    }
+}

@@ -1,0 +1,237 @@
+//! Why remote segments lie before the log start offset, and how long their objects stay.
+//!
+//! The log start offset is a single number in a checkpoint, and replicas copy it from each other. So it deletes objects at
+//! once only with a second witness: the segment's own age, the topic's size limit, or a user's deletion. Any other segment
+//! before it is *condemned*. That stays for `millstream.remote.condemned.retention.ms`, and can be reclaimed meanwhile.
+//!
+//! A user's deletion and the start of that period are [`DeletionMark`]s in the store, where every later leader finds them.
+
+use super::{RemoteSegments, expiry};
+use crate::log::{Log, RetentionRules};
+use crate::mutation::bug::Bug;
+use crate::types::{Offset, Timestamp};
+use millstream_remote::{DeletionMark, SegmentMetadata, SegmentState};
+
+/// The reasons that a partition has for deleting segments.
+#[derive(Clone, Copy)]
+pub(crate) struct Grace<'a> {
+    remote: &'a RemoteSegments,
+    marks: &'a [DeletionMark],
+    log_start: Offset,
+    rules: Option<RetentionRules>,
+    now: Timestamp,
+    /// Tiering is turned off, or the later records alone reach the size limit.
+    is_all_intended: bool,
+}
+
+/// A partition's finished segments that are condemned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Condemned {
+    pub(crate) first: Offset,
+    pub(crate) last: Offset,
+    pub(crate) segments: u64,
+    pub(crate) bytes: u64,
+    /// The earliest of their marks.
+    pub(crate) since: Option<Timestamp>,
+    /// The log start offset after a reclaim. `None` if deleted or missing records separate them from the log.
+    pub(crate) reclaimable_from: Option<Offset>,
+}
+
+impl<'a> Grace<'a> {
+    pub(crate) fn new(
+        (log, remote): (&Log, &'a RemoteSegments),
+        marks: &'a [DeletionMark],
+        rules: Option<RetentionRules>,
+        now: Timestamp,
+    ) -> Grace<'a> {
+        let mut grace = Grace {
+            remote,
+            marks,
+            log_start: log.log_start(),
+            rules,
+            now,
+            is_all_intended: !log.is_tiered() || Bug::CondemnedDeletedAtOnce.is_planted(),
+        };
+        let bytes_max = rules.and_then(|rules| u64::try_from(rules.bytes).ok());
+        if let Some(bytes_max) = bytes_max
+            && grace.unexplained().next().is_some()
+        {
+            grace.is_all_intended = expiry::retained_bytes(log, remote) >= bytes_max;
+        }
+        grace
+    }
+
+    /// Whether nothing but the log start offset speaks for the deletion of this segment.
+    pub(crate) fn is_condemned(self, segment: &SegmentMetadata) -> bool {
+        let is_too_old = |rules| expiry::is_too_old(segment, &rules, self.now);
+        segment.end_offset < self.log_start
+            && segment.state != SegmentState::DeleteStarted
+            && !self.is_all_intended
+            && !self.rules.is_some_and(is_too_old)
+            && self.deleted_end(segment) <= segment.end_offset
+    }
+
+    /// Whether a segment has been condemned for so many milliseconds.
+    pub(crate) fn has_waited(self, segment: &SegmentMetadata, ms: i64) -> bool {
+        let since = self.condemned_since(segment);
+        since.is_some_and(|since| self.now.0.saturating_sub(since.0) >= ms)
+    }
+
+    /// Whether any segment is condemned, finished or not.
+    pub(crate) fn has_condemned(self) -> bool {
+        self.unexplained().next().is_some()
+    }
+
+    /// Whether a condemned segment has no mark yet.
+    pub(crate) fn lacks_mark(self) -> bool {
+        let mut condemned = self.unexplained();
+        condemned.any(|segment| self.condemned_since(segment).is_none())
+    }
+
+    /// The marks that would cut short the period of segments that are condemned later: the log has its records back, or
+    /// their segments are gone.
+    pub(crate) fn outdated_marks(self) -> Vec<DeletionMark> {
+        let first_end = self.unexplained().map(|it| it.end_offset).min();
+        let is_outdated = |mark: &DeletionMark| match *mark {
+            DeletionMark::Condemned { end, .. } => {
+                end > self.log_start || first_end.is_none_or(|first_end| first_end >= end)
+            }
+            DeletionMark::Deleted { .. } => false,
+        };
+        self.marks.iter().copied().filter(is_outdated).collect()
+    }
+
+    pub(crate) fn condemned(self) -> Option<Condemned> {
+        let finished = || self.unexplained().filter(|it| is_finished(it));
+        let last = finished().map(|it| it.end_offset).max()?;
+        Some(Condemned {
+            first: finished().next()?.start_offset,
+            last,
+            segments: finished().count() as u64,
+            bytes: finished().map(|it| u64::from(it.size)).sum(),
+            since: finished().filter_map(|it| self.condemned_since(it)).min(),
+            reclaimable_from: Some(self.lowest_start()).filter(|start| *start <= last),
+        })
+    }
+
+    /// How far back finished segments continue the log without a gap, and without a record that was deleted on purpose.
+    fn lowest_start(self) -> Offset {
+        let earlier = self.begun_before_start().filter(|it| {
+            is_finished(it) && (it.end_offset >= self.log_start || self.is_condemned(it))
+        });
+        let mut start = self.log_start;
+        for segment in Vec::from_iter(earlier).into_iter().rev() {
+            if segment.end_offset.plus(1) >= start {
+                start = start.min(segment.start_offset.max(self.deleted_end(segment)));
+            }
+        }
+        start
+    }
+
+    fn begun_before_start(self) -> impl Iterator<Item = &'a SegmentMetadata> {
+        let segments = self.remote.iter().map(|it| &**it);
+        segments.take_while(move |it| it.start_offset < self.log_start)
+    }
+
+    fn unexplained(self) -> impl Iterator<Item = &'a SegmentMetadata> {
+        self.begun_before_start()
+            .filter(move |it| self.is_condemned(it))
+    }
+
+    fn deleted_end(self, segment: &SegmentMetadata) -> Offset {
+        DeletionMark::deleted_end(self.marks, segment.leader_epochs.iter().copied())
+    }
+
+    fn condemned_since(self, segment: &SegmentMetadata) -> Option<Timestamp> {
+        let times = self.marks.iter().filter_map(|mark| match *mark {
+            DeletionMark::Condemned { end, at } => {
+                (segment.end_offset < end && end <= self.log_start).then_some(at)
+            }
+            DeletionMark::Deleted { .. } => None,
+        });
+        times.min()
+    }
+}
+
+fn is_finished(segment: &SegmentMetadata) -> bool {
+    segment.state == SegmentState::CopyFinished
+}
+
+/// Whether `mark` records a user's deletion that includes the one of `other`.
+pub(crate) fn includes(mark: DeletionMark, other: DeletionMark) -> bool {
+    match (mark, other) {
+        (
+            DeletionMark::Deleted { end, epoch },
+            DeletionMark::Deleted {
+                end: other_end,
+                epoch: other_epoch,
+            },
+        ) => end >= other_end && epoch >= other_epoch,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::expiry::tests::{NOW, log_of, remote_of};
+    use super::*;
+    use crate::log::AgeClock;
+    use crate::types::LeaderEpoch;
+    use SegmentState::CopyFinished;
+
+    /// The first condemned offset and the start after a reclaim, for a log that starts at 6 after three segments of two
+    /// records, and has 200 bytes.
+    fn condemned(marks: &[DeletionMark], bytes: i64, ms: i64) -> Option<(i64, Option<i64>)> {
+        let mut log = log_of(6, &[1; 8]);
+        log.advance_log_start(Offset(6)).unwrap();
+        let remote = remote_of(&[0, 2, 4].map(|start| (CopyFinished, start, &[1, 1][..])));
+        let clock = AgeClock::Records;
+        let (rules, now) = (RetentionRules { bytes, ms, clock }, Timestamp(NOW.0 + 10));
+        let found = Grace::new((&log, &*remote), marks, Some(rules), now).condemned()?;
+        Some((found.first.0, found.reclaimable_from.map(|it| it.0)))
+    }
+
+    fn deleted(end: i64, epoch: i32) -> DeletionMark {
+        DeletionMark::Deleted {
+            end: Offset(end),
+            epoch: LeaderEpoch(epoch),
+        }
+    }
+
+    #[test]
+    fn segments_are_condemned_unless_their_age_the_size_limit_or_a_user_deletes_them() {
+        assert_eq!(condemned(&[], 201, 10), Some((0, Some(0))));
+        assert_eq!(condemned(&[], 200, -1), None);
+        assert_eq!(condemned(&[], -1, 9), None);
+        assert_eq!(condemned(&[deleted(6, 1)], -1, -1), None);
+        assert_eq!(condemned(&[deleted(3, 1)], -1, -1), Some((2, Some(3))));
+        let before_their_epoch = deleted(6, 0);
+        assert_eq!(condemned(&[before_their_epoch], -1, -1), Some((0, Some(0))));
+    }
+
+    #[test]
+    fn mark_of_an_earlier_condemnation_does_not_shorten_a_later_one() {
+        let mut log = log_of(4, &[0; 5]);
+        log.advance_log_start(Offset(2)).unwrap();
+        let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, 2, &[0, 0])]);
+        let first = remote.iter().next().unwrap();
+        for (end, is_valid) in [(1, false), (2, true), (4, false)] {
+            let (end, at) = (Offset(end), Timestamp(NOW.0 - 100));
+            let marks = [DeletionMark::Condemned { end, at }];
+            let grace = Grace::new((&log, &*remote), &marks, None, NOW);
+            assert_eq!(grace.has_waited(first, 100), is_valid);
+            assert!(!grace.has_waited(first, 101));
+            assert_eq!(grace.lacks_mark(), !is_valid);
+            assert_eq!(grace.outdated_marks().is_empty(), is_valid);
+        }
+    }
+
+    #[test]
+    fn segments_before_a_gap_cannot_be_reclaimed() {
+        let mut log = log_of(4, &[0; 5]);
+        log.advance_log_start(Offset(4)).unwrap();
+        let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, 3, &[0, 0])]);
+        let found = Grace::new((&log, &*remote), &[], None, NOW).condemned();
+        assert_eq!(found.unwrap().reclaimable_from, None);
+    }
+}

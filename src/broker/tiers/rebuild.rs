@@ -1,0 +1,185 @@
+//! What the store has and `__remote_log_metadata` or the log has lost.
+//!
+//! A segment's copy is recorded as started before its first object is written, and its manifest is deleted before its
+//! deletion is recorded as finished. So if a manifest still exists after the topic has been read to its end, and the index
+//! does not have its segment, the topic has lost that segment's records.
+
+use super::{History, RemoteSegments, SegmentIndexer, copy, newest_segment};
+use crate::log::Log;
+use crate::types::{LeaderEpoch, Offset};
+use millstream_remote::{SegmentMetadata, SegmentState, StoredSegment};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The replica that compares the store with its index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Surveyor {
+    /// No other replica has records that this one lacks.
+    Sole,
+    Leader,
+    Follower,
+}
+
+/// The listed segments that have a manifest, and are to be recorded as finished.
+///
+/// A deposed leader deletes the objects of its last upload even if they are complete. So a copy that may be under way is
+/// finished only if the log has no other source of its records.
+pub(crate) fn unrecorded(
+    (log, remote): (&Log, &RemoteSegments),
+    mut listed: Vec<StoredSegment>,
+    surveyor: Surveyor,
+) -> Vec<StoredSegment> {
+    listed.retain(|stored| stored.manifest_size.is_some());
+    let last_start = listed.last().map(|stored| stored.start_offset);
+    let (history, local_start) = (History::of(log), log.local_log_start());
+    let is_needed = |segment: &SegmentMetadata| {
+        let fills_hole = |shared: Range<Offset>| {
+            remote.copied_until(history, shared.start) < shared.end.min(local_start)
+        };
+        segment.end_offset < log.log_start()
+            || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
+            || history.shared(segment).is_some_and(fills_hole)
+    };
+    listed.retain(|stored| match remote.get(stored.start_offset, stored.id) {
+        Some(known) => known.state == SegmentState::CopyStarted && is_needed(known),
+        None => {
+            let start = stored.start_offset;
+            surveyor != Surveyor::Leader || start < local_start || Some(start) != last_start
+        }
+    });
+    listed
+}
+
+/// The records that add segments to the metadata topic, in order. As in `replay`, a segment that lies within another is
+/// only started.
+pub(crate) fn records(
+    remote: &RemoteSegments,
+    mut segments: Vec<SegmentMetadata>,
+) -> Vec<SegmentMetadata> {
+    let state_of = |it: &SegmentMetadata| remote.get(it.start_offset, it.id).map(|it| it.state);
+    segments.retain(|it| state_of(it).is_none_or(|state| state == SegmentState::CopyStarted));
+    segments.sort_by_key(|segment| segment.end_offset);
+    let mut neighbours = SegmentIndexer::default();
+    for segment in &segments {
+        let epochs = segment.leader_epochs.iter();
+        let holders = epochs.filter_map(|&(epoch, start)| remote.find(epoch, start));
+        holders.for_each(|holder| neighbours.add_finished(holder));
+        neighbours.add_finished(segment);
+    }
+    let mut records = Vec::new();
+    for segment in &segments {
+        let in_state = |state| SegmentMetadata {
+            state,
+            ..segment.clone()
+        };
+        if state_of(segment).is_none() {
+            records.push(in_state(SegmentState::CopyStarted));
+        }
+        if !neighbours.segments().is_shadowed(segment) {
+            records.push(in_state(SegmentState::CopyFinished));
+        }
+    }
+    records
+}
+
+/// The first offsets of the log that neither tier has.
+pub(crate) fn missing(log: &Log, remote: &RemoteSegments) -> Option<Range<Offset>> {
+    let (history, local_start) = (History::of(log), log.local_log_start());
+    let start = remote.copied_until(history, log.log_start());
+    let next = remote.walk(history, start).next();
+    let end = next.map_or(local_start, |located| located.start.min(local_start));
+    (start < end).then_some(start..end)
+}
+
+/// The newest remote segment, if it reaches beyond the log, and the remote tier has all of the log's records.
+pub(crate) fn segment_beyond(log: &Log, remote: &RemoteSegments) -> Option<Arc<SegmentMetadata>> {
+    if copy::copied_end(log, remote) < log.log_end() {
+        return None;
+    }
+    let segments = remote.iter().map(|it| &**it);
+    let newest = newest_segment(segments.filter(|it| it.state == SegmentState::CopyFinished))?;
+    // An unclean election has cut that segment off, and the records that replaced it are deleted.
+    let is_cut_off = log.log_start() == log.log_end()
+        && log.log_end() > Offset(0)
+        && log.epochs().latest() > last_epoch(newest);
+    let newest = remote.get(newest.start_offset, newest.id)?;
+    (newest.end_offset >= log.log_end() && !is_cut_off).then(|| newest.clone())
+}
+
+/// The leader epoch of a segment's last record.
+pub(crate) fn last_epoch(segment: &SegmentMetadata) -> Option<LeaderEpoch> {
+    let mut epochs = segment.leader_epochs.iter();
+    let last = epochs.rfind(|(_, start)| *start <= segment.end_offset);
+    last.map(|(epoch, _)| *epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::expiry::tests::{log_of, remote_of};
+    use super::*;
+    use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
+
+    fn listing(store: &RemoteSegments) -> Vec<StoredSegment> {
+        let stored = store.iter().map(|it| StoredSegment {
+            topic: it.topic.clone(),
+            partition: it.partition,
+            id: it.id,
+            start_offset: it.start_offset,
+            log_size: Some(1),
+            indexes_size: Some(1),
+            manifest_size: Some(1),
+            modified_ms: 0,
+        });
+        stored.collect()
+    }
+
+    #[test]
+    fn copy_that_may_be_abandoned_is_finished_only_without_another_source() {
+        let log = log_of(3, &[0; 6]);
+        let states = [
+            DeleteStarted,
+            CopyStarted,
+            CopyFinished,
+            CopyStarted,
+            CopyFinished,
+            CopyFinished,
+        ];
+        let segments = Vec::from_iter((0..).zip(states).map(|(start, it)| (it, start, &[0][..])));
+        let (store, index) = (remote_of(&segments), remote_of(&segments[..4]));
+        let starts = |surveyor| {
+            let found = unrecorded((&log, &*index), listing(&store), surveyor);
+            Vec::from_iter(found.iter().map(|it| it.start_offset.0))
+        };
+        assert_eq!(starts(Surveyor::Leader), [1, 4]);
+        assert_eq!(starts(Surveyor::Sole), [1, 4, 5]);
+        assert_eq!(missing(&log, &index), Some(Offset(0)..Offset(2)));
+    }
+
+    #[test]
+    fn segment_within_another_is_only_started() {
+        let segments = [
+            (CopyFinished, 0, &[0; 4][..]),
+            (CopyFinished, 1, &[0; 2]),
+            (CopyFinished, 3, &[0; 3]),
+        ];
+        let lost = Vec::from_iter(remote_of(&segments).iter().map(|it| (**it).clone()));
+        let records = records(&remote_of(&segments[..1]), lost);
+        assert_eq!(
+            Vec::from_iter(records.iter().map(|it| (it.start_offset.0, it.state))),
+            [(1, CopyStarted), (3, CopyStarted), (3, CopyFinished)]
+        );
+    }
+
+    #[test]
+    fn log_continues_only_after_segments_that_have_all_of_its_records() {
+        let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, 2, &[0, 0])]);
+        let beyond = |log: &Log| segment_beyond(log, &remote).map(|it| it.end_offset.0);
+        assert_eq!(beyond(&log_of(0, &[])), Some(3));
+        assert_eq!(beyond(&log_of(0, &[0; 3])), Some(3));
+        assert_eq!(beyond(&log_of(0, &[0; 4])), None);
+        let mut diverged = log_of(0, &[0, 0, 1]);
+        assert_eq!(beyond(&diverged), None);
+        diverged.advance_log_start(Offset(3)).unwrap();
+        assert_eq!(beyond(&diverged), None);
+    }
+}

@@ -1,0 +1,129 @@
+//! The states of a partition's remote tier that an operator should know of, in the words that all tools use.
+
+use super::{AdminClient, OffsetRange, To, resource};
+use millstream_formats::types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The topic setting under which replicas move their log start offsets back over condemned segments.
+pub const RECLAIM_ENABLE: &str = "millstream.remote.reclaim.enable";
+
+/// What the leader of a tiered partition reports.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ArchiveIssue {
+    /// The state.
+    pub kind: ArchiveIssueKind,
+    /// The offsets that it is about.
+    pub range: OffsetRange,
+    /// The failure that prolongs it.
+    pub cause: Option<String>,
+    /// The number of condemned segments.
+    pub segments: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// When the first of them is deleted, once that is known.
+    pub deleted_at_ms: Option<i64>,
+    /// The log start offset after a reclaim, if one is possible.
+    pub reclaimable_from: Option<i64>,
+}
+
+/// See [`ArchiveIssue`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ArchiveIssueKind {
+    /// The replica does not lead until it knows where the remote tier ends.
+    Waiting,
+    /// The metadata topic lacks the offsets, and the store has yet to be searched.
+    Rebuilding,
+    /// The store lacks them too.
+    Missing,
+    /// The log start offset has passed them for no known reason.
+    Condemned,
+    /// A state of a later release.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+impl ArchiveIssue {
+    /// What an operator can do.
+    pub fn remedy(&self) -> String {
+        let OffsetRange {
+            topic,
+            partition,
+            last,
+            ..
+        } = &self.range;
+        let delete = format!(
+            "`millstream topics delete-records {topic} -p {partition} --before {}`",
+            last.saturating_add(1)
+        );
+        match self.kind {
+            ArchiveIssueKind::Waiting => "Make the store and __remote_log_metadata available, and repair the objects that \
+                 `millstream tiers verify` names. Turning tiering off lets the partition lead without its remote records."
+                .to_owned(),
+            ArchiveIssueKind::Rebuilding => "Wait until the leader has read their manifests, which needs the store and \
+                 __remote_log_metadata."
+                .to_owned(),
+            ArchiveIssueKind::Missing => format!(
+                "Check the bucket's name and rsm.config.key.prefix, and put back the objects that `millstream tiers verify` \
+                 names; the leader finds them within minutes. Otherwise {delete} gives up these records AND ALL OLDER ONES."
+            ),
+            ArchiveIssueKind::Condemned if self.reclaimable_from.is_some() => format!(
+                "`millstream tiers reclaim -t {topic} --execute` takes them back, and {delete} deletes them now."
+            ),
+            ArchiveIssueKind::Condemned => format!(
+                "They do not adjoin the log, so copy their objects if you need them. {delete} deletes them now."
+            ),
+            ArchiveIssueKind::Unknown => "See the broker's log.".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for ArchiveIssue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let range = &self.range;
+        match self.kind {
+            ArchiveIssueKind::Waiting => write!(
+                f,
+                "{}-{} may have lost its log, and waits to continue after its remote segments",
+                range.topic, range.partition
+            ),
+            ArchiveIssueKind::Rebuilding => write!(
+                f,
+                "__remote_log_metadata lacks {range}, and is being rebuilt from the store"
+            ),
+            ArchiveIssueKind::Missing => write!(f, "no remote segment has {range}"),
+            ArchiveIssueKind::Condemned => write!(
+                f,
+                "the remote {range} are condemned: the log starts after them, and no known deletion explains that"
+            ),
+            ArchiveIssueKind::Unknown => write!(f, "the remote {range} need attention"),
+        }
+    }
+}
+
+impl AdminClient {
+    /// What a broker reports. Nothing if it does not answer, is not Millstream's, or denies Describe on the cluster.
+    pub fn archive_issues(&mut self, node: NodeId) -> Vec<ArchiveIssue> {
+        // Apache Kafka logs a request for diagnostics as an error. Only brokers that report issues have this property.
+        let (names, keys) = (
+            [node.to_string()],
+            ["millstream.remote.condemned.retention.ms"],
+        );
+        let Ok(described) = self.config_values(To::Node(node), resource::BROKER, &names, &keys)
+        else {
+            return Vec::new();
+        };
+        if described
+            .iter()
+            .any(|(_, it)| it.code.is_none() && it.value.is_empty())
+        {
+            return Vec::new();
+        }
+        let health = self.extended_diagnostics(To::Node(node)).ok();
+        let health = health.and_then(|it| it.health);
+        health.map_or_else(Vec::new, |it| it.remote.archives)
+    }
+}
