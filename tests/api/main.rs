@@ -69,6 +69,7 @@ mod dynamic_settings;
 mod elect_leaders;
 mod end_txn;
 mod expire_delegation_token;
+mod extreme_settings;
 mod fetch;
 mod fetch_sessions;
 mod find_coordinator;

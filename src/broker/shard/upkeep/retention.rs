@@ -242,7 +242,8 @@ impl Retention {
     ) {
         let partition = partitions.slot(slot);
         out.send_control(partition.log_start());
-        let delay_us = partition.config.file_delete_delay_ms.unsigned_abs() * 1000;
+        let delay_ms = partition.config.file_delete_delay_ms.unsigned_abs();
+        let delay_us = delay_ms.saturating_mul(1000);
         let directory = partition.store.directory().to_owned();
         partitions.metrics_mut().segments_deleted(segments.len());
 
