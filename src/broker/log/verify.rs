@@ -534,30 +534,6 @@ impl Cursor {
 }
 
 impl Corruption {
-    /// The intact batches with which another replica's records begin to fill [`Flaw::Missing`] offsets: their bytes, and the
-    /// offset behind them. They have no gap unless `may_skip`.
-    pub(crate) fn filling(
-        &self,
-        records: &[u8],
-        epochs: &Epochs,
-        may_skip: bool,
-    ) -> Option<(usize, Offset)> {
-        let (mut length, mut next) = (0, self.offsets.start);
-        while let Some(header) = Header::find(&records[length..])
-            && let Some(batch) = records[length..].get(..header.size())
-            && (header.base_offset == next || may_skip && header.base_offset > next)
-            && !header.is_legacy()
-            && header.last_offset() < self.offsets.end
-            && header.crc_holds(batch)
-            && epochs
-                .epoch_of(header.base_offset)
-                .is_none_or(|epoch| epoch == header.leader_epoch)
-        {
-            (length, next) = (length + batch.len(), header.next_offset());
-        }
-        (length > 0).then_some((length, next))
-    }
-
     /// How much of another replica's records, fetched from the first corrupt offset, may overwrite the corrupt bytes, and
     /// the offset behind that.
     ///
