@@ -140,11 +140,14 @@ pub mod internal {
     pub use crate::config::shard_cpus::listed_cpus;
     pub use crate::job::BoxedJob as Task;
     pub use crate::log::offline::{IndexFiles, LogIndexCheck, verify_closed_segment};
+    pub use crate::log::tier::is_snapshot;
     pub use crate::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use crate::mutation::bug::Bug;
     pub use crate::server::format::format_storage;
     pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::round::{Batch, Command, Host, Round};
+    pub use crate::store::checkpoints::read_checkpoint_copy;
+    pub use crate::store::epochs::check_leader_epochs;
     pub use crate::store::journal::{Replayed, replay_journals};
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{

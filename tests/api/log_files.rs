@@ -185,6 +185,25 @@ fn what_is_damaged_is_told_and_the_exit_code_is_1() {
     broken("00000000000000000003.snapshot: damaged");
     fs::write(&snapshot, sound).unwrap();
 
+    for (name, wrong, what) in [
+        (
+            "t-0/leader-epoch-checkpoint",
+            "0\n1\n1 0\n",
+            "wrong about the batch of offset 0",
+        ),
+        (
+            "log-start-offset-checkpoint",
+            "0\n1\nt 0 1\n",
+            "differs from its checksummed copy",
+        ),
+    ] {
+        let path = data.join(name);
+        let sound = fs::read(&path).unwrap();
+        fs::write(&path, wrong).unwrap();
+        broken(&format!("{name}: {what}"));
+        fs::write(&path, sound).unwrap();
+    }
+
     offline(&["verify"], &[&data]).ok();
 }
 

@@ -19,10 +19,7 @@ const CHUNK_BYTES: usize = 4096;
 type Place = (usize, u64);
 
 /// The base offset of a batch in these ascending segments that refutes the epochs, if there is one.
-///
-/// # Errors
-/// A file cannot be read.
-pub fn find_epoch_mismatch(
+pub(crate) fn find_epoch_mismatch(
     epochs: &Epochs,
     segments: &[SegmentFiles<'_>],
     log_start: Offset,

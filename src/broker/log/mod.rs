@@ -45,7 +45,7 @@ mod retention;
 mod salvage;
 mod scan;
 mod segment;
-mod tier;
+pub(crate) mod tier;
 mod time;
 mod time_check;
 mod transactions;
@@ -69,6 +69,7 @@ pub use compaction::{
 };
 pub(crate) use damage::Damage;
 pub use damage::{Fault, Found};
+pub(crate) use epoch_check::find_epoch_mismatch;
 pub use epochs::{EpochStart, Epochs};
 pub use fetched::{FetchedBatch, Misplaced};
 pub use index::{

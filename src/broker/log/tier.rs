@@ -164,7 +164,7 @@ impl Log {
 }
 
 /// Whether a file is an intact producer snapshot.
-pub(crate) fn is_snapshot(file: &[u8]) -> bool {
+pub fn is_snapshot(file: &[u8]) -> bool {
     Producers::is_intact(file)
 }
 

@@ -1,10 +1,14 @@
 //! Writes `leader-epoch-checkpoint` when the log's epochs change. `durability/epochs.rs` has the rules.
 
 use super::durability::EpochWrite;
+use super::lazy_files::LazyFiles;
 use super::{Background, Lane, Store, files, jobs};
+use crate::io::{Disk, OpenMode};
 use crate::job::Operations;
-use crate::log::{EpochStart, Epochs};
-use crate::types::LeaderEpoch;
+use crate::log::{self, EpochStart, Epochs, FileKind, SegmentFiles, Source};
+use crate::types::{LeaderEpoch, Offset};
+use std::io;
+use std::path::Path;
 
 impl Store {
     /// This broker leads the partition with that epoch from here on.
@@ -58,4 +62,37 @@ impl Store {
             self.write_epochs(out);
         }
     }
+}
+
+/// Checks a log's epochs as opening it does, for tools. Returns the base offset of a batch that refutes them, in the
+/// segments with these ascending bases.
+///
+/// # Errors
+/// A segment cannot be read.
+pub fn check_leader_epochs(
+    disk: &dyn Disk,
+    directory: &Path,
+    epochs: &Epochs,
+    bases: &[Offset],
+) -> io::Result<Option<Offset>> {
+    let lazy_files = LazyFiles::new(disk, directory);
+    let mut sources = Vec::new();
+    for &base in bases {
+        let records = lazy_files.add(log::file_name(base, FileKind::Log), OpenMode::Read)?;
+        let index = lazy_files.add(log::file_name(base, FileKind::Index), OpenMode::Read);
+        sources.push((base, records, index.ok()));
+    }
+    let segments: Vec<SegmentFiles<'_>> = sources
+        .iter()
+        .map(|(base, records, index)| SegmentFiles {
+            base: *base,
+            log: records,
+            modified: records.modified(),
+            index: index.as_ref().map(|index| index as &dyn Source),
+            timeindex: None,
+            txnindex: None,
+        })
+        .collect();
+    let start = epochs.entries().first().map_or(Offset(0), |it| it.start);
+    log::find_epoch_mismatch(epochs, &segments, start).map_err(|failure| failure.error)
 }

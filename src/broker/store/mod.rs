@@ -37,7 +37,7 @@ mod closed_files;
 mod compaction;
 mod disk_errors;
 mod durability;
-mod epochs;
+pub(crate) mod epochs;
 pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;

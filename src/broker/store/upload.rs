@@ -34,6 +34,8 @@ pub(crate) struct SegmentUpload {
     unconfirmed: Option<(log::Segment, bool)>,
     /// The leader epoch checkpoint up to the segment's end.
     epochs: String,
+    /// The transactions that are open at the segment's end and aborted later. A rebuilt snapshot may lack them.
+    aborted_later: Vec<log::Aborted>,
 }
 
 /// The files that go with a segment.
@@ -75,6 +77,7 @@ impl Store {
         self.log.check_transactions(&mut verifier, None);
         let mut epochs = self.log.epochs().clone();
         epochs.give_up_from(verifier.offsets().end);
+        let end = verifier.offsets().end;
         let has_aborts = self.log.has_abort_markers(verifier.offsets());
         SegmentUpload {
             directory: self.directory.clone(),
@@ -87,6 +90,7 @@ impl Store {
                 .is_unconfirmed(segment.base)
                 .then_some((*segment, has_aborts)),
             epochs: epochs.text(),
+            aborted_later: self.log.aborted_between(end, end),
         }
     }
 }
@@ -116,7 +120,8 @@ impl SegmentUpload {
             Some(snapshot) => snapshot,
             None => {
                 let segment = FileSource::new(disk, open()?)?;
-                log::snapshot_after(&segment, offsets, rebuilt.unwrap_or(&before))?
+                let replayed = log::snapshot_after(&segment, offsets, rebuilt.unwrap_or(&before))?;
+                log::with_open_transactions(&replayed, &self.aborted_later)
             }
         };
 

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::output::{Out, known};
 use crate::time;
 use clap::Args;
-use millstream::batch::crc32c;
+use millstream::internal::is_snapshot;
 use millstream::log::{
     Epochs, FileKind, OffsetIndex, TimeIndex, parse_aborted, parse_offsets,
     parse_partition_metadata,
@@ -241,17 +241,9 @@ impl Dump {
 const HEAD_BYTES: usize = 10;
 const ENTRY_BYTES: usize = 46;
 
-/// Whether a broker reads this `.snapshot`.
-pub(super) fn is_sound_snapshot(bytes: &[u8]) -> bool {
-    bytes.len() >= HEAD_BYTES
-        && bytes[..2] == [0, 1]
-        && bytes[2..6] == crc32c(&bytes[6..]).to_be_bytes()
-        && (bytes.len() - HEAD_BYTES).is_multiple_of(ENTRY_BYTES)
-}
-
 /// The producers of a `.snapshot`.
 fn snapshot(out: &mut Out, bytes: &[u8]) -> Result<(), Failure> {
-    if !is_sound_snapshot(bytes) {
+    if !is_snapshot(bytes) {
         return say(out, "DAMAGED: nobody reads it");
     }
     for entry in bytes[HEAD_BYTES..].chunks_exact(ENTRY_BYTES) {

@@ -1,21 +1,25 @@
 //! `log verify`: whether the files are what a broker relies on.
 //!
 //! Checked are the batches (whole, CRC, records that can be read, offsets and epochs that ascend), the
-//! indexes by the scrubber's rules, the producer snapshots' CRC, and the checkpoints against the logs.
+//! indexes by the scrubber's rules, the producer snapshots' CRC, and the checkpoints against the logs and
+//! their checksummed copies.
 
 use super::batches::{Batch, Batches, Next};
-use super::dump::is_sound_snapshot;
 use super::places::{Kind, entries, holds_metadata, is_directory, kind_of, partition_of};
 use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
-use millstream::internal::{IndexFiles, LogIndexCheck};
+use millstream::internal::{
+    IndexFiles, LogIndexCheck, check_leader_epochs, is_snapshot, read_checkpoint_copy,
+};
 use millstream::log::{
     Epochs, FileKind, Stage, file_name, parse_offsets, parse_partition_metadata,
 };
 use millstream::metadata::{MetaProperties, State, parse_snapshot_name};
 use millstream::sorted::SortedMap;
+use millstream::store::files::LEADER_EPOCHS;
 use millstream::store::quarantine::EntryName;
+use millstream::sys::Files;
 use millstream::types::{LeaderEpoch, Offset};
 use millstream::wire::{MetadataRecord, Reader};
 use serde_json::{Value, json};
@@ -141,6 +145,13 @@ impl Findings {
         match kind {
             Kind::Offsets => {
                 let text = String::from_utf8_lossy(&read(path)?).into_owned();
+                if read_checkpoint_copy(&Files, path).is_some_and(|copy| copy != text.as_bytes()) {
+                    self.problem(
+                        path,
+                        "differs from its checksummed copy: the next start restores it",
+                    );
+                    return Ok(());
+                }
                 let Some(offsets) = parse_offsets(&text) else {
                     self.problem(path, "cannot be read");
                     return Ok(());
@@ -209,10 +220,11 @@ impl Findings {
         for (path, kind) in files {
             match kind {
                 Kind::Segment(base, FileKind::Log, Stage::Live) => logs.push((*base, path)),
-                Kind::Segment(_, FileKind::Snapshot, Stage::Live)
-                    if !is_sound_snapshot(&read(path)?) =>
-                {
-                    self.problem(path, "damaged: producers would be read from the log again");
+                Kind::Segment(_, FileKind::Snapshot, Stage::Live) if !is_snapshot(&read(path)?) => {
+                    self.problem(
+                        path,
+                        "damaged: a broker rebuilds it from the log or the remote tier",
+                    );
                 }
                 Kind::Epochs => {
                     let text = String::from_utf8_lossy(&read(path)?).into_owned();
@@ -238,6 +250,18 @@ impl Findings {
             epoch: LeaderEpoch::UNKNOWN,
             indexes: LogIndexCheck::new(partition.epochs.as_ref()),
         };
+        if let Some(epochs) = &partition.epochs {
+            let bases: Vec<Offset> = logs.iter().map(|(base, _)| *base).collect();
+            let refuted_at = check_leader_epochs(&Files, directory, epochs, &bases)
+                .map_err(|error| Failure::new(format!("{}: {error}", directory.display())))?;
+            if let Some(offset) = refuted_at {
+                self.problem(
+                    &directory.join(LEADER_EPOCHS),
+                    format!("wrong about the batch of offset {offset}: the next start rebuilds it"),
+                );
+                partition.epochs = None;
+            }
+        }
         for (at, (base, path)) in logs.iter().enumerate() {
             let next_base = logs.get(at + 1).map(|(base, _)| *base);
             self.segment(&partition, path, *base, next_base, &mut walk)?;
