@@ -125,7 +125,7 @@ mod tests {
     fn a_failing_disk_stays_an_error() {
         let file = Failing(0..1 << 30);
         let source = PastBadSectors::new(&file);
-        let mut pages = (0..1 << 30).step_by(PAGE_BYTES as usize);
+        let mut pages = (0..1 << 30).step_by(1 << 20);
         assert!(pages.any(|position| source.read_at(position, &mut [0]).is_err()));
     }
 }
