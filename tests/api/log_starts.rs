@@ -132,6 +132,8 @@ fn deletion_reaches_a_stopped_replica_although_the_leader_has_lost_later_segment
     three.start_broker(3);
     wait_for_records(&three, 2, &topic, 30);
     wait_for_records(&three, 3, &topic, 30);
+    // Its first segment waits for the next check of retention.
+    assert_eq!(list(&mut three.client(3), &topic, 0).offset, 30);
 }
 
 #[test]

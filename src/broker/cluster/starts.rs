@@ -220,7 +220,7 @@ fn ask(
         StartQuery::LogStart => EARLIEST,
         StartQuery::Unexpired(time) => time.0,
         StartQuery::LocalStart => EARLIEST_LOCAL,
-        StartQuery::Batch(offset) => {
+        StartQuery::Batch(offset) | StartQuery::UnexpiredBatch(offset, _) => {
             // The first batch is sent whatever the limit.
             let partition = FetchPartition {
                 partition: id.index.0,
@@ -248,7 +248,7 @@ fn ask(
 
 /// `None` for a malformed response.
 fn reply(query: StartQuery, frame: &Pieces) -> Option<Reply> {
-    let (error, offset) = if let StartQuery::Batch(_) = query {
+    let (error, offset) = if let StartQuery::Batch(_) | StartQuery::UnexpiredBatch(..) = query {
         let partition = debug_fetch::partition_of(frame)?;
         match (partition.error_code, &partition.records) {
             (ErrorCode::NONE, &Records::Range { start, length }) if length > 0 => {
@@ -256,12 +256,24 @@ fn reply(query: StartQuery, frame: &Pieces) -> Option<Reply> {
                 let bytes = &mut bytes[..length.min(HEADER_BYTES)];
                 frame.copy_at(start, bytes);
                 let header = Header::find(bytes)?;
+                if let StartQuery::UnexpiredBatch(_, time) = query {
+                    let is_unexpired = header.max_timestamp >= time;
+                    return Some(Reply::Offset(is_unexpired.then_some(header.base_offset)));
+                }
                 if header.is_legacy() || header.base_offset < Offset(0) {
                     return Some(Reply::Refused);
                 }
                 (ErrorCode::NONE, Some(header.base_offset))
             }
-            (ErrorCode::OFFSET_OUT_OF_RANGE, _) => (ErrorCode::NONE, None),
+            (ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, _) => {
+                (ErrorCode::NONE, None)
+            }
+            // The record may be only remote, which leaves the index unchallenged.
+            (ErrorCode::KAFKA_STORAGE_ERROR, _)
+                if matches!(query, StartQuery::UnexpiredBatch(..)) =>
+            {
+                (ErrorCode::NONE, None)
+            }
             (error, _) => (error, None),
         }
     } else {

@@ -316,8 +316,11 @@ impl Log {
         let (segment, at_or_after, first) = match target {
             TimeTarget::AtOrAfter(time) => {
                 // One that compaction has emptied has nothing to be found; Kafka judges it by its file's time.
+                // Nor has one that waits for its deletion.
+                let first = self.segment_of(self.local_start).base;
                 let segment = self
                     .segments()
+                    .skip_while(|segment| segment.base < first)
                     .find(|segment| segment.size > 0 && segment.largest_timestamp() >= time)?;
                 (segment, time, None)
             }

@@ -1,7 +1,7 @@
 //! Asks another replica whether it has records before this replica's log start offset that nobody has deleted.
 //!
 //! The source tells where its log starts, where its unexpired records begin by its own time index, and where its local log
-//! starts. Then it has to show the first batch to copy.
+//! starts. Then it has to show the first batch to copy. If its index finds all records expired, the last batch has to agree.
 
 use crate::types::{Offset, Timestamp};
 use std::ops::Range;
@@ -11,6 +11,8 @@ pub(crate) enum StartQuery {
     LogStart,
     /// The first record with at least that timestamp.
     Unexpired(Timestamp),
+    /// The base offset of the batch at that offset, unless all its records are older than that.
+    UnexpiredBatch(Offset, Timestamp),
     LocalStart,
     /// The base offset of the first batch at or after that offset.
     Batch(Offset),
@@ -52,23 +54,35 @@ impl StartInquiry {
         let Some(offset) = answer.filter(|offset| *offset < self.offsets.end) else {
             return Some(match self.query {
                 StartQuery::LogStart => StartFinding::Deleted,
-                StartQuery::Unexpired(_) => StartFinding::Expired,
+                StartQuery::Unexpired(time) => {
+                    self.query = StartQuery::UnexpiredBatch(self.offsets.end.plus(-1), time);
+                    return None;
+                }
+                StartQuery::UnexpiredBatch(..) => StartFinding::Expired,
                 StartQuery::LocalStart | StartQuery::Batch(_) => StartFinding::Lacks,
             });
         };
         // Expired records before an unexpired one are copied too: retention deletes whole segments.
-        if !matches!(self.query, StartQuery::Unexpired(_)) {
+        if !matches!(
+            self.query,
+            StartQuery::Unexpired(_) | StartQuery::UnexpiredBatch(..)
+        ) {
             self.offsets.start = self.offsets.start.max(offset);
         }
         let start = self.offsets.start;
         self.query = match (self.query, self.expired_before, self.remote_start) {
             (StartQuery::LogStart, Some(time), _) => StartQuery::Unexpired(time),
-            (StartQuery::LogStart | StartQuery::Unexpired(_), _, Some(remote))
-                if !self.needs_local =>
-            {
+            (
+                StartQuery::LogStart | StartQuery::Unexpired(_) | StartQuery::UnexpiredBatch(..),
+                _,
+                Some(remote),
+            ) if !self.needs_local => {
                 return Some(StartFinding::Remote(start.max(remote)));
             }
-            (StartQuery::LogStart | StartQuery::Unexpired(_), ..) => StartQuery::LocalStart,
+            (
+                StartQuery::LogStart | StartQuery::Unexpired(_) | StartQuery::UnexpiredBatch(..),
+                ..,
+            ) => StartQuery::LocalStart,
             (StartQuery::LocalStart, _, Some(remote)) => {
                 return Some(StartFinding::Remote(start.max(remote)));
             }
@@ -115,8 +129,14 @@ mod tests {
             })
         };
         assert_eq!(finding(None, false, &[100]), Some(StartFinding::Deleted));
-        assert_eq!(finding(None, false, &[0, 100]), Some(StartFinding::Expired));
-        assert_eq!(finding(None, false, &[0, -1]), Some(StartFinding::Expired));
+        assert_eq!(
+            finding(None, false, &[0, 100, -1]),
+            Some(StartFinding::Expired)
+        );
+        assert_eq!(
+            finding(None, false, &[0, -1, 100]),
+            Some(StartFinding::Expired)
+        );
         assert_eq!(
             finding(None, false, &[0, 0, 100]),
             Some(StartFinding::Lacks)
@@ -125,6 +145,7 @@ mod tests {
             finding(None, false, &[0, 0, 0, -1]),
             Some(StartFinding::Lacks)
         );
+        assert_eq!(finding(None, false, &[0, -1, 95, 0, 8]), local(10, 8));
         assert_eq!(finding(None, false, &[0, 50, 0, 8]), local(10, 8));
         assert_eq!(finding(None, false, &[20, 20, 30, 35]), local(35, 35));
     }
