@@ -5,6 +5,7 @@ use crate::members::until;
 use crate::records::batch;
 use crate::share_states::*;
 use millstream::metadata::coordinating_partition;
+use millstream::types::Offset;
 use millstream::wire::*;
 
 #[test]
@@ -101,17 +102,23 @@ fn the_first_lookup_creates_an_internal_topic_with_kafkas_records() {
     let records = until(|| state_records(&mut client, index.0), |all| all.len() == 2);
     let key = |kind| [&[0, kind, 0, 11], GROUP.as_bytes(), &topic.id.0, &[0; 4]].concat();
     let long = i64::to_be_bytes;
-    // Tag 0, the count of completed deliveries, ends both values.
-    let count = [1, 0, 4, 0, 0, 0, 0];
+    // Tag 0 is the count of completed deliveries. Kafka skips tags 19795 and 19796, the log's epoch and its start.
+    let tags = [
+        &[3, 0, 4, 0, 0, 0, 0][..],
+        &[0xd3, 0x9a, 1, 4, 0, 0, 0, 0],
+        &[0xd4, 0x9a, 1, 8],
+        &long(Offset::MAX.0),
+    ]
+    .concat();
     let snapshot = records[0].1.as_ref().unwrap();
     assert_eq!(records[0].0, key(0));
     assert_eq!(
         snapshot[..22],
         [&[0; 9][..], &[1, 0, 0, 0, 0], &long(5)].concat()
     );
-    assert_eq!(snapshot[38..], [&[1][..], &count].concat());
+    assert_eq!(snapshot[38..], [&[1][..], &tags].concat());
     let batch = [&[2][..], &long(8), &long(9), &[2, 0, 1, 0]].concat();
-    let update = [&[0; 10][..], &long(6), &batch, &count].concat();
+    let update = [&[0; 10][..], &long(6), &batch, &tags].concat();
     assert_eq!(records[1], (key(1), Some(update)));
     broker.stop();
 }

@@ -2,6 +2,8 @@
 
 use crate::broker::Directory;
 use crate::share_states::*;
+use crate::three::partition;
+use millstream::types::Offset;
 use millstream::wire::ErrorCode;
 use millstream_formats::internal::WriteStatePartition;
 
@@ -59,12 +61,13 @@ fn the_log_epoch_of_the_last_write_outlasts_reads_and_a_restart() {
     let mut share = SharePartition::new(&broker, &topic, 0);
     share.leader_epoch = 6;
     assert_eq!(read(&mut share), (3, 7));
-    // As Kafka's leader writes.
+    // Kafka's leader and an initialization name none, so the leader's and the partition's epochs stand in.
     assert_eq!(share.write(10, &[]), ErrorCode::NONE);
-    assert_eq!(read(&mut share), (-1, 0));
+    assert_eq!(read(&mut share), (6, Offset::MAX.0));
     write(&mut share, 6);
     share.state_epoch = 2;
     assert_eq!(share.initialize(20), ErrorCode::NONE);
-    assert_eq!(read(&mut share), (-1, 0));
+    let current = partition(&mut broker.client(), &topic).unwrap();
+    assert_eq!(read(&mut share), (current.leader_epoch, Offset::MAX.0));
     broker.stop();
 }

@@ -4,6 +4,7 @@ use crate::broker::{self, Broker, Directory};
 use crate::command_line::run_at;
 use crate::consumers::Consumer;
 use crate::members::{Member, commit, until};
+use crate::records::batch;
 use crate::settings::{BROKER, set};
 use crate::share_members::{ShareMember, alter, start_offsets, starts};
 use crate::update_features::disable;
@@ -139,6 +140,9 @@ fn members_and_start_offsets_survive_a_kill_and_silent_members_expire() {
     let topic = broker.topic("t", 2);
     let [mut first, mut second, mut third] =
         ["a", "b", "c"].map(|id| ShareMember::of(&broker, "g", id, &["t"]));
+    for partition in 0..2 {
+        first.client.append(&topic, partition, batch(&["v"; 6]));
+    }
     alter(&mut first.client, "g", &topic, &[(0, 5), (1, 6)]);
     second.beat();
     first.await_partitions(1);

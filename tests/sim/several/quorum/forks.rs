@@ -32,6 +32,20 @@ struct Scene(World<Round>);
 impl Scene {
     /// With `compacts`, every voter takes a snapshot after each change; otherwise never.
     fn new(seed: u64, compacts: bool) -> Scene {
+        let mut scene = Scene::started(seed, compacts, true);
+        scene.commit(&[0, 1, 2], 10);
+        scene
+    }
+
+    /// Without the client, so that the leader has nothing uncommitted.
+    fn idle(seed: u64) -> Scene {
+        let mut scene = Scene::started(seed, false, false);
+        scene.commit(&[0, 1, 2], 3);
+        scene.0.run_until(scene.0.now_us() + 3 * TIMEOUT_US);
+        scene
+    }
+
+    fn started(seed: u64, compacts: bool, has_writer: bool) -> Scene {
         let snapshot_bytes: u64 = if compacts { 1 } else { 20 << 20 };
         let settings = [
             ("controller.quorum.election.timeout.ms", TIMEOUT_US / 1_000),
@@ -57,10 +71,11 @@ impl Scene {
         plan.machines.push((1, Clock::default()));
         plan.brokers = BROKER..BROKER + 1;
         cluster::build(&mut world, &plan);
-        world.add_actor(Box::new(writer), world.now_us());
+        if has_writer {
+            world.add_actor(Box::new(writer), world.now_us());
+        }
         let mut scene = Scene(world);
         scene.start(&[0, 1, 2]);
-        scene.commit(&[0, 1, 2], 10);
         scene
     }
 
@@ -282,7 +297,7 @@ fn a_deposed_leader_does_not_confirm_a_change_that_looks_like_none() {
         (Some(Bug::LeadershipNotConfirmed), ErrorCode::NONE),
     ] {
         Bug::plant(bug);
-        let mut scene = Scene::new(0, false);
+        let mut scene = Scene::idle(0);
         let [deposed, second, third] = scene.roles();
         assert_eq!(scene.change_nothing_at(deposed), ErrorCode::NONE);
         let term = scene.progress(deposed).term;
