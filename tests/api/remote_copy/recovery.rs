@@ -38,7 +38,8 @@ fn await_condemned(broker: &Broker) -> Value {
 /// As a flipped bit does, in a log directory of a release that has no second record of the start.
 fn falsify_log_start(log_dir: &Path, start: i64) {
     let checkpoint = log_dir.join("log-start-offset-checkpoint");
-    fs::write(checkpoint, format!("0\n1\nt 0 {start}\n")).unwrap();
+    fs::write(&checkpoint, format!("0\n1\nt 0 {start}\n")).unwrap();
+    let _ = fs::remove_file(checkpoint.with_extension("tmp"));
     let _ = fs::remove_file(log_dir.join("t-0/millstream-log-start"));
 }
 
@@ -107,7 +108,9 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
     for lost in ["t-0", "__remote_log_metadata-0"] {
         fs::remove_dir_all(directory.data().join(lost)).unwrap();
     }
-    fs::remove_file(directory.data().join("log-start-offset-checkpoint")).unwrap();
+    let checkpoint = directory.data().join("log-start-offset-checkpoint");
+    fs::remove_file(checkpoint.with_extension("tmp")).unwrap();
+    fs::remove_file(checkpoint).unwrap();
 
     remote.set_available(false);
     let broker = remote.broker(&directory, &[]);
