@@ -489,8 +489,8 @@ fn apply(disk: &dyn Disk, directory: &Path, loaded: &log::Loaded) -> io::Result<
             let file = disk.open(&path(rebuilt.base, FileKind::Log), OpenMode::Write)?;
             let info = disk.info(&file)?;
             files::write_again(disk, &file, 0..info.length)?;
-            // Retention and the list of segments go by this time.
-            disk.set_modified(&file, info.modified_ms)?;
+            // Retention and the list of segments go by this time. Only the file's owner may set it.
+            let _ = disk.set_modified(&file, info.modified_ms);
             // A missing offset index makes the next load repeat the rebuild, so it is removed first and written last.
             files::unlink_if_there(disk, &path(rebuilt.base, FileKind::Index))?;
         }

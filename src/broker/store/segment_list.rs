@@ -3,7 +3,7 @@
 //! It is written beside the appends, after a seal or a swap. A deletion waits for it, so that it never names a segment
 //! that this broker has deleted. A log without closed segments has no such file.
 
-use super::{Background, Store, files};
+use super::{Background, Store, files, is_disk_full};
 use crate::integrity::SegmentList;
 use crate::io::{Disk, OpenMode};
 use crate::job::{Operations, jobs};
@@ -88,14 +88,19 @@ impl Store {
 
 jobs! {
     WriteList(disk, directory: PathBuf, list: SegmentList) in Bulk -> Result<()> {
-        write(disk, &directory, &list, true);
-        Ok(())
+        write(disk, &directory, &list, true)
+            .inspect_err(|error| tracing::warn!(directory = %directory.display(), "failed to update {FILE_NAME}: {error}"))
     }
 }
 
 /// Rewrites the file in place, which needs no space for a shorter list. If that fails the file is removed: the log does
 /// without a list, but a stale one could mislead.
-pub(super) fn write(disk: &dyn Disk, directory: &Path, list: &SegmentList, is_synced: bool) {
+pub(super) fn write(
+    disk: &dyn Disk,
+    directory: &Path,
+    list: &SegmentList,
+    is_synced: bool,
+) -> Result<()> {
     let path = directory.join(FILE_NAME);
     let overwrite = || -> Result<()> {
         files::note(disk, &path, &list.encode())?;
@@ -106,16 +111,15 @@ pub(super) fn write(disk: &dyn Disk, directory: &Path, list: &SegmentList, is_sy
     };
     if !list.is_empty() {
         match overwrite() {
-            Ok(()) => return,
+            Ok(()) => return Ok(()),
             Err(error) => tracing::debug!("failed to write {}: {error}", path.display()),
         }
     }
     let removed = disk
         .unlink(&path)
         .and_then(|()| disk.sync_directory(directory));
-    if let Err(error) = removed
-        && error.kind() != ErrorKind::NotFound
-    {
-        tracing::warn!("failed to remove the outdated {}: {error}", path.display());
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound || is_disk_full(&error) => Ok(()),
+        removed => removed,
     }
 }

@@ -217,7 +217,7 @@ impl<'a> LostSegments<'a> {
         if self.list.as_ref() != Some(&list) && (self.has_list_file || !list.is_empty()) {
             // The first start after an upgrade writes a list for every log, and losing one of those does no harm.
             let is_synced = self.has_list_file || !gaps.is_empty();
-            segment_list::write(self.disk, self.directory, &list, is_synced);
+            segment_list::write(self.disk, self.directory, &list, is_synced)?;
         }
         if !gaps.is_empty() {
             log.damage.get_or_insert_default().gaps = gaps;
