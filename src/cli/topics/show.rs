@@ -31,7 +31,7 @@ impl List {
                     json!({
                         "name": topic.name,
                         "id": topic.id.to_string(),
-                        "internal": topic.holds_broker_state(),
+                        "internal": topic.internal,
                         "partitions": topic.partitions.len(),
                         "replication_factor": replication_factor(topic),
                     })
@@ -151,7 +151,7 @@ fn describe_json(
     json!({
         "name": topic.name,
         "id": topic.id.to_string(),
-        "internal": topic.holds_broker_state(),
+        "internal": topic.internal,
         "partitions": partitions,
         "configs": configs,
     })
