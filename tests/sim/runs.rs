@@ -63,9 +63,12 @@ pub struct Failure {
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let variables = ["SIM_KINDS", "SIM_MUTATION"]
+            .map(|name| std::env::var(name).map_or(String::new(), |it| format!("{name}={it} ")))
+            .concat();
         write!(
             f,
-            "{}\nseed {}: {}\nreplay: SIM_SEED={} cargo test --features mutations --test sim {} -- --nocapture",
+            "{}\nseed {}: {}\nreplay: {variables}SIM_SEED={} cargo test --features mutations --test sim {} -- --nocapture",
             self.tail, self.seed, self.said, self.seed, self.test
         )
     }

@@ -47,7 +47,7 @@ pub fn count(moves: u64) {
 }
 
 /// Returns how many partitions have moved.
-fn with_moves(run: impl FnOnce() -> Result<(), Box<Failure>>) -> Result<u64, Box<Failure>> {
+pub fn with_moves(run: impl FnOnce() -> Result<(), Box<Failure>>) -> Result<u64, Box<Failure>> {
     IS_ENABLED.set(true);
     let result = run();
     IS_ENABLED.set(false);

@@ -1,10 +1,10 @@
-//! Failed reads, writes that hang, and bits that flip in place.
+//! Failed reads, writes that hang, bits that flip in place, and files that lose their end or vanish.
 
-use super::{Inode, SimDisk, State, errno};
+use super::{Inode, SECTOR, SimDisk, State, errno};
 use crate::weather::DiskWeather;
 use millstream::io::File;
 use std::io::Result;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 impl SimDisk {
     /// Changes some of the delays and faults.
@@ -45,6 +45,42 @@ impl SimDisk {
             *durable ^= bits;
         }
         *file.flips.entry(position).or_default() ^= bits;
+    }
+
+    /// Truncates a file that no process has open, in the page cache and on the device.
+    pub fn shorten(&self, path: &Path, length: usize) {
+        let mut state = self.state();
+        let inode = state.find(path).expect("the file exists");
+        let Some(Inode::File(file)) = state.inodes.get_mut(&inode) else {
+            panic!("{path:?} is not a file");
+        };
+        file.written.truncate(length);
+        file.durable.truncate(length);
+        file.dirty.retain(|sector| sector * SECTOR < length);
+        file.flips.split_off(&length);
+    }
+
+    /// Durably removes a file, or a directory with its contents, if it exists.
+    pub fn remove(&self, path: &Path) {
+        let mut state = self.state();
+        let (parent, name) = state.place(path).expect("the parent exists");
+        let parent = state.directory(parent).expect("a directory");
+        parent.entries.remove(&name);
+        parent.durable.remove(&name);
+        for change in &mut parent.changes {
+            change.retain(|(changed, _)| *changed != name);
+        }
+    }
+
+    /// All files at or below a path that exists.
+    pub fn files(&self, path: &Path) -> Vec<PathBuf> {
+        match self.names(path) {
+            Some(names) => names
+                .iter()
+                .flat_map(|name| self.files(&path.join(name)))
+                .collect(),
+            None => vec![path.to_owned()],
+        }
     }
 
     /// The positions of a file that have flipped bits.

@@ -48,6 +48,7 @@ pub struct Audit {
     pub triggers: Vec<(Trigger, usize)>,
     /// The store of a cluster with tiered storage.
     pub bucket: Option<Arc<Bucket>>,
+    audits_replicas: bool,
     loses_nothing: bool,
     has_balancer: bool,
     operator_reassigns: bool,
@@ -70,8 +71,9 @@ impl Audit {
             images: vec![Vec::new(); plan.machines.len()],
             quorum: (plan.voters > 0).then(|| quorum::audit::Audit::new(plan)),
             is_single: plan.voters == 0 || plan.growth_us.is_some(),
+            audits_replicas: plan.audits_replicas,
             loses_nothing: plan.loses_nothing(),
-            has_balancer: plan.has_balancer,
+            has_balancer: plan.has_balancer && plan.audits_replicas,
             operator_reassigns: plan.has(Theme::Reassignments),
             ..Audit::default()
         };
@@ -103,7 +105,7 @@ impl Audit {
                 .quorum
                 .as_ref()
                 .is_some_and(|quorum| quorum.has_news(world))
-            || truncations(world) != self.truncations
+            || self.audits_replicas && truncations(world) != self.truncations
     }
 
     /// Does the checks that are due.
@@ -113,6 +115,9 @@ impl Audit {
         let syncs = world.machines[CONTROLLER].disk.syncs();
         if std::mem::replace(&mut self.syncs, syncs) != syncs || self.quorum.is_some() {
             self.follow_controller(world);
+        }
+        if !self.audits_replicas {
+            return;
         }
         let truncations = truncations(world);
         if std::mem::replace(&mut self.truncations, truncations) != truncations {
@@ -143,6 +148,9 @@ impl Audit {
 
     /// Notes the high watermarks, and checks that in-sync replicas reach them.
     pub fn check_ends(&mut self, world: &mut World<Round>) {
+        if !self.audits_replicas {
+            return;
+        }
         self.ends_due_us = world.now_us() + CHECK_ENDS_US;
         let replicas = self.replicas(world);
         replicas.check_ends(&self.elections, &mut self.ledger.borrow_mut());
@@ -246,6 +254,9 @@ impl Audit {
             if topic != TOPIC && old.is_some_and(|old| old.isr.len() < partition.isr.len()) {
                 expanded.push(topic);
             }
+        }
+        if !self.audits_replicas {
+            return self.ledger.borrow_mut().install(image);
         }
         let lossy = self.elections.judge(&self.ledger.borrow(), &image);
         self.ledger.borrow_mut().install(image.clone());

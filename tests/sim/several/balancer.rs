@@ -26,7 +26,12 @@ impl Plan {
             |plan: &Plan| plan.has_records() && plan.brokers.len() > plan.replicas as usize;
         let mut plans = (0..1000).map(|skipped| Plan::draw(seed + skipped * 1000 * Theme::COUNT));
         let mut plan = plans.find(has_room).unwrap_or_else(|| Plan::draw(seed));
-        let random = &mut Random::new(seed).fork("balancer");
+        plan.enable_balancer(&mut Random::new(seed).fork("balancer"));
+        plan
+    }
+
+    /// Turns the balancer on.
+    pub fn enable_balancer(&mut self, random: &mut Random) {
         let settings = [
             (
                 "millstream.balancer.rebuild.timeout.ms",
@@ -45,12 +50,11 @@ impl Plan {
                 *random.pick(&[100_000, 100_000, 1 << 40]),
             ),
         ];
-        plan.settings
+        self.settings
             .extend(settings.map(|(name, value)| (name, value.to_string())));
-        plan.settings
+        self.settings
             .push(("millstream.balancer.enable", "true".into()));
-        plan.has_balancer = true;
-        plan
+        self.has_balancer = true;
     }
 }
 

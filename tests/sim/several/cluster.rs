@@ -86,6 +86,8 @@ pub struct Launcher {
     cluster_id: OnceCell<String>,
     /// The store of a cluster with tiered storage.
     pub bucket: Option<Arc<Bucket>>,
+    /// The next process is not configured for tiered storage.
+    pub lacks_store: Cell<bool>,
 }
 
 /// Sets the machines up. None runs yet.
@@ -185,9 +187,16 @@ fn boot(plan: Plan, machine: usize, launcher: Rc<Launcher>) -> Boot<Round> {
                 })
                 .collect();
             let launch = launcher.next.take();
+            let (mut plan, lacks_store) = (plan.clone(), launcher.lacks_store.take());
+            plan.settings.retain(|(name, _)| {
+                !lacks_store
+                    || !["remote.", "rsm.", "rlmm."]
+                        .iter()
+                        .any(|it| name.starts_with(it))
+            });
             let config = Arc::new(config(&plan, machine, launch == Launch::Single));
             config.load_security()?;
-            if let Some(bucket) = &launcher.bucket {
+            if let Some(bucket) = launcher.bucket.as_ref().filter(|_| !lacks_store) {
                 use_object_store(&config, bucket.clone());
             }
             let workers = if launch == Launch::Single {

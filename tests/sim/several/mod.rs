@@ -63,6 +63,7 @@ mod committer;
 mod consumer;
 mod durable;
 mod elections;
+mod everything;
 mod faults;
 mod fleet;
 mod founder;

@@ -245,7 +245,8 @@ fn reassignment(
     }
 }
 
-fn log_dir_change(
+/// Moves the recipient's replica to that log directory.
+pub fn log_dir_change(
     (topic, index): (String, i32),
     log_dir: &'static str,
 ) -> AlterReplicaLogDirsRequest<'static> {

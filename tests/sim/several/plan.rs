@@ -144,6 +144,8 @@ pub struct Plan {
     pub growth_us: Option<u64>,
     /// Whether votes and commits are compared with what is durable.
     pub audits_journals: bool,
+    /// Whether elections and the replicas' files are checked, which presumes that those files are intact.
+    pub audits_replicas: bool,
     /// Whether the nodes have an authorizer, and a client creates ACLs.
     pub has_acls: bool,
     /// Whether the balancer is enabled, and the operator decommissions brokers.
@@ -275,6 +277,7 @@ impl Plan {
             timeout_us,
             growth_us,
             audits_journals: true,
+            audits_replicas: true,
             has_balancer: false,
             tiering: None,
             has_acls: has_records

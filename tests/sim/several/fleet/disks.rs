@@ -168,33 +168,41 @@ impl Fleet<'_> {
         self.schedule(0, Step::Boot(machine));
     }
 
-    /// `millstream cluster recover --execute`.
-    fn recover_metadata(&mut self) {
+    /// `millstream cluster recover --execute` on a controller's machine, with the log directories of `brokers`.
+    pub(super) fn execute_recovery(&self, target: usize, brokers: impl Iterator<Item = usize>) {
         let mut sources = Vec::new();
-        for machine in self.sources() {
+        for machine in brokers {
             let disk = &*self.world.machines[machine].disk;
             for log_dir in &LOG_DIRS[..self.plan.log_dirs] {
                 sources.extend(recover::read_directory(disk, Path::new(log_dir)));
             }
         }
-        let controller = &self.world.machines[CONTROLLER];
+        let controller = &self.world.machines[target];
         let options = recover::Options {
             now: controller.now(self.world.now_us()).wall,
             seed: self.world.now_us(),
             force: false,
         };
-        let config = cluster::config(self.plan, CONTROLLER, true);
+        let config = cluster::config(self.plan, target, self.plan.voters == 0);
         recover::plan(&config, &*controller.disk, &sources, options)
             .and_then(|plan| plan.execute(&*controller.disk))
             .unwrap_or_else(|error| panic!("cluster recover: {error}"));
-        self.machines[CONTROLLER].disks.recovered_end = self.metadata_end(CONTROLLER);
         self.count("metadata recoveries");
+    }
+
+    /// Recovers the metadata of the single controller.
+    pub(super) fn recover_metadata(&mut self) {
+        self.execute_recovery(CONTROLLER, self.sources());
+        self.machines[CONTROLLER].disks.recovered_end = self.metadata_end(CONTROLLER);
         self.audit.damage(CONTROLLER);
         self.audit.recovered(&mut self.world);
     }
 
     /// A process refuses to start. As in Kafka, it may after a disk error, or if one restored disk has a partition that the other has too.
     pub(super) fn resolve_refusal(&mut self, machine: usize, error: &str) {
+        if self.machines[machine].note_refusal(error) {
+            return self.crash(machine, Crash::Kill);
+        }
         if self.has_seen_disk_error(machine) {
             self.crash(machine, Crash::Kill);
             if !self.audit.impostors.contains(&machine) {

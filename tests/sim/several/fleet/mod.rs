@@ -1,6 +1,7 @@
 //! The machines of a running cluster: applies the plan's faults to them, and restarts their processes.
 
 mod disks;
+mod manual;
 mod sickness;
 mod voters;
 
@@ -64,8 +65,12 @@ struct Machine {
     has_flips: bool,
     /// Its process may have met a controller with the wrong metadata, and so may refuse to go on.
     has_met_impostor: bool,
-    /// It is a duplicate that was taken out of service.
+    /// It is out of service: a duplicate, or a node that the operator has stopped.
     is_retired: bool,
+    /// Any of its files may be damaged, so its process may refuse to run.
+    has_damaged_files: bool,
+    /// Why it has refused. It stays down until the operator starts it.
+    refusal: Option<String>,
     disks: Disks,
 }
 
@@ -451,6 +456,7 @@ impl<'a> Fleet<'a> {
         }
         let has_seen_disk_error = self.has_seen_disk_error(machine);
         let has_cause = has_seen_disk_error
+            || self.machines[machine].has_damaged_files
             || self.plan.is_broker(machine) && self.is_replaced(machine)
             || self.machines[machine].has_met_impostor
                 && (self.plan.voters == 0 || self.plan.is_broker(machine));
@@ -473,10 +479,15 @@ impl<'a> Fleet<'a> {
                 .note(format_args!("process {machine} fails: {failure:?}"));
             self.count("refusals to go on");
         }
+        if let Some(failure) = failure {
+            self.machines[machine].note_refusal(failure);
+        }
         self.world.end_process(machine);
         self.audit.follow_controller(&mut self.world);
         self.schedule(down_us.unwrap_or(RESTART_US), Step::Boot(machine));
-        self.check_takeover();
+        if self.plan.audits_replicas {
+            self.check_takeover();
+        }
     }
 }
 

@@ -29,23 +29,9 @@ impl Archive {
     pub fn read(bucket: &Bucket, disks: &[Arc<SimDisk>]) -> Archive {
         let mut archive = Archive {
             segments: segments(disks),
-            keys: BTreeSet::new(),
+            keys: bucket.keys(),
             batches: BTreeMap::new(),
         };
-        let mut next = None;
-        loop {
-            let page = bucket
-                .objects
-                .list("", next.as_deref())
-                .expect("memory does not fail");
-            archive
-                .keys
-                .extend(page.objects.into_iter().map(|object| object.key));
-            next = page.next;
-            if next.is_none() {
-                break;
-            }
-        }
         for segment in archive
             .segments
             .values()

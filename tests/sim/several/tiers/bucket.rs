@@ -8,6 +8,7 @@ use crate::tasks;
 use crate::world::{Actor, Stage};
 use millstream_remote::{Error, ErrorKind, MemoryStore, ObjectStore, Page, Result};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read, Write};
 use std::ops::Range;
@@ -33,6 +34,7 @@ struct State {
     slow_one_in: u64,
     failure_one_in: u64,
     is_down: bool,
+    is_reliable: bool,
     /// Writes that have timed out: ticks left, key, and the object unless it is deleted.
     late: Vec<(u64, String, Option<Vec<u8>>)>,
     events: Vec<&'static str>,
@@ -55,6 +57,7 @@ impl Bucket {
             slow_one_in: *random.pick(&[0, 10, 40]),
             failure_one_in: *random.pick(&[0, 10, 30, 100]),
             is_down: false,
+            is_reliable: false,
             late: Vec::new(),
             events: Vec::new(),
             random,
@@ -62,6 +65,25 @@ impl Bucket {
         Bucket {
             objects: MemoryStore::default(),
             state: Mutex::new(state),
+        }
+    }
+
+    /// From now on it is neither slow nor down, and no call fails.
+    pub fn make_reliable(&self) {
+        self.state().is_reliable = true;
+    }
+
+    /// The keys of all objects.
+    pub fn keys(&self) -> BTreeSet<String> {
+        let (mut keys, mut next) = (BTreeSet::new(), None);
+        loop {
+            let page = self.objects.list("", next.as_deref());
+            let page = page.expect("memory does not fail");
+            keys.extend(page.objects.into_iter().map(|object| object.key));
+            next = page.next;
+            if next.is_none() {
+                return keys;
+            }
         }
     }
 
@@ -204,7 +226,7 @@ impl Actor for StoreWeather {
     fn timer(&mut self, _name: u64, stage: &mut Stage<'_>) {
         let (state, ledger) = (&mut *self.bucket.state(), &mut *self.ledger.borrow_mut());
         ledger.now_ms = stage.wall_ms();
-        if ledger.phase == Phase::Finishing {
+        if state.is_reliable || ledger.phase == Phase::Finishing {
             (state.slow_one_in, state.failure_one_in) = (0, 0);
             self.outages.clear();
         }

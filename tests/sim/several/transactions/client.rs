@@ -9,6 +9,7 @@ use crate::several::brokers::{Brokers, Heard, Question};
 use crate::several::ledger::Ledger;
 use crate::several::plan::Plan;
 use crate::world::{Actor, Stage};
+use millstream::batch::verify;
 use millstream::types::PartitionIndex;
 use millstream::wire::{Body, ErrorCode};
 use std::cell::RefCell;
@@ -95,11 +96,24 @@ impl Context<'_, '_> {
 
     /// Whether the error is retriable, in which case the leaders are looked up again.
     pub fn retries(&mut self, error: ErrorCode) -> bool {
-        let is_retriable = RETRIABLE.contains(&error);
+        let is_retriable = RETRIABLE.contains(&error)
+            || self.history.has_damage && error == ErrorCode::CORRUPT_MESSAGE;
         if is_retriable {
             self.router.leaders.clear();
         }
         is_retriable
+    }
+
+    /// Whether a batch that was fetched from an uncompacted log may be the one at `offset` after damage. The CRC does not
+    /// cover its base offset.
+    pub fn is_damaged(&self, batch: &[u8], offset: i64) -> bool {
+        self.history.has_damage && !verify(batch).is_ok_and(|header| header.base_offset.0 == offset)
+    }
+
+    /// Whether a client that makes load skips this turn.
+    pub fn is_idle(&mut self) -> bool {
+        let percent = self.history.idle_percent;
+        percent > 0 && self.stage.random.percent(percent)
     }
 
     /// Counts one event.
@@ -186,7 +200,7 @@ impl Actor for Client {
         for node in self.router.brokers.give_late_ones_up(stage) {
             self.on_disconnect(node);
         }
-        if self.router.in_flight.is_none() {
+        if self.router.in_flight.is_none() && !self.history.borrow().is_paused {
             self.resume(None, stage);
         }
         let wait_us = stage.random.between(1_000, TICK_US_MAX);

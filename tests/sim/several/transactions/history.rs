@@ -37,6 +37,12 @@ pub struct History {
     pub is_set_up: bool,
     /// The topic is compacted. Its keys are unique, so only aborted records are removed.
     pub is_compacted: bool,
+    /// Files have been damaged, so a consumer may meet corruption, and has to fetch again.
+    pub has_damage: bool,
+    /// The clients send no new requests.
+    pub is_paused: bool,
+    /// The share of their turns that producers and repeated readers skip, which makes a run cheaper.
+    pub idle_percent: u64,
     /// All transactions.
     pub transactions: Vec<Transaction>,
     /// Requests to be sent on another connection, each from a time on.

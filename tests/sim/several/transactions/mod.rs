@@ -16,13 +16,13 @@
 //! The old protocol cannot tell a late request from one of the next transaction (KAFKA-17754), so its producers bump
 //! their epoch after a transaction that may have a request in flight.
 
-mod client;
-mod history;
+pub mod client;
+pub mod history;
 mod producer;
 mod readers;
 mod request;
 mod setup;
-mod shares;
+pub mod shares;
 
 use super::faults::{self, Fault, Symptom};
 use super::fleet::Fleet;
@@ -162,7 +162,8 @@ fn play(seed: u64, is_tiered: bool, trace: &Rc<RefCell<Trace>>) -> Counts {
     ledger.take().counts
 }
 
-fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<dyn Script>> {
+/// The setup, the producers and the readers of [`TOPIC`].
+pub fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<dyn Script>> {
     let level = *random.pick(&[0, 1, 2, 2, 2, 2]);
     history.is_compacted = random.one_in(2) && plan.tiering.is_none();
     let mut scripts: Vec<Box<dyn Script>> = vec![
@@ -189,7 +190,7 @@ fn scripts(plan: &Plan, random: &mut Random, history: &mut History) -> Vec<Box<d
 }
 
 /// What keeps the run from ending, in words.
-fn unsettled(fleet: &mut Fleet<'_>, history: &RefCell<History>) -> Option<String> {
+pub fn unsettled(fleet: &mut Fleet<'_>, history: &RefCell<History>) -> Option<String> {
     if !fleet.is_steady() {
         return Some("a process is stopping or down".into());
     }
@@ -228,7 +229,7 @@ fn run(seed: u64, mutation: Option<Mutation>, detail: Detail) -> Result<Counts, 
 }
 
 /// Runs so many seeds from `SIM_FIRST` on, and returns what they have seen. With `SIM_SEED`, prints the trace of that one.
-fn explore(
+pub fn explore(
     count: u64,
     run: impl Fn(u64, Detail) -> Result<Counts, Box<Failure>> + Sync,
 ) -> Option<Counts> {
@@ -257,7 +258,7 @@ fn explore(
         },
     );
     let (total, failures) = results.into_inner().expect("all threads ended");
-    println!("transaction seeds {first}..{}: {total:?}", first + count);
+    println!("seeds {first}..{}: {total:?}", first + count);
     report(&failures, |seed| run(seed, Detail::Text));
     Some(total)
 }

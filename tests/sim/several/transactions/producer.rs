@@ -173,6 +173,7 @@ impl Script for Producer {
         if context.history.is_set_up
             && !has_stopped
             && self.paused_until_us <= context.stage.now_us
+            && !context.is_idle()
             && self.request.send(context)
         {
             self.note_commit(context);

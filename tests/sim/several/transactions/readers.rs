@@ -50,7 +50,7 @@ impl RecordReader {
 
 impl Script for RecordReader {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
-        if self.is_rereader && !context.stage.random.one_in(3) {
+        if self.is_rereader && (!context.stage.random.one_in(3) || context.is_idle()) {
             return;
         }
         let partition = FetchPartition {
@@ -101,6 +101,9 @@ impl Script for RecordReader {
         let mut aborted = result.aborted_transactions.clone().unwrap_or_default();
         let (from, mut visible) = (self.position, Vec::new());
         for (position, header) in scan(bytes) {
+            if context.is_damaged(&bytes[position..position + header.size()], self.position) {
+                break;
+            }
             let (offset, producer) = (header.base_offset.0, header.producer_id.0);
             if context.history.is_compacted && offset > self.position {
                 context.count("compacted ranges skipped");
@@ -176,7 +179,7 @@ impl OffsetReader {
 
 impl Script for OffsetReader {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
-        if !context.stage.random.one_in(3) {
+        if !context.stage.random.one_in(3) || context.is_idle() {
             return;
         }
         let (group_id, coordinator) = group(self.worker);

@@ -182,7 +182,10 @@ impl QueueProducer {
 
 impl Script for QueueProducer {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
-        if !self.shared.borrow().is_set_up || context.ledger.phase != Phase::Running {
+        if !self.shared.borrow().is_set_up
+            || context.ledger.phase != Phase::Running
+            || context.is_idle()
+        {
             return;
         }
         let index = context.stage.random.below(QUEUE_PARTITIONS as u64) as i32;
@@ -310,6 +313,9 @@ impl Script for LetterReader {
         };
         let bytes = &response.frame[start..start + length];
         for (position, header) in batch::scan(bytes) {
+            if context.is_damaged(&bytes[position..position + header.size()], self.position) {
+                break;
+            }
             for letter in batch::records(&bytes[position + HEADER_BYTES..position + header.size()])
             {
                 self.on_letter(&letter.expect("a valid record"), context);

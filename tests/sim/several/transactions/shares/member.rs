@@ -8,7 +8,7 @@ use crate::several::TOPIC;
 use crate::several::ledger::Phase;
 use crate::several::transactions::COORDINATORS;
 use crate::several::transactions::client::{Context, Response, Script, Target};
-use millstream::batch::{HEADER_BYTES, records, scan};
+use millstream::batch::{HEADER_BYTES, records, scan, verify};
 use millstream::metadata::{OFFSETS_TOPIC_NAME, coordinating_partition};
 use millstream::types::Uuid;
 use millstream::wire::{ApiKey, ErrorCode, Records};
@@ -468,6 +468,11 @@ fn topic_id(context: &Context<'_, '_>, (topic, _): Target) -> Uuid {
 fn record_ids(bytes: &[u8]) -> BTreeMap<i64, RecordId> {
     let mut ids = BTreeMap::new();
     for (position, header) in scan(bytes).filter(|(_, header)| !header.is_control()) {
+        // Kafka's consumer rejects such a batch for good.
+        assert!(
+            verify(&bytes[position..position + header.size()]).is_ok(),
+            "a share consumer is sent a corrupt batch: {header:?}"
+        );
         for record in records(&bytes[position + HEADER_BYTES..position + header.size()]) {
             let record = record.expect("a valid record");
             let id = identify(record.value.expect("a value"));

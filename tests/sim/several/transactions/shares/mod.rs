@@ -15,7 +15,7 @@
 //! until it notices. It cannot store an acknowledgement once its successor has read the state.
 
 mod clients;
-mod deliveries;
+pub mod deliveries;
 mod member;
 
 use super::client::{Client, Script};
@@ -64,15 +64,16 @@ const COVERAGE: [&str; 8] = [
 ];
 
 /// The topic without transactions.
-const QUEUE: &str = "queue";
+pub const QUEUE: &str = "queue";
 const QUEUE_PARTITIONS: i32 = 2;
 /// The dead-letter topic of all groups. It has one partition.
 const DEAD_LETTERS: &str = "dlq.all";
 
-type Shared = Rc<RefCell<Deliveries>>;
+/// The deliveries, as all clients share them.
+pub type Shared = Rc<RefCell<Deliveries>>;
 
-fn draw_share_plan(seed: u64, random: &mut Random) -> Plan {
-    let mut plan = draw_plan(seed, random);
+/// Gives the brokers short locks, and share coordinators that write snapshots and prune their logs within a run.
+pub fn enable_shares(plan: &mut Plan, random: &mut Random) {
     // A batch of dead letters may be as large as its topic allows.
     plan.settings.retain(|(name, _)| {
         !["queued.max.request.bytes", "socket.request.max.bytes"].contains(name)
@@ -104,7 +105,21 @@ fn draw_share_plan(seed: u64, random: &mut Random) -> Plan {
     ];
     plan.settings
         .extend(settings.map(|(name, value)| (name, value.to_string())));
-    plan
+}
+
+/// The setup, the members of all groups, the producer of the queue and the reader of dead letters.
+pub fn share_scripts(plan: &Plan, shared: &Shared, random: &mut Random) -> Vec<Box<dyn Script>> {
+    let mut scripts: Vec<Box<dyn Script>> = vec![
+        Box::new(ShareSetup::new(plan, shared.clone(), random)),
+        Box::new(QueueProducer::new(shared.clone())),
+        Box::new(LetterReader::new(shared.clone())),
+    ];
+    for group in 0..shared.borrow().groups.len() {
+        for number in 0..random.between(2, 3) {
+            scripts.push(Box::new(Member::new(group, number, shared.clone())));
+        }
+    }
+    scripts
 }
 
 fn draw_group(number: usize, plan: &Plan, random: &mut Random) -> Group {
@@ -127,7 +142,8 @@ fn draw_group(number: usize, plan: &Plan, random: &mut Random) -> Group {
 
 fn play(seed: u64, trace: &Rc<RefCell<Trace>>) -> Counts {
     let random = &mut Random::new(seed).fork("shares");
-    let plan = draw_share_plan(seed, random);
+    let mut plan = draw_plan(seed, random);
+    enable_shares(&mut plan, random);
     let mut fleet = Fleet::start(&plan, trace);
     let mut groups: Vec<Group> = (0..2)
         .map(|number| draw_group(number, &plan, random))
@@ -138,18 +154,9 @@ fn play(seed: u64, trace: &Rc<RefCell<Trace>>) -> Counts {
     }
     let ledger = fleet.audit.ledger.clone();
     let history = Rc::new(RefCell::new(History::default()));
-    let shared = Rc::new(RefCell::new(Deliveries::new(groups.clone())));
+    let shared = Rc::new(RefCell::new(Deliveries::new(groups)));
     let mut scripts = scripts(&plan, random, &mut history.borrow_mut());
-    scripts.extend([
-        Box::new(ShareSetup::new(&plan, shared.clone(), random)) as Box<dyn Script>,
-        Box::new(QueueProducer::new(shared.clone())),
-        Box::new(LetterReader::new(shared.clone())),
-    ]);
-    for group in 0..groups.len() {
-        for number in 0..random.between(2, 3) {
-            scripts.push(Box::new(Member::new(group, number, shared.clone())));
-        }
-    }
+    scripts.extend(share_scripts(&plan, &shared, random));
     for script in scripts {
         let client = Client::new(script, &plan, ledger.clone(), history.clone());
         fleet

@@ -1,0 +1,241 @@
+//! Damages files of one node. They are picked from the disk's listing, so a new kind of file is hit without being named here.
+
+use super::kinds::Kind;
+use super::run::Run;
+use super::scenario::SOLE;
+use crate::disk::{Crash, SimDisk};
+use crate::several::cluster::{CONTROLLER, LOG_DIRS};
+use crate::several::faults::SECOND_US;
+use millstream::batch::{HEADER_BYTES, Header, scan};
+use millstream::metadata::DIRECTORY;
+use millstream_remote::METADATA_TOPIC;
+use std::path::{Path, PathBuf};
+
+/// The end of a file, where its latest entry is.
+const TAIL_BYTES: usize = 16;
+/// The field of a batch that has its base offset.
+const BASE_OFFSET_BYTES: usize = 8;
+
+/// What happens to a file.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Harm {
+    /// Any bit flips: in a segment often one of a batch header, and in a text one that changes a digit.
+    Flip,
+    /// A bit in its tail is cleared, which makes a number smaller.
+    Decay,
+    Truncate,
+    Remove,
+    /// So are the other files of its segment.
+    RemoveSegment,
+}
+
+impl Run<'_> {
+    /// Damages files of that kind under a running node, or between its end and its next start.
+    pub fn damage(&mut self, kind: Kind) {
+        let mut machines = self.machines();
+        machines.retain(|machine| !self.files(*machine, kind).is_empty());
+        if machines.is_empty() {
+            return self.note(format!("no node has a file of {kind:?}"));
+        }
+        let machine = *self.random.pick(&machines);
+        self.victim = machine;
+        if self.random.one_in(5) {
+            return self.harm_files(machine, kind, &[Harm::Flip, Harm::Decay]);
+        }
+        let mut harms = [Harm::Flip, Harm::Decay].repeat(3);
+        let is_outage = self.scenario.has(Kind::Outage) && self.random.one_in(2);
+        // A voter cannot tell a shorter journal from a backup, with which it may elect a stale leader.
+        if !(is_outage && kind == Kind::ClusterMetadata) {
+            harms.extend([Harm::Truncate, Harm::Remove]);
+        }
+        if matches!(
+            kind,
+            Kind::Segment | Kind::InternalSegment | Kind::SoleSegment
+        ) {
+            harms.extend([Harm::Truncate, Harm::RemoveSegment, Harm::RemoveSegment]);
+        }
+        if is_outage {
+            return self.damage_in_outage(machine, kind, &harms);
+        }
+        // After a power failure, a sole replica may have records only in the journal, where the oracle does not look.
+        let may_lose_power = !self.scenario.has(Kind::SoleReplica);
+        let crash = self
+            .any_end()
+            .map(|how| if may_lose_power { how } else { Crash::Kill });
+        self.halt(&[machine], crash);
+        self.harm_files(machine, kind, &harms);
+        self.fleet.resume(&[machine]);
+    }
+
+    /// One node misses records and a change of the metadata. Then all crash, and it returns first, with the damaged one.
+    fn damage_in_outage(&mut self, machine: usize, kind: Kind, harms: &[Harm]) {
+        let mut others = self.machines();
+        others.retain(|other| *other != machine);
+        let first = usize::from(self.is_single_controller(others[0]));
+        let stale = others.remove(self.random.between(first as u64, 1) as usize);
+        self.halt(&[stale], None);
+        self.fleet.run_for(SECOND_US);
+        self.change_retention(None);
+        self.halt(&[&others[..], &[machine]].concat(), Some(Crash::Kill));
+        self.harm_files(machine, kind, harms);
+        self.fleet.resume(&[stale, machine]);
+        self.fleet.run_for(4 * SECOND_US);
+        self.note(format!("machines {others:?} return last"));
+        self.fleet.resume(&others);
+    }
+
+    /// Harms some or all files of one name or suffix.
+    fn harm_files(&mut self, machine: usize, kind: Kind, harms: &[Harm]) {
+        let mut files = self.files(machine, kind);
+        if files.is_empty() {
+            return;
+        }
+        let mut classes: Vec<String> = files.iter().map(|path| class(path)).collect();
+        classes.sort();
+        classes.dedup();
+        let chosen = self.random.pick(&classes);
+        files.retain(|path| class(path) == *chosen);
+        self.random.shuffle(&mut files);
+        let (some, all) = (files.len().div_ceil(3), files.len());
+        let counts = match chosen.ends_with(".log") {
+            true => [1, some, some, all],
+            false => [some, all, all, all],
+        };
+        files.truncate(*self.random.pick(&counts));
+        files.sort();
+        let harm = *self.random.pick(harms);
+        self.history.borrow_mut().has_damage = true;
+        self.fleet.set_damaged(machine, true);
+        self.count("damaged files", files.len());
+        self.destroy(&[machine], |run| {
+            let disk = run.disk(machine);
+            let details = files.iter().map(|path| {
+                let name = path
+                    .display()
+                    .to_string()
+                    .replace("/0000000000000000", "/..");
+                name + &run.harm(&disk, path, harm)
+            });
+            let details = details.collect::<Vec<_>>().join(" ");
+            run.note(format!("{harm:?} on machine {machine}: {details}"));
+        });
+    }
+
+    /// Returns the details for the report.
+    fn harm(&mut self, disk: &SimDisk, path: &Path, harm: Harm) -> String {
+        let content = disk.content(path).unwrap_or_default();
+        // Space that is allocated ahead holds nothing.
+        let length = content
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .map_or(0, |last| last + 1);
+        let is_segment = path.extension().is_some_and(|it| it == "log");
+        let batches = scan(&content).filter(|_| is_segment);
+        let starts: Vec<usize> = batches.map(|(start, _)| start).collect();
+        let is_aimed = !starts.is_empty() && self.random.one_in(2);
+        let is_text = content.is_ascii() && content.ends_with(b"\n");
+        let digits = (0..length).filter(|at| is_text && content[*at].is_ascii_digit());
+        let digits: Vec<usize> = digits.collect();
+        let (position, bit) = match harm {
+            Harm::Remove | Harm::RemoveSegment => {
+                let siblings = disk.files(path.parent().expect("it is in a directory"));
+                let is_of_segment = |other: &Path| {
+                    harm == Harm::RemoveSegment
+                        && is_segment
+                        && other.file_stem() == path.file_stem()
+                };
+                for other in siblings
+                    .iter()
+                    .filter(|it| *it == path || is_of_segment(it))
+                {
+                    disk.remove(other);
+                }
+                return String::new();
+            }
+            _ if length == 0 => return "(empty)".into(),
+            Harm::Truncate => {
+                let kept = match is_aimed {
+                    true => *self.random.pick(&starts),
+                    false if self.random.one_in(3) => 0,
+                    false => self.random.below(length as u64) as usize,
+                };
+                disk.shorten(path, kept);
+                return format!("({kept} of {length})");
+            }
+            Harm::Flip if !digits.is_empty() && !self.random.one_in(8) => {
+                (*self.random.pick(&digits), self.random.below(2))
+            }
+            Harm::Flip if is_aimed => (
+                self.random.pick(&starts) + self.random.below(HEADER_BYTES as u64) as usize,
+                self.random.below(8),
+            ),
+            Harm::Flip => (
+                self.random.below(length as u64) as usize,
+                self.random.below(8),
+            ),
+            Harm::Decay => {
+                let tail = length.saturating_sub(TAIL_BYTES)..length;
+                let bits = tail.flat_map(|position| (0..8).map(move |bit| (position, bit)));
+                let set: Vec<_> = bits
+                    .filter(|(at, bit)| (content[*at] >> bit) & 1 == 1)
+                    .collect();
+                *self.random.pick(&set)
+            }
+        };
+        disk.flip(path, position, 1 << bit);
+        let is_hit = |start: &&usize| (**start..**start + BASE_OFFSET_BYTES).contains(&position);
+        if let Some(start) = starts.iter().find(is_hit) {
+            let flipped = disk.content(path).expect("it exists");
+            let header = Header::decode(flipped[*start..].first_chunk().expect("a whole batch"));
+            let mut passes = self.passes.borrow_mut();
+            passes.misplaced.insert((header.crc, header.base_offset.0));
+        }
+        format!("({position}.{bit} of {length})")
+    }
+
+    fn files(&self, machine: usize, kind: Kind) -> Vec<PathBuf> {
+        if kind == Kind::ClusterMetadata && self.is_single_controller(machine) {
+            return Vec::new();
+        }
+        let disk = self.disk(machine);
+        let files = LOG_DIRS.iter().flat_map(|it| disk.files(Path::new(it)));
+        files.filter(|path| kind_of(path) == kind).collect()
+    }
+
+    /// Whether the machine has the only controller.
+    pub fn is_single_controller(&self, machine: usize) -> bool {
+        self.scenario.plan.voters == 0 && machine == CONTROLLER
+    }
+}
+
+/// A file's name without the numbers in it.
+fn class(path: &Path) -> String {
+    let name = path.file_name().expect("a file").to_string_lossy();
+    name.replace(|it: char| it.is_ascii_digit(), "")
+}
+
+fn kind_of(path: &Path) -> Kind {
+    let parts: Vec<_> = path.iter().skip(2).filter_map(|it| it.to_str()).collect();
+    let (directory, name) = match parts[..] {
+        [name] if name.ends_with("-checkpoint") => return Kind::Checkpoint,
+        [DIRECTORY, ..] => return Kind::ClusterMetadata,
+        [directory, name] => (directory, name),
+        _ => return Kind::OtherFile,
+    };
+    let partition = directory.rsplit_once('-');
+    let Some((topic, _)) = partition.filter(|(_, index)| index.parse::<i32>().is_ok()) else {
+        return Kind::OtherFile;
+    };
+    match name.rsplit('.').next().unwrap_or(name) {
+        "log" if topic == METADATA_TOPIC => Kind::RemoteMetadata,
+        "log" if topic.starts_with("__") => Kind::InternalSegment,
+        "log" if topic == SOLE => Kind::SoleSegment,
+        "log" => Kind::Segment,
+        "index" => Kind::Index,
+        "timeindex" => Kind::TimeIndex,
+        "txnindex" => Kind::TxnIndex,
+        "snapshot" => Kind::Snapshot,
+        "leader-epoch-checkpoint" => Kind::Epochs,
+        _ => Kind::OtherFile,
+    }
+}

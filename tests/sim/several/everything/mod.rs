@@ -1,0 +1,133 @@
+//! One cluster with everything on: tiered storage, share groups, transactions, compaction, the journal, the balancer and
+//! moves between shards. Under that load a seed plays two incidents, one after the other (`kinds.rs`). Each is damage to
+//! the files of one node (`damage.rs`) or a procedure of the manual (`procedures.rs`). After each, the node that it has hit
+//! leads all that it can, and a consumer reads every partition.
+//!
+//! # The rule
+//!
+//! **A record that any disk or the bucket holds intact is served, unless its own age, the topic's size limit or a user
+//! deleted it; and no aborted record is ever served.**
+//!
+//! The oracle (`oracle.rs`) knows what producers were told. It gives a record up when an incident destroys its last intact
+//! copy, so what brokers destroy themselves is still owed. It finds copies by reading batches (`copies.rs`), and uses no
+//! index, checkpoint, snapshot or remote metadata. A consumer may have to wait and to fetch again, but it is never led
+//! past a record. Besides:
+//!
+//! - The promises of `transactions` and of its share groups hold.
+//! - A setting whose change was confirmed stays.
+//! - Only a node with damaged files may refuse to run, or have a replica that stays out of sync. The operator then
+//!   replaces its metadata directory or its disks, and that must work.
+//!
+//! # Not modelled
+//!
+//! Damage to objects, and what happens below `ObjectStore`. `tiers restore`, and exports from quarantine. Only bits flip
+//! under a running process. The power fails only where every append is flushed. The metadata log of a single controller
+//! is lost as a whole or not at all.
+
+mod admin;
+mod copies;
+mod damage;
+mod kinds;
+mod oracle;
+mod procedures;
+mod reader;
+mod run;
+mod scenario;
+mod writer;
+
+use super::ledger::Counts;
+use crate::runs::{Failure, attempt, catch_all, mutation_of_the_environment, number};
+use crate::several::transactions::explore;
+use crate::shard_moves::with_moves;
+use crate::trace::Detail;
+use kinds::Kind;
+use millstream::internal::Bug;
+use run::Run;
+use scenario::Scenario;
+use std::cell::RefCell;
+
+const SEEDS: u64 = 3;
+
+/// Bugs that break the rule, each with the kinds that can show it. `SIM_MUTATION` plants one.
+const BUGS: [(Bug, &[Kind]); 10] = [
+    (Bug::OwnLogStartAnnounced, &[Kind::Rebuild, Kind::Tiering]),
+    (Bug::RemoteMetadataNotRebuilt, &[Kind::EmptyRemoteMetadata]),
+    (Bug::EpochsNotChecked, &[Kind::Epochs]),
+    (Bug::TimeIndexTrusted, &[Kind::TimeIndex]),
+    (Bug::TxnIndexTrusted, &[Kind::TxnIndex]),
+    (Bug::SnapshotLossIgnored, &[Kind::Snapshot]),
+    (Bug::CheckpointNotChecked, &[Kind::Checkpoint]),
+    (Bug::ArchiveIgnored, &[Kind::Rebuild, Kind::SoleReplica]),
+    (Bug::ShareBatchNotVerified, &[Kind::Segment]),
+    (Bug::LeadershipNotConfirmed, &[Kind::Pause]),
+];
+const BUG_SEEDS: u64 = 100;
+
+/// What a run of [`SEEDS`] must have seen.
+const COVERAGE: [&str; 7] = [
+    "aborts",
+    "commits",
+    "objects read",
+    "records accepted",
+    "records compacted",
+    "records verified",
+    "shard moves",
+];
+
+fn run(
+    seed: u64,
+    kinds: &[Kind],
+    bug: Option<Bug>,
+    detail: Detail,
+) -> Result<Counts, Box<Failure>> {
+    let scenario = Scenario::draw(seed, kinds);
+    let (events, mut counts) = (RefCell::new(Vec::new()), Counts::default());
+    let test = "everything_that_is_intact_is_served";
+    let moves = with_moves(|| {
+        attempt(seed, bug, (detail, test), |trace| {
+            counts = Run::start(&scenario, &events, trace).play();
+        })
+    });
+    let moves = moves.map_err(|mut failure| {
+        failure.said += &format!(
+            "\n  in {scenario}, after:\n  {}",
+            events.take().join("\n  ")
+        );
+        failure
+    })?;
+    counts.add("shard moves", moves);
+    Ok(counts)
+}
+
+/// `SIM_EVERYTHING=300` runs so many seeds, from `SIM_FIRST` on, and `SIM_KINDS` restricts them (`kinds.rs`). `SIM_SEED=7`
+/// prints the trace of one.
+#[test]
+fn everything_that_is_intact_is_served() {
+    let (kinds, bug) = (
+        kinds::enabled(),
+        mutation_of_the_environment(&BUGS.map(|(bug, _)| bug)),
+    );
+    let count = number("SIM_EVERYTHING").unwrap_or(SEEDS);
+    let Some(total) = explore(count, |seed, detail| run(seed, &kinds, bug, detail)) else {
+        return;
+    };
+    for kind in COVERAGE {
+        assert!(
+            count < SEEDS || total.0.contains_key(kind),
+            "no {kind} in {count} seeds"
+        );
+    }
+}
+
+#[test]
+#[ignore = "searches for minutes"]
+fn each_planted_loss_is_caught() {
+    catch_all(&BUGS.map(|it| (it, BUG_SEEDS)), |seed, planted, detail| {
+        let (bug, kinds) = planted.expect("a search plants a bug");
+        match run(seed, kinds, Some(bug), detail) {
+            // A seed that fails without the bug proves nothing.
+            Err(failure) if run(seed, kinds, None, detail).is_ok() => Err(failure),
+            _ => Ok(()),
+        }
+    });
+}
