@@ -53,11 +53,9 @@ impl LogIndexCheck {
 
     /// Begins the next segment. `end` is the base of the one after it, if there is one.
     pub fn begin_segment(&mut self, base: Offset, end: Option<Offset>, files: IndexFiles) {
-        let mut transactions = self
-            .segment
-            .transactions
-            .take()
-            .unwrap_or_else(|| TxnCheck::new(base, self.log_start, true, None));
+        let mut transactions = self.segment.transactions.take().unwrap_or_else(|| {
+            TxnCheck::new(base, self.log_start, true, None).accepting_later_starts()
+        });
         transactions.begin_segment(base, files.transactions.as_deref().unwrap_or_default());
         self.awaits_rebuild =
             files.transactions.is_none() && (files.offsets.is_none() || files.times.is_none());

@@ -41,6 +41,8 @@ pub(super) struct TxnCheck {
     mismatch: Option<String>,
     /// The first marker after the last stored entry that needs one.
     first_unindexed: Option<Offset>,
+    /// See [`TxnCheck::accepting_later_starts`]: the offsets that the pass has yet to reach, each with its entry's marker.
+    later_starts: Option<SortedMap<Offset, Offset>>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -77,6 +79,16 @@ impl TxnCheck {
             rebuilt: Vec::new(),
             mismatch: None,
             first_unindexed: None,
+            later_starts: None,
+        }
+    }
+
+    /// Accepts a last stable offset at which a transaction begins after the marker. A follower of Apache Kafka writes that
+    /// if it appends both together. Remote reads refuse such an entry, so a broker replaces it.
+    pub(super) fn accepting_later_starts(self) -> TxnCheck {
+        TxnCheck {
+            later_starts: Some(SortedMap::new()),
+            ..self
         }
     }
 
@@ -116,10 +128,20 @@ impl TxnCheck {
         self.mismatch = stored.is_none().then(|| "cannot be read".to_owned());
         (self.base, self.stored) = (base, stored.unwrap_or_default().into());
         (self.rebuilt, self.first_unindexed) = (Vec::new(), None);
+        if let Some(starts) = &mut self.later_starts {
+            starts.clear();
+        }
     }
 
     /// Takes the next batch.
     pub(super) fn pass(&mut self, header: &Header, marker: Option<Marker>) {
+        while let Some((start, abort)) = self.pop_later_start(header.next_offset()) {
+            // Compaction may have removed its batch.
+            let is_gone = start < header.base_offset;
+            if !is_gone && (!header.is_transactional() || header.is_control()) {
+                self.mismatch.get_or_insert_with(|| unmatched(abort));
+            }
+        }
         if !header.is_transactional() || !header.has_producer() {
             return;
         }
@@ -145,6 +167,7 @@ impl TxnCheck {
 
     /// Passes offsets whose batches are corrupt or missing. Their entries stay, and any transaction may have ended there.
     pub(super) fn skip(&mut self, offsets: Range<Offset>) {
+        while self.pop_later_start(offsets.end).is_some() {}
         self.drop_entries_before(offsets.start);
         while let Some(entry) = self.stored.pop_front_if(|it| it.marker < offsets.end) {
             self.end_transaction(entry.producer, entry.marker.plus(1));
@@ -158,6 +181,14 @@ impl TxnCheck {
         }
         (self.open, self.maybe_open) = Default::default();
         self.is_open_complete = false;
+    }
+
+    fn pop_later_start(&mut self, before: Offset) -> Option<(Offset, Offset)> {
+        let starts = self.later_starts.as_mut()?;
+        starts
+            .first_key_value()
+            .filter(|(start, _)| **start < before)?;
+        starts.pop_first()
     }
 
     fn end_transaction(&mut self, producer: ProducerId, next: Offset) -> Transaction {
@@ -183,6 +214,16 @@ impl TxnCheck {
         self.drop_entries_before(marker);
         let last_stable = self.open.first().copied().unwrap_or(header.next_offset());
         let stored = self.stored.pop_front_if(|entry| entry.marker == marker);
+        let stored = stored.map(|entry| match &mut self.later_starts {
+            Some(starts) if self.open.is_empty() && entry.last_stable > last_stable => {
+                starts.insert(entry.last_stable, marker);
+                Aborted {
+                    last_stable,
+                    ..entry
+                }
+            }
+            _ => entry,
+        });
         let valid = stored.filter(|entry| {
             // A snapshot that was rebuilt after a deletion knows nothing before the log's start.
             let is_deleted =
@@ -265,9 +306,11 @@ impl TxnCheck {
     /// After the last batch: what is wrong with the stored index. Unless that `is_complete`, it may lack its last entries.
     pub(super) fn mismatch(&self, is_complete: bool) -> Option<String> {
         let unindexed = self.first_unindexed.filter(|_| is_complete);
+        let starts = self.later_starts.as_ref();
+        let unreached = starts.and_then(|starts| starts.values().next().copied());
         self.mismatch
             .clone()
-            .or_else(|| unindexed.map(unmatched))
+            .or_else(|| unindexed.or(unreached).map(unmatched))
             .or_else(|| self.stored.front().map(surplus))
     }
 

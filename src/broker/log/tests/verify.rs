@@ -1,6 +1,7 @@
 //! Verification of segments, and what may overwrite a corrupt range.
 
 use super::*;
+use crate::log::offline::{IndexFiles, LogIndexCheck};
 use crate::log::{Corruption, Flaw};
 
 const BATCHES: usize = 12;
@@ -368,4 +369,42 @@ fn an_abort_in_a_compacted_log_covers_its_records_in_earlier_segments() {
         confirmed_for(&disk, compacted, Offset(0)).0.aborted,
         live.aborted
     );
+}
+
+#[test]
+fn log_verify_accepts_the_last_stable_offset_of_a_kafka_follower() {
+    let of = |offset, producer| {
+        Builder::new(Offset(offset), EPOCH)
+            .producer(ProducerId(producer), ProducerEpoch(0), 0)
+            .transactional()
+    };
+    let mut marker = of(1, 7).control();
+    marker.push_control(NOW, 0, &[0; 6]);
+    let batches = [
+        fill(of(0, 7), 1, 5, NOW.0),
+        marker.finish(),
+        placed(&batch(2, 5, NOW.0), Offset(2), EPOCH),
+        fill(of(4, 8), 1, 5, NOW.0),
+    ];
+    let accepted = (2..7).filter(|last_stable| {
+        let entry = Aborted {
+            producer: ProducerId(7),
+            first: Offset(0),
+            marker: Offset(1),
+            last_stable: Offset(*last_stable),
+        };
+        let files = IndexFiles {
+            offsets: None,
+            times: None,
+            transactions: Some(entry.encode().to_vec()),
+        };
+        let (mut check, mut position) = (LogIndexCheck::new(None), 0);
+        check.begin_segment(Offset(0), Some(Offset(5)), files);
+        for batch in &batches {
+            check.pass(position, &header(batch), batch);
+            position += batch.len() as u64;
+        }
+        check.end_segment(false).is_empty()
+    });
+    assert_eq!(Vec::from_iter(accepted), [2, 4]);
 }
