@@ -7,10 +7,10 @@ use crate::quorum::host::VoterHost;
 use crate::shard::control::{Checkpoints, Sweeper};
 use crate::shard::coordinators::Coordinators;
 use crate::shard::data::{FlushCompletions, Journals, Partitions, Readers};
-use crate::shard::integrity::{IntegrityService, Salvages, Scrubber};
+use crate::shard::integrity::{Confirmations, IntegrityService, Salvages, Scrubber};
 use crate::shard::shares::Shares;
 use crate::shard::tiers::Tiers;
-use crate::shard::upkeep::{Confirmations, Moves};
+use crate::shard::upkeep::Moves;
 use crate::shard_env::{Service, ShardEnv};
 use crate::types::Now;
 use std::any::Any;
@@ -52,7 +52,7 @@ services! { |shard, now, out, then|
     };
     Moves, Partitions => then(&mut shard.upkeep.moves, &mut shard.partitions, out);
     Scrubber, Partitions => then(&mut shard.integrity.scrubber, &mut shard.partitions, out);
-    Confirmations, Partitions => then(&mut shard.upkeep.confirmations, &mut shard.partitions, out);
+    Confirmations, Partitions => then(&mut shard.integrity.confirmations, &mut shard.partitions, out);
     IntegrityService, Partitions => then(&mut shard.integrity, &mut shard.partitions, out);
     Salvages, Partitions => {
         then(&mut shard.integrity.salvages, &mut shard.partitions, out);

@@ -66,7 +66,7 @@ timers! { |shard, now, out|
     };
     shard.readers.remote_due_us() => shard.readers.drive_remote(&mut shard.partitions, now, out);
     shard.upkeep.retention.poll_timeout() =>
-        shard.upkeep.retention.retain(&mut shard.partitions, &mut shard.upkeep.confirmations, now, out);
+        shard.upkeep.retention.retain(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
     shard.integrity.scrubber.poll_timeout(&shard.readers) =>
         shard.integrity.scrubber.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out);
     shard.lifecycle.missing.poll_timeout() => shard.try_missing(now, out);
@@ -77,9 +77,9 @@ timers! { |shard, now, out|
     shard.control.controller.as_ref().and_then(|it| it.metadata_snapshot_due_us(shard.partitions.env())) =>
         shard.control.controller().snapshot_metadata(shard.partitions.env_mut(), now, out);
     shard.upkeep.cleaner.compaction_due_us(&shard.partitions) =>
-        shard.upkeep.cleaner.compact(&mut shard.partitions, &mut shard.upkeep.confirmations, now, out);
-    shard.upkeep.confirmations.poll_timeout(&shard.readers) =>
-        for (waiter, slot) in shard.upkeep.confirmations.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out) {
+        shard.upkeep.cleaner.compact(&mut shard.partitions, &mut shard.integrity.confirmations, now, out);
+    shard.integrity.confirmations.poll_timeout(&shard.readers) =>
+        for (waiter, slot) in shard.integrity.confirmations.handle_timeout(&mut shard.partitions, &mut shard.readers, now, out) {
             shard.upkeep.on_confirmed(waiter, slot);
         };
 }

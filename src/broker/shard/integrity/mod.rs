@@ -3,10 +3,12 @@
 //! The data path only reports: suspect reads in [`Readers`], damaged ranges in [`Partitions`]. What needs a replica's role
 //! is left to `replication` as a [`Step`].
 
+mod confirmations;
 mod repair;
 mod salvage;
 mod scrubber;
 
+pub(crate) use confirmations::{Confirmations, Waiter};
 pub(crate) use salvage::Salvages;
 pub(crate) use scrubber::{Progress as ScrubProgress, Scrubber, rewrite_indexes};
 
@@ -20,6 +22,7 @@ use bytes::Bytes;
 #[derive(Default)]
 pub(crate) struct IntegrityService {
     pub(crate) scrubber: Scrubber,
+    pub(crate) confirmations: Confirmations,
     pub(crate) salvages: Salvages,
     pub(crate) history: repair::History,
 }

@@ -9,7 +9,6 @@
 //! Tombstones and transaction markers are removed only while every assigned replica is in the ISR. Compaction stays
 //! below the high watermark, so all replicas have them then.
 
-use super::Confirmations;
 use crate::config::TopicConfig;
 use crate::io::{Loan, Semaphore};
 use crate::limits::{
@@ -20,6 +19,7 @@ use crate::log::CompactionRules;
 use crate::mail::{ControlMessage, Outbox, data_shards};
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::{Activity, Leadership, Partitions};
+use crate::shard::integrity::Confirmations;
 use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
 use crate::types::{Now, Offset, PartitionId};

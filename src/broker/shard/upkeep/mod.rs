@@ -2,7 +2,6 @@
 
 mod checkpoints;
 mod compaction;
-mod confirmations;
 mod delete_records;
 mod moves;
 mod preferred_dirs;
@@ -12,11 +11,10 @@ pub(crate) use checkpoints::{
     checkpoint_log_start, correct_checkpoints, durable, tell_high_watermarks,
 };
 pub(crate) use compaction::{Cleaner, RESOURCE_UNITS};
-pub(crate) use confirmations::Confirmations;
 pub(crate) use moves::Moves;
 pub(crate) use retention::{local_retention_rules, retention_rules};
 
-use confirmations::Waiter;
+use crate::shard::integrity::Waiter;
 use delete_records::Deletions;
 use preferred_dirs::PreferredDirs;
 use retention::Retention;
@@ -25,7 +23,6 @@ use retention::Retention;
 pub(super) struct Upkeep {
     pub(super) retention: Retention,
     pub(super) cleaner: Cleaner,
-    pub(super) confirmations: Confirmations,
     pub(super) moves: Moves,
     pub(super) preferred_dirs: PreferredDirs,
     pub(super) deletions: Deletions,

@@ -13,7 +13,6 @@
 //! those that are left at a stop are unlinked by the next start. While a disk is full they do not wait, and
 //! rounds follow each other more closely.
 
-use super::Confirmations;
 use super::checkpoints::checkpoint_log_start;
 use crate::config::{RetentionClock, TopicConfig};
 use crate::limits::{
@@ -22,6 +21,7 @@ use crate::limits::{
 use crate::log::{AgeClock, RetentionRules};
 use crate::mail::Outbox;
 use crate::shard::data::{Activity, Partition, Partitions};
+use crate::shard::integrity::Confirmations;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::store::jobs::UnlinkDeleted;
 use crate::tiers::{History, copy, expiry};

@@ -43,7 +43,7 @@ pub(crate) struct Readers {
     awaiting_headers: SortedMap<(u32, u32), (LookUp, Scan)>,
     /// Look-ups that wait for transaction indexes to be verified.
     awaiting_aborts: SortedMap<PartitionId, Vec<LookUp>>,
-    /// Their offsets, for `upkeep::confirmations` to take.
+    /// Their offsets, for `shard::integrity` to take.
     pub(crate) wanted_aborts: Vec<(PartitionId, Range<Offset>)>,
     /// The number of jobs in flight that look for their partition when they end.
     jobs: SortedMap<PartitionId, u32>,

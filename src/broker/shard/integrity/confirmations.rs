@@ -3,10 +3,10 @@
 //! Unlike a scrub this is not throttled, because retention, compaction or a reader waits for it. Each of the three has
 //! its own queue, so that none waits behind another's work.
 
+use super::rewrite_indexes;
 use crate::log::RetentionRules;
 use crate::mail::Outbox;
 use crate::shard::data::{Activity, Partition, Partitions, Readers};
-use crate::shard::integrity::rewrite_indexes;
 use crate::sorted::SortedSet;
 use crate::store::integrity::{Verification, Verified, VerifyStep};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
