@@ -40,12 +40,7 @@ fn falsify_log_start(log_dir: &Path, start: i64) {
     let checkpoint = log_dir.join("log-start-offset-checkpoint");
     fs::write(&checkpoint, format!("0\n1\nt 0 {start}\n")).unwrap();
     let _ = fs::remove_file(checkpoint.with_extension("tmp"));
-    for witness in [
-        "log-start-offset-checkpoint.tmp",
-        "t-0/millstream-log-start",
-    ] {
-        let _ = fs::remove_file(log_dir.join(witness));
-    }
+    let _ = fs::remove_file(log_dir.join("t-0/millstream-log-start"));
 }
 
 #[test]
