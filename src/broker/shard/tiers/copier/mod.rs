@@ -32,7 +32,7 @@ use purge::Purges;
 use resume::Resumption;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use survey::Survey;
+use survey::{Outage, Survey};
 use upload::Uploads;
 
 /// How soon a task is reviewed again that waits for its own log, in microseconds.
@@ -57,6 +57,7 @@ pub(crate) struct Copier {
     deletion_slots: Slots,
     pub(crate) pacer: TransferPacer,
     purges: Purges,
+    outage: Outage,
     /// What partitions are to do that have waited for the remote tier in that leader epoch.
     resumable: VecDeque<(PartitionId, LeaderEpoch, Resume)>,
     counters: RemoteWriteCounters,
@@ -463,6 +464,11 @@ impl Slots {
     /// The task whose turn it is has to wait for the quota, and keeps its turn.
     fn throttle(&mut self, id: PartitionId, until_us: u64) {
         self.throttled_until_us = Some(until_us);
+        self.queue_first(id);
+    }
+
+    /// The task has the next turn, unless it is waiting already.
+    fn queue_first(&mut self, id: PartitionId) {
         if self.queued.insert(id) {
             self.queue.push_front(id);
         }

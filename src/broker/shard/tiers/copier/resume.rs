@@ -186,6 +186,7 @@ impl Copier {
     ) {
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
+        let is_store_down = self.outage.is_evident(now.monotonic_us);
         let task = self.task(id);
         task.resumption.gate = Some((epoch, Gate::Closed));
         if task.resumption.is_running {
@@ -212,7 +213,7 @@ impl Copier {
             let has_failed =
                 task.survey.was_attempted_in(epoch) && task.survey.failures.last.is_some();
             let is_level = remote.is_some_and(|it| !it.has_gaps()) && newest.is_none();
-            if has_failed && is_level && (is_used || is_replicated) {
+            if (has_failed || is_store_down) && is_level && (is_used || is_replicated) {
                 return self.resume(id, epoch, Resume::Lead);
             }
             return self.survey(partitions, now, id, occasion, out);

@@ -4,7 +4,7 @@
 //! order is: list the objects, read the topic to its end, download the manifests that the index lacks (`tiers::rebuild`).
 
 use super::deletion::BATCH_SEGMENTS;
-use super::{Copier, Failures};
+use super::{Copier, Failures, RETRY_US};
 use crate::job::jobs;
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
@@ -21,6 +21,27 @@ use std::sync::Arc;
 
 /// While offsets are missing, a survey is repeated after so many task intervals: an operator may have put objects back.
 const REPEAT_INTERVALS: u64 = 10;
+
+/// The store counts as unavailable when so many of a shard's surveys have failed in a row.
+const OUTAGE_FAILURES: u32 = 3;
+
+/// What a shard's surveys show of the store, so that partitions need not each wait for their own to time out.
+#[derive(Default)]
+pub(super) struct Outage {
+    failures: u32,
+    last_failure_us: u64,
+}
+
+impl Outage {
+    fn note_failure(&mut self, now_us: u64) {
+        (self.failures, self.last_failure_us) = (self.failures.saturating_add(1), now_us);
+    }
+
+    /// It holds only right after a failure, when the tasks that wait for a slot are reviewed.
+    pub(super) fn is_evident(&self, now_us: u64) -> bool {
+        self.failures >= OUTAGE_FAILURES && now_us < self.last_failure_us + RETRY_US
+    }
+}
 
 /// The surveys of one partition.
 #[derive(Default)]
@@ -197,6 +218,10 @@ impl Copier {
         if let Some(until_us) = survey.failures.backoff.pending(now.monotonic_us) {
             return self.schedule(id, until_us);
         }
+        // Producers wait for it.
+        if occasion.is_resuming && !self.deletion_slots.is_free() {
+            return self.deletion_slots.queue_first(id);
+        }
         if !self.deletion_slots.is_free_for(id) {
             return;
         }
@@ -230,8 +255,12 @@ impl Copier {
     ) {
         run.listed = match listed {
             Ok(listed) => listed,
-            Err(error) => return self.end_survey(partitions, now, &run, Err(error), out),
+            Err(error) => {
+                self.outage.note_failure(now.monotonic_us);
+                return self.end_survey(partitions, now, &run, Err(error), out);
+            }
         };
+        self.outage = Outage::default();
         run.is_store_empty = run.listed.is_empty();
         if run.is_store_empty || Bug::RemoteMetadataNotRebuilt.is_planted() {
             return self.end_survey(partitions, now, &run, Ok(true), out);
