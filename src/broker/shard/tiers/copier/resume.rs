@@ -212,7 +212,9 @@ impl Copier {
         if !task.survey.covers(occasion) {
             let has_failed =
                 task.survey.was_attempted_in(epoch) && task.survey.failures.last.is_some();
-            let is_level = remote.is_some_and(|it| !it.has_gaps()) && newest.is_none();
+            let is_level = remote.is_some_and(|it| !it.has_gaps())
+                && newest.is_none()
+                && !task.survey.has_unrecorded;
             if (has_failed || is_store_down) && is_level && (is_used || is_replicated) {
                 return self.resume(id, epoch, Resume::Lead);
             }

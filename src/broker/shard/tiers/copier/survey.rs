@@ -51,6 +51,8 @@ pub(super) struct Survey {
     pub(super) missing: Option<Range<Offset>>,
     /// The last survey has found no manifest.
     pub(super) is_store_empty: bool,
+    /// A survey has listed manifests that the index lacks, and none has completed since.
+    pub(super) has_unrecorded: bool,
     is_running: bool,
     /// The leader epoch of the last survey that has ended, also with a failure.
     attempted_in: Option<LeaderEpoch>,
@@ -299,6 +301,9 @@ impl Copier {
         if run.listed.is_empty() {
             return self.end_survey(partitions, now, &run, Ok(true), out);
         }
+        if let Some(task) = self.tasks.get_mut(&run.id) {
+            task.survey.has_unrecorded = true;
+        }
         let rest = run.listed.len().saturating_sub(BATCH_SEGMENTS);
         let env = partitions.env_mut();
         let job = ReadManifests {
@@ -372,6 +377,7 @@ impl Copier {
                     (survey.completed, survey.repeat_us) = (Some(run.occasion), None);
                     (survey.failures, survey.is_store_empty) =
                         (Failures::default(), run.is_store_empty);
+                    survey.has_unrecorded = false;
                     task.is_round_due = true;
                 }
                 Ok(false) => {
