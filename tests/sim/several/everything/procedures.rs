@@ -344,12 +344,14 @@ impl Run<'_> {
             pause_us / 1_000
         ));
         self.fleet.world.pause(machine, pause_us);
+        // Otherwise its successor's messages are usually the first that it reads.
+        self.fleet.isolate(machine, pause_us + SECOND_US);
         self.paused = Some(machine);
         self.fleet.run_for(pause_us - PAUSE.1);
         self.change_retention(None);
         self.change_retention(Some(machine));
-        self.fleet
-            .run_for(until_us.saturating_sub(self.fleet.world.now_us()));
+        let left_us = (until_us + SECOND_US).saturating_sub(self.fleet.world.now_us());
+        self.fleet.run_for(left_us);
         self.paused = None;
     }
 

@@ -52,12 +52,13 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Seeds take turns at the kind of their last incident.
+    /// Seeds take turns at the kind of their last incident. Of many circumstances each holds in a third of the seeds.
     pub fn draw(seed: u64, kinds: &[Kind]) -> Scenario {
         let random = &mut Random::new(seed).fork("everything");
         let (mut choices, mut circumstances): (Vec<Kind>, Vec<Kind>) =
             kinds.iter().partition(|kind| kind.is_incident());
-        circumstances.retain(|_| random.one_in(3));
+        let are_few = circumstances.len() <= 2;
+        circumstances.retain(|_| random.one_in(3) || are_few);
         let mut incidents = Vec::new();
         if !choices.is_empty() {
             let last = choices[seed as usize % choices.len()];

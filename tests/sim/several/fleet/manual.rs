@@ -57,6 +57,13 @@ impl Fleet<'_> {
         self.resume(&[machine]);
     }
 
+    /// For so long, nothing that other nodes send reaches this one. Clients still do.
+    pub fn isolate(&mut self, machine: usize, us: u64) {
+        for other in 0..self.machines.len() {
+            self.begin(other, Fault::Cut(machine, us));
+        }
+    }
+
     /// Sets whether a node may refuse to start, or stop by itself, because its files are damaged.
     pub fn set_damaged(&mut self, machine: usize, is_damaged: bool) {
         self.machines[machine].has_damaged_files = is_damaged;
