@@ -168,15 +168,8 @@ impl Fleet<'_> {
         self.schedule(0, Step::Boot(machine));
     }
 
-    /// `millstream cluster recover --execute` on a controller's machine, with the log directories of `brokers`.
-    pub(super) fn execute_recovery(&self, target: usize, brokers: impl Iterator<Item = usize>) {
-        let mut sources = Vec::new();
-        for machine in brokers {
-            let disk = &*self.world.machines[machine].disk;
-            for log_dir in &LOG_DIRS[..self.plan.log_dirs] {
-                sources.extend(recover::read_directory(disk, Path::new(log_dir)));
-            }
-        }
+    /// `millstream cluster recover --execute` on a controller's machine.
+    pub(super) fn execute_recovery(&self, target: usize, sources: &[recover::Source]) {
         let controller = &self.world.machines[target];
         let options = recover::Options {
             now: controller.now(self.world.now_us()).wall,
@@ -184,15 +177,22 @@ impl Fleet<'_> {
             force: false,
         };
         let config = cluster::config(self.plan, target, self.plan.voters == 0);
-        recover::plan(&config, &*controller.disk, &sources, options)
+        recover::plan(&config, &*controller.disk, sources, options)
             .and_then(|plan| plan.execute(&*controller.disk))
             .unwrap_or_else(|error| panic!("cluster recover: {error}"));
         self.count("metadata recoveries");
     }
 
     /// Recovers the metadata of the single controller.
-    pub(super) fn recover_metadata(&mut self) {
-        self.execute_recovery(CONTROLLER, self.sources());
+    fn recover_metadata(&mut self) {
+        let mut sources = Vec::new();
+        for machine in self.sources() {
+            let disk = &*self.world.machines[machine].disk;
+            for log_dir in &LOG_DIRS[..self.plan.log_dirs] {
+                sources.extend(recover::read_directory(disk, Path::new(log_dir)));
+            }
+        }
+        self.execute_recovery(CONTROLLER, &sources);
         self.machines[CONTROLLER].disks.recovered_end = self.metadata_end(CONTROLLER);
         self.audit.damage(CONTROLLER);
         self.audit.recovered(&mut self.world);

@@ -3,8 +3,11 @@
 
 use super::{Fleet, Machine, Step};
 use crate::disk::Crash;
+use crate::several::cluster::LOG_DIRS;
 use crate::several::faults::{Fault, SECOND_US};
 use crate::several::quorum;
+use millstream::recover;
+use std::path::{Path, PathBuf};
 
 /// A controlled shutdown ends within this time.
 const SHUTDOWN_US_MAX: u64 = 60 * SECOND_US;
@@ -75,13 +78,23 @@ impl Fleet<'_> {
         machines.find_map(|(index, machine)| Some((index, machine.refusal.clone()?)))
     }
 
-    /// Runs `cluster recover --execute` on a halted controller, with the log directories of all other nodes.
+    /// Runs `cluster recover --execute` on a halted controller, whose disk gets copies of all other nodes' log directories.
     pub fn recover(&mut self, target: usize) {
-        if self.audit.is_single {
-            return self.recover_metadata();
+        let (disk, mut sources) = (self.world.machines[target].disk.clone(), Vec::new());
+        for machine in (0..self.machines.len()).filter(|it| *it != target) {
+            for log_dir in &LOG_DIRS[..self.plan.log_dirs] {
+                let copy = self.world.machines[machine].disk.copy(Path::new(log_dir));
+                let path = PathBuf::from(format!("{log_dir}.{machine}"));
+                disk.replace(&path, &copy);
+                sources.extend(recover::read_directory(&*disk, &path));
+            }
         }
-        self.execute_recovery(target, (0..self.machines.len()).filter(|it| *it != target));
-        self.audit.quorum = Some(quorum::audit::Audit::new(self.plan));
+        self.execute_recovery(target, &sources);
+        if self.audit.is_single {
+            self.audit.recovered(&mut self.world);
+        } else {
+            self.audit.quorum = Some(quorum::audit::Audit::new(self.plan));
+        }
     }
 
     /// A controller that some voter does not count as one, in words.
