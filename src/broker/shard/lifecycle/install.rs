@@ -126,10 +126,14 @@ impl Shard {
             self.upkeep.retention.look_again(slot);
         }
         let is_tiered = partition.is_tiered();
-        let store = &mut partition.store;
+        let (id, store) = (partition.id, &mut partition.store);
+        let log_start = store.log().log_start();
         store.set_tiered(is_tiered);
         if is_tiered && store.durable_log_start() < store.log().log_start() {
             self.upkeep.retention.look_again(slot);
+        }
+        if store.log().log_start() > log_start {
+            self.want_start_review(id);
         }
     }
 
