@@ -34,7 +34,10 @@ pub fn start(
     if let Some(cleaned) = cleaned {
         let path = directory.data().join("cleaner-offset-checkpoint");
         let text = format!("0\n1\n{} 0 {cleaned}\n", topic.name);
-        fs::write(path, text).expect("the directory is writable");
+        // Every broker replaces a checkpoint this way, which removes its checksummed copy.
+        let temporary = path.with_extension("tmp");
+        fs::write(&temporary, text).expect("the directory is writable");
+        fs::rename(temporary, path).expect("the directory is writable");
     }
     // As after a crash: what is derived from the batches is derived anew.
     fs::remove_file(directory.data().join(".kafka_cleanshutdown")).expect("it was a clean stop");
