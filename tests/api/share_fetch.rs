@@ -229,14 +229,22 @@ fn partitions_of_all_shards_take_turns_within_one_record_limit() {
             .append(&topic, partition, batch(&["first"]));
         assert_eq!(member.receive().acquired(), [(0, 0, 1)]);
     }
-    (0..6).for_each(|partition| {
-        _ = broker()
+    // A partition misses its turn while its batches are being verified. These members wait for that, and keep their locks.
+    let mut others = Vec::new();
+    for partition in 0..6 {
+        broker()
             .client()
-            .append(&topic, partition, batch(&["x"; 20]))
-    });
+            .append(&topic, partition, batch(&["x"; 21]));
+        let mut other = ShareMember::new(broker(), &topic, 1, &format!("other-{partition}"));
+        other.template.topics[0].partitions[0].partition_index = partition;
+        assert_eq!(other.take(1), [(1, 1, 1)]);
+        others.push(other);
+    }
+    // Only a fetch that waits has them verified again.
+    let max_wait_ms = std::mem::take(&mut member.template.max_wait_ms);
     let served = (0..6).map(|_| {
         let delivered = member.fetch(2, &[]);
-        assert_eq!(delivered.acquired(), [(1, 2, 1)]);
+        assert_eq!(delivered.acquired(), [(2, 3, 1)]);
         delivered
             .partitions()
             .find(|it| !it.acquired_records.is_empty())
@@ -245,6 +253,7 @@ fn partitions_of_all_shards_take_turns_within_one_record_limit() {
     });
     assert_eq!(served.collect::<BTreeSet<_>>().len(), 6);
     let mut request = member.request(500, &[]);
+    request.max_wait_ms = max_wait_ms;
     request.topics.clear();
     request.forgotten_topics_data = vec![ShareForgottenTopic {
         topic_id: topic.id,
@@ -253,7 +262,7 @@ fn partitions_of_all_shards_take_turns_within_one_record_limit() {
     let delivered = member.call(&request);
     assert_eq!(
         (delivered.first().partition_index, delivered.acquired()),
-        (5, vec![(3, 20, 1)])
+        (5, vec![(4, 21, 1)])
     );
 }
 
