@@ -186,6 +186,7 @@ fn a_compacted_replica_keeps_its_records_without_producer_snapshots() {
     for file in [
         ending_with(&log, ".snapshot"),
         ending_with(log_dir, "-checkpoint"),
+        ending_with(log_dir, "-checkpoint.tmp"),
     ]
     .concat()
     {
