@@ -49,7 +49,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::OldLeaderAcknowledges),
         Theme::Machines,
-        27324,
+        36869,
     )
     .among(commits_alone_soon),
     search(Released(Mutation::EligibleTakenBlindly), Theme::Disks, 93),
@@ -61,7 +61,7 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::SessionNotNotified),
         Theme::Machines,
-        2599,
+        3726,
     ),
     search(
         Released(Mutation::SessionNotInvalidated),
@@ -76,25 +76,25 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::AnyControllerObeyed),
         Theme::RestoredMetadata,
-        26,
+        49,
     ),
     search(Released(Mutation::FollowersWaitForBudget), Theme::Budget, 9),
     search(
         Released(Mutation::EmptiedLogNamesNoEpoch),
         Theme::UncleanElections,
-        374,
+        443,
     ),
     search(
         Released(Mutation::CompactedGapKept),
         Theme::Compaction,
-        7874,
+        7943,
     )
     .among(loses_power_at_rolls),
     search(Released(Mutation::TombstoneMissed), Theme::Compaction, 399),
     search(
         Released(Mutation::AdoptedWithoutTopicId),
         Theme::Topics,
-        398,
+        444,
     ),
     search(Released(Mutation::LostLogElected), Theme::Disks, 93),
     search(
@@ -111,24 +111,24 @@ const REPLICATION: &[Search] = &[
     search(
         Released(Mutation::CancelDropsEligibleReplica),
         Theme::Reassignments,
-        11873,
+        19187,
     ),
     search(
         Released(Mutation::ElectedWithoutCandidates),
         Theme::Reassignments,
-        258,
+        419,
     ),
     search(
         Released(Mutation::ShrunkBeforeImage),
         Theme::StaleMetadata,
-        8681,
+        11280,
     )
     .among(has_single_controller),
 ];
 
 const HEALTH: &[Search] = &[
     search(Bug::TailNotSalvaged, Theme::FlippedBits, 1530).with_harm("intact"),
-    search(Bug::DeadMachineAwaited, Theme::SickMachines, 1690)
+    search(Bug::DeadMachineAwaited, Theme::SickMachines, 1805)
         .among(|plan| plan.has_fault(|fault| matches!(fault, Fault::Cut(..))))
         .with_harm("has taken no write"),
     search(Bug::SilentFollowerAwaited, Theme::SickMachines, 747)
@@ -139,7 +139,7 @@ const HEALTH: &[Search] = &[
         .among(has_stuck_disk)
         .with_harm("has taken no write"),
     search(Bug::LogsNotScrubbed, Theme::FlippedBits, 357).with_harm("is still corrupt"),
-    search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 449).with_harm("is still corrupt"),
+    search(Bug::CorruptionNotRepaired, Theme::FlippedBits, 518).with_harm("is still corrupt"),
     search(Bug::ClockTrusted, Theme::SickMachines, 10062)
         .among(has_clock_ahead)
         .with_harm("is committed"),
