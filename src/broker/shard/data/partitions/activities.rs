@@ -1,4 +1,4 @@
-//! Ends a partition's activities and wakes what waits for them, and keeps the claims that services have on partitions.
+//! Ends a partition's activities, wakes their waiters, and keeps the claims that services have on partitions.
 
 use super::Partitions;
 use crate::shard::data::activity::{Activity, Kind};
@@ -44,7 +44,7 @@ impl Partitions {
         }
     }
 
-    /// Has the shard go on with what waits for the partition, once the running continuation has returned.
+    /// Has the shard resume the partition's pending work, once the running continuation has returned.
     pub(super) fn wake(&mut self, slot: u32) {
         self.woken.push(slot);
     }
