@@ -54,7 +54,8 @@ fn lost_or_corrupt_metadata_is_rebuilt_from_the_manifests() {
     let file = metadata.join(FIRST_SEGMENT);
     let flip = || crate::remote_reads::flip(&file, 100);
     // Recovery truncates the topic, a clean start meets the corrupt batch, and the topic is gone.
-    let faults: [(fn(Broker), &dyn Fn()); 3] = [
+    type Fault<'a> = (fn(Broker), &'a dyn Fn());
+    let faults: [Fault<'_>; 3] = [
         (Broker::kill, &flip),
         (Broker::stop, &flip),
         (Broker::stop, &|| fs::remove_dir_all(&metadata).unwrap()),
