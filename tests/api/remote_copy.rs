@@ -556,7 +556,8 @@ fn partitions_take_turns_under_the_copy_quota() {
     let broker = Broker::start(&directory, &settings);
     let mut client = broker.client();
     let topics = ["a", "b", "c"].map(|name| {
-        let topic = broker.topic_with(name, 1, &[TIERED, SMALL_SEGMENTS]);
+        // Only synced segments wait for a turn, so each append waits for its sync.
+        let topic = broker.topic_with(name, 1, &[TIERED, SMALL_SEGMENTS, ("flush.messages", "1")]);
         fill(&mut client, &topic, 2);
         remote.await_segments(&topic, [0]);
         topic
