@@ -14,10 +14,9 @@
 //! <the leader epochs of the offsets in doubt, as in leader-epoch-checkpoint>
 //! ```
 
-use super::checkpoint::offset;
+use super::checkpoint::{checksum_line, offset};
 use super::epochs::Epochs;
 use super::machine::Log;
-use crate::batch::crc32c;
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Offset};
@@ -109,8 +108,9 @@ impl AgreedStart {
     /// That of a log which has just been opened, unless the file is damaged. `checkpoint` is `leader-epoch-checkpoint` as it
     /// was before that.
     pub(crate) fn load(file: &[u8], checkpoint: Option<Epochs>, log: &Log) -> Option<AgreedStart> {
-        let (crc, rest) = str::from_utf8(file).ok()?.split_once('\n')?;
-        if crc != format!("{:08x}", crc32c(rest.as_bytes())) {
+        let text = str::from_utf8(file).ok()?;
+        let (checksum, rest) = text.split_at(text.find('\n')? + 1);
+        if checksum != checksum_line(rest.as_bytes()) {
             return None;
         }
         let (line, epochs) = rest.split_once('\n')?;
@@ -347,7 +347,7 @@ impl AgreedStart {
             log.log_start(),
             epochs.text()
         );
-        Some(format!("{:08x}\n{rest}", crc32c(rest.as_bytes())).into_bytes())
+        Some((checksum_line(rest.as_bytes()) + &rest).into_bytes())
     }
 
     /// The file durably has that agreed start.

@@ -3,6 +3,7 @@
 //!
 //! A checkpoint is `0`, the count of entries, then one entry a line; an empty file has none.
 
+use crate::batch::crc32c;
 use crate::sorted::SortedMap;
 use crate::types::{Offset, TopicId};
 
@@ -82,6 +83,11 @@ pub(crate) fn is_near_topic_id(stored: TopicId, topic: TopicId) -> bool {
 /// The text of `partition.metadata`.
 pub fn partition_metadata_text(topic: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic}")
+}
+
+/// The line with which a text file of Millstream's own protects its content: the CRC-32C in hex.
+pub(crate) fn checksum_line(content: &[u8]) -> String {
+    format!("{:08x}\n", crc32c(content))
 }
 
 /// The entries of a checkpoint, if it is one of version 0 with as many entries as it says.

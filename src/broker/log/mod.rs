@@ -59,7 +59,7 @@ pub use checkpoint::{
     OffsetCheckpoint, offsets_text, parse_offsets, parse_partition_metadata,
     partition_metadata_text,
 };
-pub(crate) use checkpoint::{is_near_topic_id, salvage_partition_metadata};
+pub(crate) use checkpoint::{checksum_line, is_near_topic_id, salvage_partition_metadata};
 pub(crate) use chunks::{
     ChunkBatches, ChunkMap, ChunkPlan, ChunkVerifier, last_stable_of_snapshot,
 };

@@ -7,7 +7,6 @@
 
 use super::files;
 use super::full_disk::{replace_checkpoint, written_or_removed};
-use crate::batch::crc32c;
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::log::{self, OffsetCheckpoint};
@@ -121,7 +120,7 @@ fn copy_path(path: &Path) -> PathBuf {
 }
 
 fn trailer(content: &[u8]) -> String {
-    format!("crc32c {:08x}\n", crc32c(content))
+    format!("crc32c {}", log::checksum_line(content))
 }
 
 fn parse(content: &[u8]) -> Option<OffsetCheckpoint> {
