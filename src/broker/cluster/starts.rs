@@ -47,6 +47,7 @@ struct Source {
 
 enum Reply {
     Offset(Option<Offset>),
+    Expired,
     Refused,
     /// The next review asks again.
     Failed,
@@ -189,6 +190,7 @@ impl Starts {
                 source.asked = finding.is_none().then(|| (id, ticket.clone(), inquiry));
                 finding
             }
+            Some(Reply::Expired) => Some(StartFinding::Expired),
             Some(Reply::Refused) => Some(StartFinding::Refuses),
             Some(Reply::Failed) | None => None,
         };
@@ -257,8 +259,10 @@ fn reply(query: StartQuery, frame: &Pieces) -> Option<Reply> {
                 frame.copy_at(start, bytes);
                 let header = Header::find(bytes)?;
                 if let StartQuery::UnexpiredBatch(_, time) = query {
-                    let is_unexpired = header.max_timestamp >= time;
-                    return Some(Reply::Offset(is_unexpired.then_some(header.base_offset)));
+                    return Some(match header.max_timestamp >= time {
+                        true => Reply::Offset(Some(header.base_offset)),
+                        false => Reply::Expired,
+                    });
                 }
                 if header.is_legacy() || header.base_offset < Offset(0) {
                     return Some(Reply::Refused);
@@ -268,7 +272,7 @@ fn reply(query: StartQuery, frame: &Pieces) -> Option<Reply> {
             (ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, _) => {
                 (ErrorCode::NONE, None)
             }
-            // The record may be only remote, which leaves the index unchallenged.
+            // The record may be only remote.
             (ErrorCode::KAFKA_STORAGE_ERROR, _)
                 if matches!(query, StartQuery::UnexpiredBatch(..)) =>
             {

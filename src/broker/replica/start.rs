@@ -1,7 +1,7 @@
-//! Asks another replica whether it has records before this replica's log start offset that nobody has deleted.
+//! Finds out whether another replica has undeleted records below this replica's log start offset.
 //!
-//! The source tells where its log starts, where its unexpired records begin by its own time index, and where its local log
-//! starts. Then it has to show the first batch to copy. If its index finds all records expired, the last batch has to agree.
+//! The queries are, in order: the source's log start offset, its first unexpired offset, its local log start offset, and the
+//! first batch to copy. Records count as expired only if the last batch confirms what the source's time index says.
 
 use crate::types::{Offset, Timestamp};
 use std::ops::Range;
@@ -11,7 +11,7 @@ pub(crate) enum StartQuery {
     LogStart,
     /// The first record with at least that timestamp.
     Unexpired(Timestamp),
-    /// The base offset of the batch at that offset, unless all its records are older than that.
+    /// The base offset of the batch at that offset. If all its records are older than that, the finding is `Expired`.
     UnexpiredBatch(Offset, Timestamp),
     LocalStart,
     /// The base offset of the first batch at or after that offset.
@@ -58,8 +58,10 @@ impl StartInquiry {
                     self.query = StartQuery::UnexpiredBatch(self.offsets.end.plus(-1), time);
                     return None;
                 }
-                StartQuery::UnexpiredBatch(..) => StartFinding::Expired,
-                StartQuery::LocalStart | StartQuery::Batch(_) => StartFinding::Lacks,
+                // A source that is still copying the records finds none of them in its time index either.
+                StartQuery::UnexpiredBatch(..) | StartQuery::LocalStart | StartQuery::Batch(_) => {
+                    StartFinding::Lacks
+                }
             });
         };
         // Expired records before an unexpired one are copied too: retention deletes whole segments.
@@ -130,14 +132,6 @@ mod tests {
         };
         assert_eq!(finding(None, false, &[100]), Some(StartFinding::Deleted));
         assert_eq!(
-            finding(None, false, &[0, 100, -1]),
-            Some(StartFinding::Expired)
-        );
-        assert_eq!(
-            finding(None, false, &[0, -1, 100]),
-            Some(StartFinding::Expired)
-        );
-        assert_eq!(
             finding(None, false, &[0, 0, 100]),
             Some(StartFinding::Lacks)
         );
@@ -148,6 +142,13 @@ mod tests {
         assert_eq!(finding(None, false, &[0, -1, 95, 0, 8]), local(10, 8));
         assert_eq!(finding(None, false, &[0, 50, 0, 8]), local(10, 8));
         assert_eq!(finding(None, false, &[20, 20, 30, 35]), local(35, 35));
+    }
+
+    #[test]
+    fn records_that_the_source_has_yet_to_copy_are_not_taken_for_expired() {
+        for answers in [[0, 100, -1], [0, -1, 100]] {
+            assert_eq!(finding(None, false, &answers), Some(StartFinding::Lacks));
+        }
     }
 
     #[test]

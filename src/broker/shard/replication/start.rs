@@ -192,22 +192,26 @@ impl Shard {
             Cut::From(log.next_offset().plus(1)),
             partition.topic.clone(),
         );
-        // This stays only if the log fails to take the earlier start, and keeps it from being reopened again and again.
-        partition
-            .store
-            .update_agreed_start(&mut out.operations, |start| {
-                start.note_answer(source, NoSource::Refuses)
-            });
+        // If the log is busy, the next review asks again.
         if self
             .begin_truncation(id, cut, Some(Swap::Extend(Box::new(extension))), out)
-            .is_ok()
+            .is_err()
         {
-            tracing::warn!(
-                "restoring offsets {log_start} to {} of {topic}-{}: this replica starts after them, but broker {source} has them \
-                 and nothing has deleted them",
-                ticket.offsets.end.0 - 1,
-                id.index
-            );
+            return;
+        }
+        tracing::warn!(
+            "restoring offsets {log_start} to {} of {topic}-{}: this replica starts after them, but broker {source} has them \
+             and nothing has deleted them",
+            ticket.offsets.end.0 - 1,
+            id.index
+        );
+        // This stays only if the log fails to take the earlier start, and keeps it from being reopened again and again.
+        if let Some((_, partition)) = self.partitions.find(id) {
+            partition
+                .store
+                .update_agreed_start(&mut out.operations, |start| {
+                    start.note_answer(source, NoSource::Refuses)
+                });
         }
     }
 }
