@@ -62,7 +62,7 @@ pub fn fill(client: &mut Client, topic: &Topic, offsets: Range<i64>) {
     fill_at(client, topic, offsets, |_| now_ms());
 }
 
-fn list_within(
+pub fn list_within(
     client: &mut Client,
     topic: &Topic,
     timestamp: i64,

@@ -82,7 +82,9 @@ impl Led {
             let durable = shard.durable_log_start(partition.id);
             if let Some(durable) = durable.filter(|start| *start < partition.log_start) {
                 partition.log_start = durable;
-                plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
+                if !shard.is_log_start_settled(partition.id) {
+                    plan.wait_ms_max = plan.wait_ms_max.min(LOG_START_WAIT_MS);
+                }
                 self.unconfirmed_starts.push(partition.id);
             }
         }

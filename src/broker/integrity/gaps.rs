@@ -164,7 +164,7 @@ impl<'a> Integrity<'a> {
     }
 
     /// Whether consumers have waited long enough at the gap behind that segment.
-    pub(super) fn is_gap_overdue(self, segment: Offset) -> bool {
+    pub(crate) fn is_gap_overdue(self, segment: Offset) -> bool {
         self.inquiry(segment).is_some_and(|it| it.is_overdue)
     }
 

@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! <crc32c of the rest, in hex>
-//! <agreed start> <log start offset> <1 if the remote records in doubt are deleted, else 0>
+//! <agreed start> <log start offset> <1 if the remote records in doubt are deleted, 2 if all have expired, else 0>
 //! <the leader epochs of the offsets in doubt, as in leader-epoch-checkpoint>
 //! ```
 
@@ -22,8 +22,20 @@ use crate::sorted::SortedMap;
 use crate::types::{NodeId, Offset};
 use std::ops::Range;
 
-/// The longest time for which a leader's readers wait for the other replicas' answers, in microseconds.
+/// The longest time for which a leader's followers and retention wait for the running replicas' answers, in microseconds.
 const HOLD_US_MAX: u64 = 10_000_000;
+
+/// Who waits at a leader's offsets in doubt. Each stage includes the lower ones, and a doubt only descends.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Hold {
+    Nobody,
+    /// They never return to an offset that they have passed, so they wait until every assigned replica has answered.
+    ShareGroups,
+    /// They wait for a timeout at most.
+    Consumers,
+    /// The running replicas are being asked. Followers and retention wait too.
+    Everyone,
+}
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) enum ReplicaRole {
@@ -68,6 +80,10 @@ pub(crate) struct AgreedStart {
     stored: Option<Offset>,
     /// The file has the present state, or is being written with it.
     is_written: bool,
+    /// This process has witnessed that the records before this offset were deleted on purpose.
+    confirmed_end: Offset,
+    /// The log start offset before this process moved it back.
+    restored_end: Offset,
 }
 
 #[derive(Clone, Debug)]
@@ -76,9 +92,14 @@ struct Doubt {
     /// The history of these offsets as far as it is known. It keeps a copy from taking records that were never committed.
     epochs: Epochs,
     cause: StartCause,
+    /// Only this replica's retention has removed them, so readers do not wait for a stopped replica.
+    is_expired: bool,
+    /// The replicas that were assigned when tiering ended, and have not answered since. `None` if those are unknown.
+    unheard: Option<Vec<NodeId>>,
     answers: SortedMap<NodeId, NoSource>,
-    /// A leader has stopped holding its readers up.
-    is_released: bool,
+    /// The sources that had not answered a leader at the last review.
+    awaited: Vec<NodeId>,
+    hold: Hold,
     /// The first review since the doubt or the role has changed, in microseconds.
     reviewed_us: Option<u64>,
 }
@@ -89,10 +110,20 @@ impl Doubt {
             log_start,
             epochs,
             cause,
+            is_expired: cause == StartCause::Retention,
+            unheard: None,
             answers: SortedMap::new(),
-            is_released: false,
+            awaited: Vec::new(),
+            hold: Hold::Everyone,
             reviewed_us: None,
         })
+    }
+
+    /// The same doubt up to that offset, about which all sources are asked again.
+    fn renewed(&self, log_start: Offset) -> Box<Doubt> {
+        let mut doubt = Doubt::new(log_start, self.epochs.clone(), self.cause);
+        (doubt.is_expired, doubt.unheard) = (self.is_expired, self.unheard.clone());
+        doubt
     }
 }
 
@@ -116,7 +147,8 @@ impl AgreedStart {
         let (line, epochs) = rest.split_once('\n')?;
         let mut words = line.split(' ');
         let (stored, stored_start) = (offset(words.next()?)?, offset(words.next()?)?);
-        let cause = match words.next()? == "1" || !log.is_tiered() {
+        let reason = words.next()?;
+        let cause = match reason == "1" || !log.is_tiered() {
             true => StartCause::TieringEnded,
             false => StartCause::Unknown,
         };
@@ -130,7 +162,9 @@ impl AgreedStart {
                 _ if log_start <= stored_start => older,
                 newer => newer.unwrap_or_default(),
             };
-            Doubt::new(log_start, epochs, cause)
+            let mut doubt = Doubt::new(log_start, epochs, cause);
+            doubt.is_expired = reason == "2" && log_start <= stored_start;
+            doubt
         });
         Some(AgreedStart {
             offset: stored.min(log_start),
@@ -138,6 +172,7 @@ impl AgreedStart {
             doubt,
             stored: Some(stored),
             is_written: stored_start == log_start,
+            ..AgreedStart::default()
         })
     }
 
@@ -149,6 +184,23 @@ impl AgreedStart {
     /// The offsets between the agreed start and the log start offset, if there are any.
     pub(crate) fn in_doubt(&self) -> Option<Range<Offset>> {
         Some(self.offset..self.doubt.as_ref()?.log_start)
+    }
+
+    /// [`AgreedStart::in_doubt`], unless retention has removed those records.
+    pub(crate) fn unexpired_in_doubt(&self) -> Option<Range<Offset>> {
+        let doubt = self.doubt.as_ref().filter(|it| !it.is_expired)?;
+        Some(self.offset..doubt.log_start)
+    }
+
+    /// The offsets before the agreed start whose deletion this process has not witnessed. A replica that was reassigned
+    /// without an answer may have had them, so the end of tiering does not explain them.
+    pub(crate) fn unconfirmed(&self) -> Range<Offset> {
+        self.confirmed_end..self.offset
+    }
+
+    /// Whether the log lacks these offsets only because its start was moved back over them.
+    pub(crate) fn is_restoring(&self, offsets: &Range<Offset>) -> bool {
+        offsets.end <= self.restored_end
     }
 
     pub(crate) fn cause(&self) -> Option<StartCause> {
@@ -170,12 +222,19 @@ impl AgreedStart {
     /// Begins a leader epoch in that role. The other replicas are asked again.
     pub(crate) fn set_role(&mut self, role: ReplicaRole) {
         self.role = role;
-        match (role, self.in_doubt()) {
-            (ReplicaRole::Sole, Some(offsets)) => self.agree(offsets.end),
-            _ => {
-                let before = self.doubt.take();
-                self.doubt = before.map(|it| Doubt::new(it.log_start, it.epochs, it.cause));
+        self.doubt = self.doubt.take().map(|it| it.renewed(it.log_start));
+        if role == ReplicaRole::Sole {
+            self.end_doubt();
+        }
+    }
+
+    /// Gives the records in doubt up, since no assigned replica has them.
+    fn end_doubt(&mut self) {
+        if let Some(doubt) = self.doubt.take() {
+            if doubt.is_expired || doubt.unheard.as_ref().is_some_and(Vec::is_empty) {
+                self.confirmed_end = doubt.log_start;
             }
+            self.agree(doubt.log_start);
         }
     }
 
@@ -192,37 +251,52 @@ impl AgreedStart {
     pub(crate) fn start_moved(&mut self, log_start: Offset, epochs: &Epochs, cause: StartCause) {
         let is_decided = match self.role {
             ReplicaRole::Sole => true,
-            // Records in doubt are older than those that have expired, but their copy is given a chance to begin.
-            ReplicaRole::Leader => cause == StartCause::Retention && !self.holds_readers(),
+            // Retention deletes the older records in doubt too, so it first waits for the running replicas' answers.
+            ReplicaRole::Leader => {
+                cause == StartCause::Retention && !self.is_asking_running_replicas()
+            }
             ReplicaRole::Follower => false,
         };
         if is_decided || Bug::OwnLogStartAnnounced.is_planted() {
+            self.confirmed_end = log_start;
             return self.agree(log_start);
         }
         let doubt = match self.doubt.take() {
             None => Doubt::new(log_start, epochs.clone(), cause),
             Some(older) => {
-                let cause = match cause {
-                    StartCause::TieringEnded => cause,
-                    _ => older.cause,
-                };
-                Doubt::new(log_start, join(&older.epochs, epochs), cause)
+                let mut doubt = older.renewed(log_start);
+                doubt.epochs = join(&older.epochs, epochs);
+                doubt.is_expired &= cause == StartCause::Retention;
+                if cause == StartCause::TieringEnded {
+                    doubt.cause = cause;
+                }
+                doubt
             }
         };
         self.doubt = Some(doubt);
         self.is_written = false;
     }
 
+    /// Notes the other replicas at the moment at which the end of tiering has moved the log start offset.
+    pub(crate) fn expect_answers(&mut self, replicas: Vec<NodeId>) {
+        if let Some(doubt) = &mut self.doubt {
+            doubt.unheard = Some(replicas);
+        }
+    }
+
     /// Takes over from the store that had the log before it was opened again.
     pub(crate) fn inherit(&mut self, before: &AgreedStart, log_start: Offset) {
         self.offset = before.offset.min(log_start);
         self.is_written &= self.stored == Some(self.offset);
+        self.confirmed_end = before.confirmed_end.min(self.offset);
+        let restored = before.in_doubt().filter(|it| log_start < it.end);
+        self.restored_end = before
+            .restored_end
+            .max(restored.map_or(Offset(0), |it| it.end));
         self.doubt = match &before.doubt {
             _ if self.offset == log_start => None,
             Some(doubt) if log_start == doubt.log_start => Some(doubt.clone()),
-            Some(doubt) if log_start < doubt.log_start => {
-                Some(Doubt::new(log_start, doubt.epochs.clone(), doubt.cause))
-            }
+            Some(doubt) if log_start < doubt.log_start => Some(doubt.renewed(log_start)),
             // The log has restarted further on, and knows nothing of the offsets that it has skipped.
             _ => {
                 self.is_written = false;
@@ -241,14 +315,38 @@ impl AgreedStart {
 
     // -- the other replicas
 
-    /// Whether a leader cannot tell yet where the partition starts.
-    pub(crate) fn holds_readers(&self) -> bool {
-        self.role == ReplicaRole::Leader && self.doubt.as_ref().is_some_and(|it| !it.is_released)
+    /// A leader's offsets in doubt, while the hold is at least at that stage.
+    fn held(&self, hold: Hold) -> Option<Range<Offset>> {
+        let doubt = self.doubt.as_ref()?;
+        (self.role == ReplicaRole::Leader && doubt.hold >= hold)
+            .then_some(self.offset..doubt.log_start)
     }
 
-    /// Whether a read of that offset has to wait for that.
+    /// Whether a leader expects to learn within moments where the partition starts.
+    pub(crate) fn is_asking_running_replicas(&self) -> bool {
+        self.held(Hold::Everyone).is_some()
+    }
+
+    /// The offsets that consumers must not be led past.
+    pub(crate) fn held_for_consumers(&self) -> Option<Range<Offset>> {
+        self.held(Hold::Consumers)
+    }
+
+    /// The offsets that share groups must not be led past.
+    pub(crate) fn held_for_share_groups(&self) -> Option<Range<Offset>> {
+        self.held(Hold::ShareGroups)
+    }
+
+    /// Whether a read of that offset has to wait for an answer.
     pub(crate) fn holds_read(&self, offset: Offset) -> bool {
-        self.holds_readers() && self.in_doubt().is_some_and(|it| it.contains(&offset))
+        self.held_for_consumers()
+            .is_some_and(|it| it.contains(&offset))
+    }
+
+    /// The offsets that a leader holds for replicas that are stopped or do not answer, and those replicas.
+    pub(crate) fn awaited(&self) -> Option<(Range<Offset>, &[NodeId])> {
+        let doubt = self.doubt.as_ref().filter(|it| it.hold < Hold::Everyone)?;
+        Some((self.held_for_share_groups()?, doubt.awaited.as_slice()))
     }
 
     /// Whether a follower whose log has these offsets, and ends before the leader's starts, must not be told so yet: it would
@@ -259,10 +357,15 @@ impl AgreedStart {
             .doubt
             .as_ref()
             .is_some_and(|it| !it.answers.contains_key(&follower));
-        self.holds_readers() || may_be_source && is_unasked
+        self.is_asking_running_replicas() || may_be_source && is_unasked
     }
 
     pub(crate) fn note_answer(&mut self, source: NodeId, answer: NoSource) {
+        if let Some(unheard) = self.doubt.as_mut().and_then(|it| it.unheard.as_mut())
+            && answer != NoSource::Refuses
+        {
+            unheard.retain(|node| *node != source);
+        }
         // A follower asks again, since its leader may still copy the records itself.
         if let Some(doubt) = &mut self.doubt
             && (self.role == ReplicaRole::Leader
@@ -277,6 +380,7 @@ impl AgreedStart {
     pub(crate) fn review(
         &mut self,
         now_us: u64,
+        consumer_timeout_ms: u64,
         sources: &[(NodeId, bool)],
     ) -> Vec<(NodeId, bool)> {
         let Some(doubt) = &mut self.doubt else {
@@ -292,7 +396,16 @@ impl AgreedStart {
         }
         let is_waiting = unanswered.iter().any(|(_, is_running)| *is_running);
         let waited_us = now_us.saturating_sub(*doubt.reviewed_us.get_or_insert(now_us));
-        doubt.is_released |= !is_waiting || waited_us >= HOLD_US_MAX;
+        doubt.hold = doubt.hold.min(if is_waiting && waited_us < HOLD_US_MAX {
+            Hold::Everyone
+        } else if unanswered.is_empty() || doubt.is_expired {
+            Hold::Nobody
+        } else if waited_us / 1000 < consumer_timeout_ms {
+            Hold::Consumers
+        } else {
+            Hold::ShareGroups
+        });
+        doubt.awaited = unanswered.iter().map(|(node, _)| *node).collect();
         let has_answer = |wanted: &[NoSource]| {
             sources.iter().any(|(node, _)| {
                 doubt
@@ -307,8 +420,7 @@ impl AgreedStart {
             && !is_waiting
             && has_answer(&[NoSource::Deleted, NoSource::Expired]);
         if is_gone || has_witness {
-            let log_start = doubt.log_start;
-            self.agree(log_start);
+            self.end_doubt();
             return Vec::new();
         }
         unanswered
@@ -340,9 +452,13 @@ impl AgreedStart {
             .unwrap_or_default();
         epochs.cut_before(self.offset);
         epochs.give_up_from(log.log_start());
-        let is_remote_deleted = u8::from(self.cause() == Some(StartCause::TieringEnded));
+        let reason = match self.doubt.as_deref() {
+            Some(doubt) if doubt.is_expired => 2,
+            Some(doubt) if doubt.cause == StartCause::TieringEnded => 1,
+            _ => 0,
+        };
         let rest = format!(
-            "{} {} {is_remote_deleted}\n{}",
+            "{} {} {reason}\n{}",
             self.offset,
             log.log_start(),
             epochs.text()

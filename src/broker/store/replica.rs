@@ -7,7 +7,7 @@ use crate::batch::{HEADER_BYTES, Header};
 use crate::io::Pieces;
 use crate::job::Operations;
 use crate::log::StartCause;
-use crate::types::{LeaderEpoch, Now, Offset};
+use crate::types::{LeaderEpoch, NodeId, Now, Offset};
 
 /// State that is carried over when a log is closed and opened again by the same process.
 #[derive(Clone, Copy)]
@@ -83,6 +83,11 @@ impl Store {
                 self.replica.checkpointed_start = Offset(0);
             }
         }
+    }
+
+    /// See [`crate::log::AgreedStart::expect_answers`].
+    pub(crate) fn expect_start_answers(&mut self, replicas: Vec<NodeId>) {
+        self.agreed_start.expect_answers(replicas);
     }
 
     /// Takes remote records back that the log start offset has passed. The caller writes the checkpoint.

@@ -11,6 +11,7 @@ use crate::log::{Log, RetentionRules};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp};
 use millstream_remote::{DeletionMark, SegmentMetadata, SegmentState};
+use std::ops::Range;
 
 /// The reasons that a partition has for deleting segments.
 #[derive(Clone, Copy)]
@@ -20,8 +21,10 @@ pub(crate) struct Grace<'a> {
     log_start: Offset,
     rules: Option<RetentionRules>,
     now: Timestamp,
-    /// Tiering is turned off, or the later records alone reach the size limit.
+    /// The later records alone reach the size limit.
     is_all_intended: bool,
+    /// Only a segment whose last offset is at least the first of these, and less than the second, can be condemned.
+    unconfirmed: (Offset, Offset),
 }
 
 /// A partition's finished segments that are condemned.
@@ -50,7 +53,8 @@ impl<'a> Grace<'a> {
             log_start: log.log_start(),
             rules,
             now,
-            is_all_intended: !log.is_tiered() || Bug::CondemnedDeletedAtOnce.is_planted(),
+            is_all_intended: Bug::CondemnedDeletedAtOnce.is_planted(),
+            unconfirmed: (Offset(0), log.log_start()),
         };
         let bytes_max = rules.and_then(|rules| u64::try_from(rules.bytes).ok());
         if let Some(bytes_max) = bytes_max
@@ -61,10 +65,19 @@ impl<'a> Grace<'a> {
         grace
     }
 
+    /// Tiering is off, which deletes the records that no replica has. That is unconfirmed for these offsets only: later ones
+    /// are still in doubt, and stay.
+    pub(crate) fn after_tiering(self, unconfirmed: Range<Offset>) -> Grace<'a> {
+        Grace {
+            unconfirmed: (unconfirmed.start, unconfirmed.end),
+            ..self
+        }
+    }
+
     /// Whether nothing but the log start offset speaks for the deletion of this segment.
     pub(crate) fn is_condemned(self, segment: &SegmentMetadata) -> bool {
         let is_too_old = |rules| expiry::is_too_old(segment, &rules, self.now);
-        segment.end_offset < self.log_start
+        (self.unconfirmed.0..self.unconfirmed.1).contains(&segment.end_offset)
             && segment.state != SegmentState::DeleteStarted
             && !self.is_all_intended
             && !self.rules.is_some_and(is_too_old)

@@ -16,6 +16,7 @@ use millstream_remote::{METADATA_TOPIC, MetadataRecord, decode_record, metadata_
 use serde_json::{Value, json};
 
 const FETCH_BYTES: usize = 8 << 20;
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 /// One tiered partition. A value is `None` if its broker does not answer, or the user may not read it.
 struct Row<'a> {
@@ -72,16 +73,23 @@ impl Silent {
 pub(super) fn run(connect: &Connect, names: &[String], by_partition: bool) -> Result<(), Failure> {
     let mut client = Client::new(connect);
     let topics = tiered_topics(&mut client, names)?;
+    // A topic may have condemned segments after its tiering was turned off.
+    let mut archived = topics.clone();
+    if names.is_empty() {
+        archived.extend(topics_with(&mut client, names, DELETE_ON_DISABLE)?);
+    }
     let (mut rows, mut condemned) = (Vec::new(), Vec::new());
-    if !topics.is_empty() {
+    if !archived.is_empty() {
         let silent = Silent::probe(&mut client)?;
         for topic in &topics {
             rows.extend(rows_of(&mut client, topic, &silent)?);
         }
         add_local_sizes(&mut client, &topics, &silent, &mut rows);
-        condemned = reclaim::condemned(&mut client, &topics, &silent.0);
-        add_remote_sizes(&mut client, &silent, &mut rows)
-            .unwrap_or_else(|failure| warn(format!("remote sizes are missing: {failure}")));
+        condemned = reclaim::condemned(&mut client, &archived, &silent.0);
+        if !topics.is_empty() {
+            add_remote_sizes(&mut client, &silent, &mut rows)
+                .unwrap_or_else(|failure| warn(format!("remote sizes are missing: {failure}")));
+        }
     }
     let mut out = Out::new(connect.json);
     match (connect.json, by_partition) {
@@ -96,6 +104,14 @@ pub(super) fn run(connect: &Connect, names: &[String], by_partition: bool) -> Re
         out.line("")?;
         out.table(&reclaim::table(&condemned))?;
         out.line("No known deletion explains these segments; `millstream tiers reclaim` takes them back.")?;
+        for issue in &condemned {
+            if let Some(cause) = &issue.cause {
+                out.line(format!(
+                    "{}-{}: {cause}.",
+                    issue.range.topic, issue.range.partition
+                ))?;
+            }
+        }
     }
     out.flush()
 }
@@ -104,7 +120,15 @@ pub(super) fn tiered_topics(
     client: &mut Client,
     names: &[String],
 ) -> Result<Vec<TopicState>, Failure> {
-    const ENABLE: &str = "remote.storage.enable";
+    topics_with(client, names, "remote.storage.enable")
+}
+
+/// The topics that have that setting set to true. It is an error if a named one has not.
+fn topics_with(
+    client: &mut Client,
+    names: &[String],
+    key: &str,
+) -> Result<Vec<TopicState>, Failure> {
     let mut topics = match names {
         [] => client.topics(None, false)?,
         _ => names
@@ -113,19 +137,19 @@ pub(super) fn tiered_topics(
             .collect::<Result<_, _>>()?,
     };
     let all: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let settings = client.topic_settings(&all, &[ENABLE])?;
-    let is_tiered = |name: &str| {
+    let settings = client.topic_settings(&all, &[key])?;
+    let is_set = |name: &str| {
         settings
             .get(name)
-            .and_then(|it| it.get(ENABLE))
+            .and_then(|it| it.get(key))
             .is_some_and(|value| value == "true")
     };
-    if let Some(name) = names.iter().find(|name| !is_tiered(name)) {
+    if let Some(name) = names.iter().find(|name| !is_set(name)) {
         return Err(Failure::new(format!(
-            "topic '{name}' does not have {ENABLE}=true"
+            "topic '{name}' does not have {key}=true"
         )));
     }
-    topics.retain(|topic| is_tiered(&topic.name));
+    topics.retain(|topic| is_set(&topic.name));
     Ok(topics)
 }
 

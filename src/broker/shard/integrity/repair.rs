@@ -178,7 +178,9 @@ pub(super) fn repair(
         if skipped_from < first {
             warn_of_missing(store.directory(), &partition.topic, id, skipped_from..first);
         }
-        partition.repairs += 1;
+        // The copy of a late start says nothing about the disk.
+        let is_restored = is_gap && store.agreed_start().is_restoring(&corruption.offsets);
+        partition.repairs += u64::from(!is_restored);
         match is_gap {
             true => store
                 .repairs()
@@ -186,11 +188,12 @@ pub(super) fn repair(
             false => store.repairs().repaired(&corruption, length as u64, next),
         }
         store.segment_repaired(corruption.segment);
+        partitions.want_repair(id);
         match source {
+            _ if is_restored => return tracing::info!("restored {range}"),
             REMOTE_TIER => tracing::warn!("repaired {range} from tiered storage"),
             _ => tracing::warn!("repaired {range} from broker {source}"),
         }
-        partitions.want_repair(id);
         service.history.push(Repair {
             range,
             source: source.0,

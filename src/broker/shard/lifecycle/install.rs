@@ -133,6 +133,11 @@ impl Shard {
             self.upkeep.retention.look_again(slot);
         }
         if store.log().log_start() > log_start {
+            if let Some((_, assigned)) = env.newest_image.partition(id.topic, id.index) {
+                let replicas = assigned.replicas.iter().copied();
+                let others = replicas.filter(|node| *node != env.config.node_id);
+                store.expect_start_answers(others.collect());
+            }
             self.want_start_review(id);
         }
     }

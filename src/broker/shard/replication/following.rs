@@ -179,10 +179,21 @@ impl Shard {
         (assigned.is_uncompared(env.config.node_id) && !offsets.is_empty()).then_some(offsets)
     }
 
-    /// Where a log would start after a crash.
+    /// The highest log start offset that a follower may report. DeleteRecords waits for it, so it is not above unexpired
+    /// records that the follower would restore, now or after a crash.
     pub(crate) fn durable_log_start(&self, id: PartitionId) -> Option<Offset> {
-        let partition = self.partitions.by_id(id)?;
-        Some(partition.store.durably_deleted_end())
+        let store = &self.partitions.by_id(id)?.store;
+        let durable = store.durably_deleted_end();
+        let in_doubt = store.agreed_start().unexpired_in_doubt();
+        Some(in_doubt.map_or(durable, |offsets| offsets.start.min(durable)))
+    }
+
+    /// Whether only the leader's announcement or a copy, and no pending write, can raise [`Shard::durable_log_start`].
+    pub(crate) fn is_log_start_settled(&self, id: PartitionId) -> bool {
+        self.partitions.by_id(id).is_some_and(|it| {
+            let in_doubt = it.store.agreed_start().unexpired_in_doubt();
+            in_doubt.is_some_and(|offsets| offsets.start <= it.store.durably_deleted_end())
+        })
     }
 
     /// Does what a repair needs of the replica's role.

@@ -1,7 +1,9 @@
 //! A shard's corrupt, repaired and sick replicas, for the metrics and the diagnostics.
 
+use crate::log::{Corruption, Flaw};
 use crate::shard::Shard;
 use crate::shard::replication::Symptom;
+use crate::store::Store;
 use millstream_client::internal::{Health, OffsetRange, RemoteHealth, SickReplica, UploadBacklog};
 
 /// The most corrupt ranges that a shard lists.
@@ -18,21 +20,20 @@ impl Shard {
         };
         for (_, partition) in self.partitions.listed() {
             let room = RANGES_MAX - health.corrupt.len();
-            health
-                .corrupt
-                .extend(
-                    partition
-                        .store
-                        .integrity()
-                        .corruptions()
-                        .take(room)
-                        .map(|corruption| OffsetRange {
-                            topic: partition.topic.to_string(),
-                            partition: partition.id.index.0,
-                            first: corruption.offsets.start.0,
-                            last: corruption.offsets.end.0 - 1,
-                        }),
-                );
+            health.corrupt.extend(
+                partition
+                    .store
+                    .integrity()
+                    .corruptions()
+                    .filter(|it| !is_being_restored(&partition.store, it))
+                    .take(room)
+                    .map(|corruption| OffsetRange {
+                        topic: partition.topic.to_string(),
+                        partition: partition.id.index.0,
+                        first: corruption.offsets.start.0,
+                        last: corruption.offsets.end.0 - 1,
+                    }),
+            );
             let log = partition.store.log();
             if log.local_log_start() < log.active_segment().base {
                 let completed_ms = self
@@ -81,4 +82,11 @@ impl Shard {
             last_error: writes.last_error,
         }
     }
+}
+
+/// Whether the range is a late start whose copy is making progress.
+fn is_being_restored(store: &Store, range: &Corruption) -> bool {
+    range.flaw == Flaw::Missing
+        && store.agreed_start().is_restoring(&range.offsets)
+        && !store.integrity().is_gap_overdue(range.segment)
 }

@@ -81,9 +81,10 @@ impl Entry {
             context.readers.suspect(self.key.partition, first);
         }
         let partitions = &mut *context.partitions;
-        let log_start = partitions
-            .by_id(self.key.partition)
-            .map_or(first, |it| it.store.log().log_start());
+        let log_start = partitions.by_id(self.key.partition).map_or(first, |it| {
+            let held = it.store.agreed_start().held_for_share_groups();
+            held.map_or(it.store.log().log_start(), |held| held.start)
+        });
         match destination(partitions.env(), topic, self.key.partition.index) {
             Err(why) => self.on_dead_letter_failure(partitions, now, why),
             Ok(None) => {

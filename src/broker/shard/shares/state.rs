@@ -203,6 +203,12 @@ impl Entry {
                 });
                 match start {
                     Ok(start) => {
+                        // A replica that has yet to answer may have earlier records.
+                        let start = partitions
+                            .by_id(entry.key.partition)
+                            .and_then(|it| it.store.agreed_start().held_for_share_groups())
+                            .filter(|held| timestamp != LATEST && start <= held.end)
+                            .map_or(start, |held| held.start);
                         entry.window =
                             Some(SharePartition::starting_at(entry.settings.clone(), start));
                         entry.on_loaded();

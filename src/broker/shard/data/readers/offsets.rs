@@ -91,10 +91,20 @@ impl Readers {
         };
         if matches!(part.timestamp, EARLIEST | 0..)
             && isolation != Isolation::Replica
-            && partitions.slot(slot).store.agreed_start().holds_readers()
+            && let start = partitions.slot(slot).store.agreed_start()
+            && let Some(held) = start.held_for_consumers()
         {
-            let refused = OffsetResult::refused(ErrorCode::OFFSET_NOT_AVAILABLE);
-            return self.offset_done(gather, index, refused, out);
+            // A stopped replica may keep consumers waiting for minutes. They do that in their fetches, so that tools work.
+            let result = match part.timestamp == EARLIEST && !start.is_asking_running_replicas() {
+                true => OffsetResult {
+                    error: ErrorCode::NONE,
+                    offset: held.start,
+                    timestamp: Timestamp::NONE,
+                    epoch: LeaderEpoch::UNKNOWN,
+                },
+                false => OffsetResult::refused(ErrorCode::OFFSET_NOT_AVAILABLE),
+            };
+            return self.offset_done(gather, index, result, out);
         }
         let target = match part.timestamp {
             MAX_TIMESTAMP => TimeTarget::Largest,

@@ -73,7 +73,11 @@ impl Marks {
     ) -> Grace<'a> {
         let rules = retention_rules(&partition.config, env.config.retention_clock);
         let log = partition.store.log();
-        Grace::new((log, remote), &self.known, rules, env.expiry_time(now).wall)
+        let grace = Grace::new((log, remote), &self.known, rules, env.expiry_time(now).wall);
+        match log.is_tiered() {
+            true => grace,
+            false => grace.after_tiering(partition.store.agreed_start().unconfirmed()),
+        }
     }
 
     /// Whether the marks are those that earlier leaders have left.

@@ -16,6 +16,8 @@ const STALLED_AFTER_MS: i64 = 5 * 60 * 1000;
 /// A shard reports no further partition once it has so many issues.
 const ISSUES_MAX: usize = 1000;
 
+const TIERING_IS_OFF: &str = "tiering is off, and a reclaim needs remote.storage.enable=true";
+
 impl Copier {
     pub(crate) fn report(&self, partitions: &Partitions) -> RemoteWriteReport {
         let mut report = RemoteWriteReport {
@@ -113,6 +115,7 @@ impl Copier {
             if let Some(condemned) = &task.marks.condemned {
                 let retention_ms = self.settings().condemned_retention_ms;
                 issues.push(ArchiveIssue {
+                    cause: (!partition.is_tiered()).then(|| TIERING_IS_OFF.to_owned()),
                     segments: condemned.segments,
                     bytes: condemned.bytes,
                     deleted_at_ms: condemned.since.map(|it| it.0.saturating_add(retention_ms)),
