@@ -184,6 +184,10 @@ pub(crate) mod bug {
         EpochsNotChecked,
         /// An offset checkpoint is believed whatever its checksummed copy says.
         CheckpointNotChecked,
+        /// `cluster recover` makes the tiered topics that it rebuilds local.
+        RecoveredUntiered,
+        /// A broker without a store stops when it has a replica of a tiered topic.
+        MissingStoreEndsNode,
     }
 
     #[cfg(feature = "mutations")]
@@ -202,9 +206,22 @@ pub(crate) mod bug {
         #[inline(always)]
         pub(crate) fn is_planted(self) -> bool {
             #[cfg(feature = "mutations")]
-            return PLANTED.get() == Some(self);
+            return PLANTED
+                .get()
+                .is_some_and(|bug| bug == self || bug.companion() == Some(self));
             #[cfg(not(feature = "mutations"))]
             false
+        }
+
+        /// The bug that is planted with this one, because a second defence would save the records otherwise.
+        #[cfg(feature = "mutations")]
+        #[inline(always)]
+        fn companion(self) -> Option<Bug> {
+            match self {
+                Bug::TimeIndexTrusted => Some(Bug::OwnLogStartAnnounced),
+                Bug::RecoveredUntiered => Some(Bug::CondemnedDeletedAtOnce),
+                _ => None,
+            }
         }
     }
 }

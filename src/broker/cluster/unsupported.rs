@@ -9,6 +9,7 @@ use crate::config::{
     BrokerConfig, Controllers, IGNORE_UNSUPPORTED, TIERED_STORAGE_FEATURE, enables_remote_storage,
 };
 use crate::metadata::{Image, Resource};
+use crate::mutation::bug::Bug;
 
 /// Checks a node's images before they are applied, and warns once of each feature that it ignores.
 pub(crate) struct FeatureGate {
@@ -93,7 +94,9 @@ fn findings(config: &BrokerConfig, image: &Image) -> Vec<Finding> {
 }
 
 fn tiered_storage(config: &BrokerConfig, image: &Image) -> Option<Finding> {
-    if config.has_tiered_storage() || !config.ignores_unsupported(TIERED_STORAGE_FEATURE) {
+    let is_offline = !config.ignores_unsupported(TIERED_STORAGE_FEATURE)
+        && !Bug::MissingStoreEndsNode.is_planted();
+    if config.has_tiered_storage() || is_offline {
         return None;
     }
     let tiered = image.configs().filter(|(resource, settings)| {

@@ -5,6 +5,7 @@ use super::{RecoverError, Source, tiering};
 use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SHARE_STATE_TOPIC_NAME};
+use crate::mutation::bug::Bug;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
 use crate::types::{NodeId, PartitionIndex, TopicId};
@@ -91,7 +92,7 @@ fn keep_tiered(
 ) -> Result<Option<String>, RecoverError> {
     let mut names = rebuilt.to_vec();
     names.retain(|name| image.topic(name).is_some_and(|it| tiered.contains(&it.id)));
-    if names.is_empty() {
+    if names.is_empty() || Bug::RecoveredUntiered.is_planted() {
         return Ok(None);
     }
     let list = names.join(", ");

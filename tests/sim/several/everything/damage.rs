@@ -9,10 +9,12 @@ use crate::several::faults::SECOND_US;
 use millstream::batch::{HEADER_BYTES, Header, scan};
 use millstream::metadata::DIRECTORY;
 use millstream_remote::METADATA_TOPIC;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The end of a file, where its latest entry is.
 const TAIL_BYTES: usize = 16;
+const DECAYED_BITS_MAX: u64 = 4;
 /// The field of a batch that has its base offset.
 const BASE_OFFSET_BYTES: usize = 8;
 
@@ -21,7 +23,7 @@ const BASE_OFFSET_BYTES: usize = 8;
 enum Harm {
     /// Any bit flips: in a segment often one of a batch header, and in a text one that changes a digit.
     Flip,
-    /// A bit in its tail is cleared, which makes a number smaller.
+    /// A few bits in its tail are cleared, which makes numbers smaller.
     Decay,
     Truncate,
     Remove,
@@ -33,17 +35,22 @@ impl Run<'_> {
     /// Damages files of that kind under a running node, or between its end and its next start.
     pub fn damage(&mut self, kind: Kind) {
         let mut machines = self.machines();
-        machines.retain(|machine| !self.files(*machine, kind).is_empty());
+        machines.retain(|machine| {
+            let (disk, files) = (self.disk(*machine), self.files(*machine, kind));
+            files.iter().any(|path| size(&disk, path) > 0)
+        });
         if machines.is_empty() {
             return self.note(format!("no node has a file of {kind:?}"));
         }
         let machine = *self.random.pick(&machines);
         self.victim = machine;
-        if self.random.one_in(5) {
+        let is_outage = self.scenario.has(Kind::Outage) && !self.random.one_in(4);
+        // A running node reads segments, but most other files only when it starts.
+        let running_percent = if kind == Kind::Segment { 40 } else { 15 };
+        if !is_outage && self.random.percent(running_percent) {
             return self.harm_files(machine, kind, &[Harm::Flip, Harm::Decay]);
         }
         let mut harms = [Harm::Flip, Harm::Decay].repeat(3);
-        let is_outage = self.scenario.has(Kind::Outage) && self.random.one_in(2);
         // A voter cannot tell a shorter journal from a backup, with which it may elect a stale leader.
         if !(is_outage && kind == Kind::ClusterMetadata) {
             harms.extend([Harm::Truncate, Harm::Remove]);
@@ -90,11 +97,8 @@ impl Run<'_> {
         if files.is_empty() {
             return;
         }
-        let mut classes: Vec<String> = files.iter().map(|path| class(path)).collect();
-        classes.sort();
-        classes.dedup();
-        let chosen = self.random.pick(&classes);
-        files.retain(|path| class(path) == *chosen);
+        let chosen = self.pick_class(machine, &files);
+        files.retain(|path| class(path) == chosen);
         self.random.shuffle(&mut files);
         let (some, all) = (files.len().div_ceil(3), files.len());
         let counts = match chosen.ends_with(".log") {
@@ -121,14 +125,26 @@ impl Run<'_> {
         });
     }
 
+    /// Any name or suffix of these files, or else that of any byte in them.
+    fn pick_class(&mut self, machine: usize, files: &[PathBuf]) -> String {
+        let (disk, by_size) = (self.disk(machine), self.random.one_in(2));
+        let mut weights: BTreeMap<String, u64> = BTreeMap::new();
+        for path in files {
+            let bytes = if by_size { size(&disk, path) } else { 0 };
+            *weights.entry(class(path)).or_insert(1) += bytes as u64;
+        }
+        let (point, mut sum) = (self.random.below(weights.values().sum()), 0u64);
+        let found = weights.into_iter().find(|(_, weight)| {
+            sum += weight;
+            point < sum
+        });
+        found.expect("the point is below the sum").0
+    }
+
     /// Returns the details for the report.
     fn harm(&mut self, disk: &SimDisk, path: &Path, harm: Harm) -> String {
         let content = disk.content(path).unwrap_or_default();
-        // Space that is allocated ahead holds nothing.
-        let length = content
-            .iter()
-            .rposition(|byte| *byte != 0)
-            .map_or(0, |last| last + 1);
+        let length = size(disk, path);
         let is_segment = path.extension().is_some_and(|it| it == "log");
         let batches = scan(&content).filter(|_| is_segment);
         let starts: Vec<usize> = batches.map(|(start, _)| start).collect();
@@ -175,11 +191,16 @@ impl Run<'_> {
             ),
             Harm::Decay => {
                 let tail = length.saturating_sub(TAIL_BYTES)..length;
-                let bits = tail.flat_map(|position| (0..8).map(move |bit| (position, bit)));
-                let set: Vec<_> = bits
+                let bits = tail.flat_map(|position| (0..8u8).map(move |bit| (position, bit)));
+                let mut set: Vec<_> = bits
                     .filter(|(at, bit)| (content[*at] >> bit) & 1 == 1)
                     .collect();
-                *self.random.pick(&set)
+                self.random.shuffle(&mut set);
+                set.truncate(self.random.between(1, DECAYED_BITS_MAX) as usize);
+                for (position, bit) in &set {
+                    disk.flip(path, *position, 1 << bit);
+                }
+                return format!("({set:?} of {length})");
             }
         };
         disk.flip(path, position, 1 << bit);
@@ -206,6 +227,13 @@ impl Run<'_> {
     pub fn is_single_controller(&self, machine: usize) -> bool {
         self.scenario.plan.voters == 0 && machine == CONTROLLER
     }
+}
+
+/// A file's length without the space that is allocated ahead.
+fn size(disk: &SimDisk, path: &Path) -> usize {
+    let content = disk.content(path).unwrap_or_default();
+    let last = content.iter().rposition(|byte| *byte != 0);
+    last.map_or(0, |last| last + 1)
 }
 
 /// A file's name without the numbers in it.

@@ -108,10 +108,15 @@ impl Kind {
     }
 }
 
+/// The kinds of an ordinary run.
+pub fn passing() -> Vec<Kind> {
+    ALL.into_iter().filter(|it| !FAILING.contains(it)).collect()
+}
+
 /// The kinds that the environment enables.
 pub fn enabled() -> Vec<Kind> {
     let Ok(list) = std::env::var("SIM_KINDS") else {
-        return ALL.into_iter().filter(|it| !FAILING.contains(it)).collect();
+        return passing();
     };
     let mut kinds = Vec::new();
     for name in list.split(',').filter(|name| !name.is_empty()) {

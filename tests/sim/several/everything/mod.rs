@@ -18,6 +18,8 @@
 //! - Only a node with damaged files may refuse to run, or have a replica that stays out of sync. The operator then
 //!   replaces its metadata directory or its disks, and that must work.
 //!
+//! `planted.rs` puts former losses back into the broker, and finds a seed that catches each.
+//!
 //! # Not modelled
 //!
 //! Damage to objects, and what happens below `ObjectStore`. `tiers restore`, and exports from quarantine. Only bits flip
@@ -29,6 +31,7 @@ mod copies;
 mod damage;
 mod kinds;
 mod oracle;
+mod planted;
 mod procedures;
 mod reader;
 mod run;
@@ -36,7 +39,7 @@ mod scenario;
 mod writer;
 
 use super::ledger::Counts;
-use crate::runs::{Failure, attempt, catch_all, mutation_of_the_environment, number};
+use crate::runs::{Failure, attempt, number};
 use crate::several::transactions::explore;
 use crate::shard_moves::with_moves;
 use crate::trace::Detail;
@@ -47,21 +50,6 @@ use scenario::Scenario;
 use std::cell::RefCell;
 
 const SEEDS: u64 = 3;
-
-/// Bugs that break the rule, each with the kinds that can show it. `SIM_MUTATION` plants one.
-const BUGS: [(Bug, &[Kind]); 10] = [
-    (Bug::OwnLogStartAnnounced, &[Kind::Rebuild, Kind::Tiering]),
-    (Bug::RemoteMetadataNotRebuilt, &[Kind::EmptyRemoteMetadata]),
-    (Bug::EpochsNotChecked, &[Kind::Epochs]),
-    (Bug::TimeIndexTrusted, &[Kind::TimeIndex]),
-    (Bug::TxnIndexTrusted, &[Kind::TxnIndex]),
-    (Bug::SnapshotLossIgnored, &[Kind::Snapshot]),
-    (Bug::CheckpointNotChecked, &[Kind::Checkpoint]),
-    (Bug::ArchiveIgnored, &[Kind::Rebuild, Kind::SoleReplica]),
-    (Bug::ShareBatchNotVerified, &[Kind::Segment]),
-    (Bug::LeadershipNotConfirmed, &[Kind::Pause]),
-];
-const BUG_SEEDS: u64 = 100;
 
 /// What a run of [`SEEDS`] must have seen.
 const COVERAGE: [&str; 7] = [
@@ -100,13 +88,10 @@ fn run(
 }
 
 /// `SIM_EVERYTHING=300` runs so many seeds, from `SIM_FIRST` on, and `SIM_KINDS` restricts them (`kinds.rs`). `SIM_SEED=7`
-/// prints the trace of one.
+/// prints the trace of one, and `SIM_MUTATION` plants a bug of `planted.rs`.
 #[test]
 fn everything_that_is_intact_is_served() {
-    let (kinds, bug) = (
-        kinds::enabled(),
-        mutation_of_the_environment(&BUGS.map(|(bug, _)| bug)),
-    );
+    let (kinds, bug) = (kinds::enabled(), planted::chosen_bug());
     let count = number("SIM_EVERYTHING").unwrap_or(SEEDS);
     let Some(total) = explore(count, |seed, detail| run(seed, &kinds, bug, detail)) else {
         return;
@@ -117,17 +102,4 @@ fn everything_that_is_intact_is_served() {
             "no {kind} in {count} seeds"
         );
     }
-}
-
-#[test]
-#[ignore = "searches for minutes"]
-fn each_planted_loss_is_caught() {
-    catch_all(&BUGS.map(|it| (it, BUG_SEEDS)), |seed, planted, detail| {
-        let (bug, kinds) = planted.expect("a search plants a bug");
-        match run(seed, kinds, Some(bug), detail) {
-            // A seed that fails without the bug proves nothing.
-            Err(failure) if run(seed, kinds, None, detail).is_ok() => Err(failure),
-            _ => Ok(()),
-        }
-    });
 }

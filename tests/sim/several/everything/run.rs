@@ -31,9 +31,7 @@ const POLL_US: u64 = 50_000;
 /// With it, a transaction lasts about a second, and often spans segments.
 const IDLE_PERCENT: u64 = 70;
 /// For so long each of two nodes leads before the first incident, which leaves segments of several epochs in both tiers.
-const WARM_UP_US: u64 = 1_500_000;
-/// The longest time for which a new leader is left alone before it is read. Retention and uploads run meanwhile.
-const LEAD_US_MAX: u64 = 1_500_000;
+const WARM_UP_US: u64 = 1_200_000;
 /// All partitions are read within this time, or twice as much if the store is in trouble.
 const SERVED_US_MAX: u64 = 20 * SECOND_US;
 
@@ -68,11 +66,12 @@ impl<'a> Run<'a> {
     ) -> Run<'a> {
         let plan = &scenario.plan;
         let mut random = Random::new(plan.seed).fork("run");
-        let groups = [0, u64::MAX].map(|start_us| Group {
-            name: format!("share-{}", start_us.min(1)),
-            start_us,
+        let groups = [false, true].map(|is_late| Group {
+            name: format!("share-{}", u8::from(is_late)),
+            start_us: if is_late { u64::MAX } else { 0 },
+            idle_percent: if is_late { 0 } else { IDLE_PERCENT },
             is_earliest: true,
-            is_read_committed: true,
+            is_read_committed: !is_late || random.one_in(2),
             copies_dead_letters: random.one_in(2),
             lock_ms: 2_000,
             delivery_limit: 5,
@@ -99,6 +98,7 @@ impl<'a> Run<'a> {
             .world
             .note(format_args!("{scenario}: {plan:?} {:?}", scenario.topics));
         run.history.borrow_mut().idle_percent = IDLE_PERCENT;
+        run.history.borrow_mut().aborts_often = true;
         if !scenario.has(Kind::StoreTrouble) {
             run.bucket().make_reliable();
         }
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
             self.prefer(machine);
         }
         self.fleet.run_for(WARM_UP_US);
-        for kind in &self.scenario.incidents {
+        for (index, kind) in self.scenario.incidents.iter().enumerate() {
             self.await_health();
             if self.scenario.has(Kind::Moves) {
                 self.begin_moves();
@@ -153,8 +153,10 @@ impl<'a> Run<'a> {
             self.perform(*kind);
             self.mend();
             self.lead(self.victim);
-            let lead_us = self.random.below(LEAD_US_MAX);
-            self.fleet.run_for(lead_us);
+            if index + 1 == self.scenario.incidents.len() {
+                self.start_late_group();
+            }
+            self.fleet.run_for(self.scenario.lead_us);
             self.verify();
         }
         self.finish()
@@ -165,6 +167,10 @@ impl<'a> Run<'a> {
         // What a node has got wrong may have spread to the others.
         self.lead((self.victim + 1) % self.machines().len());
         self.fleet.heal();
+        self.start_late_group();
+        for group in &mut self.deliveries.borrow_mut().groups {
+            group.idle_percent = IDLE_PERCENT;
+        }
         self.history.borrow_mut().idle_percent = 0;
         self.fleet.audit.ledger.borrow_mut().phase = Phase::Finishing;
         self.require(2 * HEALED_US_MAX, |run| {
@@ -179,7 +185,10 @@ impl<'a> Run<'a> {
     fn lead(&mut self, machine: usize) {
         self.note(format!("machine {machine} is made the leader"));
         self.prefer(machine);
-        // The second share group begins with the oldest records, before other consumers have met any damage in them.
+    }
+
+    /// The second share group begins with the oldest records, and may meet damage in them before any other consumer.
+    fn start_late_group(&mut self) {
         let now_us = self.fleet.world.now_us();
         for group in &mut self.deliveries.borrow_mut().groups {
             group.start_us = group.start_us.min(now_us);

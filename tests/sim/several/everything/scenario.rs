@@ -11,6 +11,8 @@ use std::fmt;
 /// Incidents of a run.
 const INCIDENTS: usize = 2;
 const DELAY_US_MAX: u64 = 3_000;
+/// The values of [`Scenario::lead_us`].
+pub const LEADS_US: [u64; 4] = [0, 200_000, 800_000, 2 * SECOND_US];
 /// The time within which the store may have outages.
 const STORE_OUTAGES_US: u64 = 12 * SECOND_US;
 
@@ -49,37 +51,30 @@ pub struct Scenario {
     pub circumstances: Vec<Kind>,
     /// Every append is flushed, through the journal. Otherwise only those of some topics are.
     pub flushes: bool,
+    /// For so long a new leader is left alone before it is read. Retention, uploads and share groups run meanwhile.
+    pub lead_us: u64,
 }
 
 impl Scenario {
-    /// Seeds take turns at the kind of their last incident. Of many circumstances each holds in a third of the seeds.
     pub fn draw(seed: u64, kinds: &[Kind]) -> Scenario {
+        let (incidents, circumstances) = draw_kinds(seed, kinds);
         let random = &mut Random::new(seed).fork("everything");
-        let (mut choices, mut circumstances): (Vec<Kind>, Vec<Kind>) =
-            kinds.iter().partition(|kind| kind.is_incident());
-        let are_few = circumstances.len() <= 2;
-        circumstances.retain(|_| random.one_in(3) || are_few);
-        let mut incidents = Vec::new();
-        if !choices.is_empty() {
-            let last = choices[seed as usize % choices.len()];
-            // Most often it strikes twice, or finds a replica that has just been rebuilt.
-            let common = [last, Kind::Rebuild].into_iter();
-            let common: Vec<_> = common.filter(|kind| kinds.contains(kind)).collect();
-            choices.extend(common.repeat(choices.len() / 3));
-            incidents.extend((1..INCIDENTS).map(|_| *random.pick(&choices)));
-            incidents.push(last);
-        }
-        if incidents.contains(&Kind::SoleSegment) && !circumstances.contains(&Kind::SoleReplica) {
-            circumstances.push(Kind::SoleReplica);
-        }
         let flushes = random.one_in(2);
+        let all = [&incidents[..], &circumstances[..]].concat();
         Scenario {
-            plan: draw_plan(seed, &circumstances, flushes, random),
+            plan: draw_plan(seed, &all, flushes, random),
             topics: draw_topics(circumstances.contains(&Kind::SoleReplica), random),
             incidents,
             circumstances,
             flushes,
+            lead_us: *random.pick(&LEADS_US),
         }
+    }
+
+    /// The value that all nodes are configured with.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.plan.settings.iter().find(|(own, _)| *own == name)?;
+        Some(value)
     }
 
     /// Whether that circumstance holds.
@@ -99,12 +94,39 @@ impl fmt::Display for Scenario {
     }
 }
 
-fn draw_plan(seed: u64, circumstances: &[Kind], flushes: bool, random: &mut Random) -> Plan {
-    let brokers = 3 + usize::from(circumstances.contains(&Kind::Moves));
+/// The incidents and the circumstances. Seeds take turns at the kind of their last incident. Of many circumstances each
+/// holds in a third of the seeds.
+pub fn draw_kinds(seed: u64, kinds: &[Kind]) -> (Vec<Kind>, Vec<Kind>) {
+    let random = &mut Random::new(seed).fork("kinds");
+    let (mut choices, mut circumstances): (Vec<Kind>, Vec<Kind>) =
+        kinds.iter().partition(|kind| kind.is_incident());
+    let are_few = circumstances.len() <= 2;
+    circumstances.retain(|_| random.one_in(3) || are_few);
+    let mut incidents = Vec::new();
+    if !choices.is_empty() {
+        let last = choices[seed as usize % choices.len()];
+        // Most often it strikes twice, or finds a replica that has just been rebuilt.
+        let common = [last, Kind::Rebuild].into_iter();
+        let common: Vec<_> = common.filter(|kind| kinds.contains(kind)).collect();
+        choices.extend(common.repeat(choices.len() / 3));
+        incidents.extend((1..INCIDENTS).map(|_| *random.pick(&choices)));
+        incidents.push(last);
+    }
+    if incidents.contains(&Kind::SoleSegment) && !circumstances.contains(&Kind::SoleReplica) {
+        circumstances.push(Kind::SoleReplica);
+    }
+    (incidents, circumstances)
+}
+
+fn draw_plan(seed: u64, kinds: &[Kind], flushes: bool, random: &mut Random) -> Plan {
+    let brokers = 3 + usize::from(kinds.contains(&Kind::Moves));
     let is_fit = |plan: &Plan| {
         plan.themes == [Theme::Machines]
             && plan.brokers == (0..brokers)
             && (plan.replicas, plan.min_in_sync, plan.has_acls) == (3, 2, false)
+            && (plan.voters > 0 || !kinds.contains(&Kind::Pause))
+            // With a shorter one, most requests of a run are the voters' heartbeats.
+            && plan.timeout_us >= SECOND_US
     };
     let mut plans = (0..).map(|skipped| Plan::draw(Theme::Machines.seed(seed * 10_000 + skipped)));
     let mut plan = plans.find(is_fit).expect("the search has no end");
@@ -124,13 +146,22 @@ fn draw_plan(seed: u64, circumstances: &[Kind], flushes: bool, random: &mut Rand
     }
     plan.machines[0].0 = 2;
     plan.enable_tiers(None, random);
+    if let Some(tiering) = plan.tiering.as_mut().filter(|_| random.one_in(2)) {
+        // Closed segments with transactions stay on the disks for a while.
+        let settings = &mut tiering.topic_settings;
+        settings.retain(|(name, _)| *name != "local.retention.bytes");
+        settings.push(("local.retention.bytes", "2000".into()));
+    }
     plan.enable_balancer(random);
     enable_shares(&mut plan, random);
     let mut settings = vec![
         ("controller.quorum.auto.join.enable", "true".to_owned()),
         ("log.cleaner.backoff.ms", "1000".into()),
         ("log.segment.delete.delay.ms", "500".into()),
-        ("millstream.journal.bytes", (64 << 10).to_string()),
+        (
+            "millstream.journal.bytes",
+            random.pick(&[64 << 10, 256 << 10]).to_string(),
+        ),
         ("replica.fetch.backoff.ms", "100".into()),
         ("replica.fetch.max.bytes", "65536".into()),
         ("replica.fetch.wait.max.ms", "500".into()),
@@ -142,7 +173,17 @@ fn draw_plan(seed: u64, circumstances: &[Kind], flushes: bool, random: &mut Rand
     if flushes {
         settings.push(("log.flush.interval.messages", "1".into()));
     }
-    if circumstances.contains(&Kind::SoleRemoteMetadata) {
+    // Without these checkpoints, a start after a crash rebuilds the indexes of every segment.
+    if random.one_in(2) {
+        settings.extend([
+            ("log.flush.offset.checkpoint.interval.ms", "2000".into()),
+            (
+                "log.flush.start.offset.checkpoint.interval.ms",
+                "2000".into(),
+            ),
+        ]);
+    }
+    if kinds.contains(&Kind::SoleRemoteMetadata) {
         settings.push((
             "rlmm.config.remote.log.metadata.topic.replication.factor",
             "1".into(),

@@ -14,6 +14,8 @@ use std::rc::Rc;
 
 /// The length of a value, with which a few batches fill a segment.
 const VALUE_BYTES: usize = 150;
+/// After so many records the rate falls, because each compaction and scrub costs as much as the logs are long.
+const FULL_RATE_RECORDS: u64 = 100;
 
 /// See the module.
 pub struct Writer {
@@ -36,6 +38,9 @@ impl Writer {
 
 impl Script for Writer {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
+        if context.stage.random.between(0, self.next_number) > FULL_RATE_RECORDS {
+            return;
+        }
         self.topics.rotate_left(1);
         let target = (self.topics[0], 0);
         let leader = context.leader(target);

@@ -43,6 +43,8 @@ pub struct History {
     pub is_paused: bool,
     /// The share of their turns that producers and repeated readers skip, which makes a run cheaper.
     pub idle_percent: u64,
+    /// Producers abort half of their transactions, and not a fifth.
+    pub aborts_often: bool,
     /// All transactions.
     pub transactions: Vec<Transaction>,
     /// Requests to be sent on another connection, each from a time on.

@@ -80,7 +80,8 @@ impl Producer {
             self.remaining
                 .push_back(Action::CommitOffset(self.transaction as i64));
         }
-        self.remaining.push_back(if random.one_in(5) {
+        let abort_one_in = if context.history.aborts_often { 2 } else { 5 };
+        self.remaining.push_back(if random.one_in(abort_one_in) {
             Action::Abort
         } else {
             Action::Commit

@@ -13,6 +13,8 @@ pub struct Group {
     pub name: String,
     /// When its members join.
     pub start_us: u64,
+    /// The share of their turns that they skip, which makes a run cheaper.
+    pub idle_percent: u64,
     pub is_earliest: bool,
     pub is_read_committed: bool,
     pub copies_dead_letters: bool,

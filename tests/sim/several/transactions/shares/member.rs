@@ -370,11 +370,14 @@ impl Member {
 impl Script for Member {
     fn poll(&mut self, context: &mut Context<'_, '_>) {
         let now_us = context.stage.now_us;
-        let has_started = {
+        let takes_turn = {
             let shared = self.shared.borrow();
-            shared.is_set_up && shared.groups[self.group].start_us <= now_us
+            let group = &shared.groups[self.group];
+            shared.is_set_up
+                && group.start_us <= now_us
+                && (group.idle_percent == 0 || !context.stage.random.percent(group.idle_percent))
         };
-        if !has_started || self.heartbeat_us <= now_us && self.heartbeat(context) {
+        if !takes_turn || self.heartbeat_us <= now_us && self.heartbeat(context) {
             return;
         }
         let Some((request, renews)) = self.next_request(context) else {

@@ -131,6 +131,7 @@ fn draw_group(number: usize, plan: &Plan, random: &mut Random) -> Group {
             0 => 0,
             _ => fault_us.saturating_sub(random.between(500_000, 1_500_000)),
         },
+        idle_percent: 0,
         is_earliest: number == 0 && random.percent(80),
         is_read_committed: random.percent(75),
         copies_dead_letters: random.one_in(2),
