@@ -126,7 +126,16 @@ impl LogToLoad {
         self.open(disk, Tier::Local)
     }
 
-    pub(super) fn open(mut self, disk: &dyn Disk, tier: Tier) -> Result<OpenedLog, LoadFault> {
+    pub(super) fn open(self, disk: &dyn Disk, tier: Tier) -> Result<OpenedLog, LoadFault> {
+        self.open_with(disk, tier, None)
+    }
+
+    fn open_with(
+        mut self,
+        disk: &dyn Disk,
+        tier: Tier,
+        unwritten: Option<&UnwrittenSnapshot>,
+    ) -> Result<OpenedLog, LoadFault> {
         let mut names = match names_in(disk, &self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             names => Some(names?),
@@ -169,7 +178,7 @@ impl LogToLoad {
             &self.directory,
             self.config,
             self.remembered,
-            (self.is_replicated, tier),
+            (self.is_replicated, tier, unwritten),
             self.cut,
             self.now,
         )?;
@@ -229,7 +238,7 @@ pub fn open_partition(
         directory,
         config,
         known,
-        (false, Tier::Local),
+        (false, Tier::Local, None),
         None,
         now,
     )
@@ -242,7 +251,7 @@ fn open_cut(
     directory: &Path,
     config: LogConfig,
     remembered: Remembered,
-    (is_replicated, tier): (bool, Tier),
+    (is_replicated, tier, unwritten): (bool, Tier, Option<&UnwrittenSnapshot>),
     cut: Option<Cut>,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
@@ -298,7 +307,8 @@ fn open_cut(
     let snapshots = sources
         .iter()
         .filter(|((_, kind), _)| *kind == FileKind::Snapshot)
-        .map(|((offset, _), source)| (*offset, source as &dyn log::Source));
+        .map(|((offset, _), source)| (*offset, source as &dyn log::Source))
+        .chain(unwritten.map(|it| (it.offset, it as &dyn log::Source)));
     let found = log::Files {
         segments: segments.collect(),
         snapshots: snapshots.collect(),
@@ -544,16 +554,41 @@ impl Job for LoadTiered {
     }
 }
 
+/// A producer snapshot that the disk has no room for. The next load downloads it again, if it still needs it.
+struct UnwrittenSnapshot {
+    offset: Offset,
+    content: Vec<u8>,
+}
+
+impl log::Source for UnwrittenSnapshot {
+    fn length(&self) -> u64 {
+        self.content.len() as u64
+    }
+
+    fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
+        let mut rest = self.content.get(position as usize..).unwrap_or_default();
+        io::Read::read(&mut rest, into)
+    }
+}
+
 jobs! {
-    /// Opens a log with the producer snapshot at `offset`, which it has lost.
+    /// Opens a log with the producer snapshot at `offset`, which it has lost. That needs no free space, because only an
+    /// open log can make any.
     LoadWithSnapshot(disk, load: LogToLoad, is_tiered: bool, offset: Offset, snapshot: Vec<u8>)
         in Bulk -> Result<OpenedLog, LoadFault>
     {
         let name = log::file_name(offset, FileKind::Snapshot);
-        files::write_whole(disk, &load.directory.join(&name), &snapshot)?;
+        let (path, tier) = (load.directory.join(&name), Tier::of(is_tiered));
+        // In place, which reuses the blocks of a damaged file.
+        let written = files::note(disk, &path, &snapshot)
+            .and_then(|()| disk.sync(&disk.open(&path, OpenMode::Write)?));
+        if !written_or_removed(disk, written, &[path])? {
+            tracing::warn!(directory = %load.directory.display(), "the disk is full: {name} is restored only in memory");
+            return load.open_with(disk, tier, Some(&UnwrittenSnapshot { offset, content: snapshot }));
+        }
         disk.sync_directory(&load.directory)?;
         tracing::info!(directory = %load.directory.display(), "restored {name}");
-        load.open(disk, Tier::of(is_tiered))
+        load.open(disk, tier)
     }
 }
 
