@@ -56,7 +56,7 @@ timers! { |shard, now, out|
         shard.coordinators.do_what_is_due_of_groups(&mut shard.partitions, now, out);
     shard.coordinators.has_ready_loads(&shard.readers).then_some(0) =>
         shard.coordinators.go_on_loading_groups(&mut shard.partitions, &mut shard.readers, now, out);
-    shard.tiers.poll_timeout() => shard.tiers.handle_timeout(&mut shard.partitions, now, out);
+    shard.tiers.poll_timeout() => shard.handle_tiers_timeout(now, out);
     shard.tiers.copier.has_resumable().then_some(0) => shard.resume_after_archives(now, out);
     shard.tiers.restores.poll_timeout() => shard.continue_restores(now, out);
     shard.partitions.leader_channel().poll_timeout() => {

@@ -6,7 +6,7 @@
 
 use super::{History, RemoteSegments, SegmentIndexer, copy, newest_segment};
 use crate::log::Log;
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp};
 use millstream_remote::{SegmentMetadata, SegmentState, StoredSegment};
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,14 +31,11 @@ pub(crate) fn unrecorded(
 ) -> Vec<StoredSegment> {
     listed.retain(|stored| stored.manifest_size.is_some());
     let last_start = listed.last().map(|stored| stored.start_offset);
-    let (history, local_start) = (History::of(log), log.local_log_start());
+    let local_start = log.local_log_start();
     let is_needed = |segment: &SegmentMetadata| {
-        let fills_hole = |shared: Range<Offset>| {
-            remote.copied_until(history, shared.start) < shared.end.min(local_start)
-        };
         segment.end_offset < log.log_start()
             || surveyor == Surveyor::Sole && segment.end_offset >= log.log_end()
-            || history.shared(segment).is_some_and(fills_hole)
+            || fills_hole((log, remote), segment)
     };
     listed.retain(|stored| match remote.get(stored.start_offset, stored.id) {
         Some(known) => known.state == SegmentState::CopyStarted && is_needed(known),
@@ -48,6 +45,86 @@ pub(crate) fn unrecorded(
         }
     });
     listed
+}
+
+/// Whether a segment has records of the log that neither tier has.
+fn fills_hole((log, remote): (&Log, &RemoteSegments), segment: &SegmentMetadata) -> bool {
+    let history = History::of(log);
+    history.shared(segment).is_some_and(|shared| {
+        remote.copied_until(history, shared.start) < shared.end.min(log.local_log_start())
+    })
+}
+
+/// Where a sole replica has written a segment anew that it had uploaded before it was restored.
+///
+/// A node that is restored together with the cluster's metadata repeats leader epochs as well as offsets. The segments of
+/// its first history would then pass for copies of the new records, and local retention would delete those.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Fork {
+    start: Offset,
+    /// Of the new segment. The first history is older.
+    max_timestamp: Timestamp,
+}
+
+impl Fork {
+    /// The first among these unrecorded segments.
+    pub(crate) fn find(
+        (log, remote): (&Log, &RemoteSegments),
+        unrecorded: &[SegmentMetadata],
+        broker: NodeId,
+    ) -> Option<Fork> {
+        let own = unrecorded.iter().filter(|it| it.broker == broker);
+        let forks = own.filter_map(|segment| {
+            let start = segment.start_offset;
+            let local = log.segments().find(|it| it.base == start);
+            let copy = || {
+                let copy = remote.locate(History::of(log), start)?.segment;
+                (copy.start_offset == start && copy.broker == broker).then_some(copy.max_timestamp)
+            };
+            let max_timestamp = local.map(|it| it.max_timestamp).or_else(copy)?;
+            (max_timestamp > segment.max_timestamp).then_some(Fork {
+                start,
+                max_timestamp,
+            })
+        });
+        forks.min_by_key(|fork| fork.start)
+    }
+
+    /// Files the segments of the first history under epoch 0, which no restored node repeats. They are then kept, reported
+    /// and expired like those that an unclean election has cut off.
+    pub(crate) fn separate(
+        self,
+        tiers: (&Log, &RemoteSegments),
+        unrecorded: &mut [SegmentMetadata],
+    ) {
+        for segment in unrecorded {
+            if segment.start_offset >= self.start
+                && segment.max_timestamp < self.max_timestamp
+                && !fills_hole(tiers, segment)
+            {
+                segment.leader_epochs = vec![(LeaderEpoch(0), segment.start_offset)];
+            }
+        }
+    }
+}
+
+/// The span of the records in finished segments, from the log start offset on, that are not the log's.
+pub(crate) fn hidden(log: &Log, remote: &RemoteSegments) -> Option<Range<Offset>> {
+    // Such a log may be about to continue after them.
+    if log.log_end() == Offset(0) || segment_beyond(log, remote).is_some() {
+        return None;
+    }
+    let finished = remote
+        .iter()
+        .filter(|it| it.state == SegmentState::CopyFinished);
+    let ranges = finished.map(|segment| {
+        let shared = History::of(log).shared(segment);
+        let start = shared.map_or(segment.start_offset, |it| it.end);
+        start.max(log.log_start())..segment.end_offset.plus(1)
+    });
+    ranges
+        .filter(|it| !it.is_empty())
+        .reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
 }
 
 /// The records that add segments to the metadata topic, in order. As in `replay`, a segment that lies within another is
@@ -115,7 +192,7 @@ pub(crate) fn last_epoch(segment: &SegmentMetadata) -> Option<LeaderEpoch> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::expiry::tests::{log_of, remote_of};
+    use super::super::expiry::tests::{NOW, log_of, remote_of};
     use super::*;
     use SegmentState::{CopyFinished, CopyStarted, DeleteStarted};
 
@@ -153,6 +230,41 @@ mod tests {
         assert_eq!(starts(Surveyor::Leader), [1, 4]);
         assert_eq!(starts(Surveyor::Sole), [1, 4, 5]);
         assert_eq!(missing(&log, &index), Some(Offset(0)..Offset(2)));
+    }
+
+    #[test]
+    fn remote_records_of_another_history_are_hidden() {
+        let remote = remote_of(&[(CopyFinished, 0, &[0, 0, 0]), (CopyFinished, 3, &[0, 0])]);
+        assert_eq!(hidden(&log_of(0, &[0; 6]), &remote), None);
+        let mut diverged = log_of(0, &[0, 0, 1, 1, 1, 1]);
+        assert_eq!(hidden(&diverged, &remote), Some(Offset(2)..Offset(5)));
+        diverged.advance_log_start(Offset(5)).unwrap();
+        assert_eq!(hidden(&diverged, &remote), None);
+    }
+
+    #[test]
+    fn segments_of_a_repeated_epoch_are_separated_from_the_log() {
+        let store = remote_of(&[0, 1, 2, 3].map(|start| (CopyFinished, start, &[1][..])));
+        let mut found = Vec::from_iter(store.iter().map(|it| (**it).clone()));
+        let (log, index, me) = (log_of(0, &[1; 3]), remote_of(&[]), found[0].broker);
+        assert_eq!(Fork::find((&log, &*index), &found, me), None);
+        for segment in &mut found[1..] {
+            segment.max_timestamp = Timestamp(NOW.0 - 1);
+        }
+        assert_eq!(Fork::find((&log, &*index), &found, NodeId(9)), None);
+        let fork = Fork::find((&log, &*index), &found, me).unwrap();
+
+        // The new segment has been uploaded, and has left the disk.
+        let (trimmed, copies) = (log_of(2, &[1; 3]), remote_of(&[(CopyFinished, 1, &[1])]));
+        assert_eq!(Fork::find((&trimmed, &*copies), &found, me), Some(fork));
+
+        let mut needed = found.clone();
+        fork.separate((&trimmed, &*index), &mut needed);
+        fork.separate((&log, &*index), &mut found);
+        let epochs =
+            |all: &[SegmentMetadata]| Vec::from_iter(all.iter().map(|it| it.leader_epochs[0].0.0));
+        assert_eq!(epochs(&found), [1, 0, 0, 0]);
+        assert_eq!(epochs(&needed), [1, 1, 0, 0]);
     }
 
     #[test]

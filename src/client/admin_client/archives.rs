@@ -40,6 +40,8 @@ pub enum ArchiveIssueKind {
     Missing,
     /// The log start offset has passed them for no known reason.
     Condemned,
+    /// The log has other records at these offsets, or ends before them.
+    Hidden,
     /// A state of a later release.
     #[default]
     #[serde(other)]
@@ -76,6 +78,9 @@ impl ArchiveIssue {
             ArchiveIssueKind::Condemned => format!(
                 "They do not adjoin the log, so copy their objects if you need them. {delete} deletes them now."
             ),
+            ArchiveIssueKind::Hidden => "They stay in the store until retention passes their offsets. If you need them, \
+                 download the `.log` objects of those offsets, drop the id from their names, and read them with `millstream log dump`."
+                .to_owned(),
             ArchiveIssueKind::Unknown => "See the broker's log.".to_owned(),
         }
     }
@@ -98,6 +103,10 @@ impl fmt::Display for ArchiveIssue {
             ArchiveIssueKind::Condemned => write!(
                 f,
                 "the remote {range} are condemned: the log starts after them, and no known deletion explains that"
+            ),
+            ArchiveIssueKind::Hidden => write!(
+                f,
+                "older remote records with {range} are hidden: a restored or uncleanly elected replica has not kept them"
             ),
             ArchiveIssueKind::Unknown => write!(f, "the remote {range} need attention"),
         }

@@ -17,7 +17,7 @@ pub(super) fn archives(seen: &Observation) -> Vec<Finding> {
 fn finding(seen: &Observation, node: i32, issue: &ArchiveIssue) -> Finding {
     let kind = match issue.kind {
         ArchiveIssueKind::Waiting => Kind::AwaitedRemoteStorage,
-        ArchiveIssueKind::Condemned => Kind::CondemnedRemoteSegments,
+        ArchiveIssueKind::Condemned | ArchiveIssueKind::Hidden => Kind::CondemnedRemoteSegments,
         ArchiveIssueKind::Rebuilding | ArchiveIssueKind::Missing | ArchiveIssueKind::Unknown => {
             Kind::MissingRemoteSegments
         }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::command_line::Ran;
 use crate::tiers_command::run;
+use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use serde_json::Value;
 use std::process::Command;
 
@@ -129,28 +130,203 @@ fn sole_replica_without_its_log_waits_for_the_store_and_continues_after_it() {
 }
 
 #[test]
-fn sole_replica_from_a_backup_continues_after_the_archive() {
-    let (remote, directory) = (Remote::new(), Directory::new());
-    let broker = remote.broker(&directory, &[]);
+fn empty_last_replica_waits_for_the_store_when_the_metadata_is_lost_too() {
+    let remote = Remote::new();
+    let factor = "rlmm.config.remote.log.metadata.topic.replication.factor=3";
+    let mut three = Three::start(&[&remote.settings[..], &[factor]].concat());
+    let topic = tiered_topic_on(&three, &[2, 3]);
+    fill(&mut three.client(2), &topic, 3);
+    await_local_start(three.broker(2), &topic, 2);
+    let log_dirs = [1, 2, 3].map(|id| three.broker(id).partition(&topic, 0).with_file_name(""));
+    for id in [3, 2, 1] {
+        three.take(id).stop();
+    }
+    for log_dir in log_dirs {
+        for lost in ["t-0", "__remote_log_metadata-0"] {
+            let _ = fs::remove_dir_all(log_dir.join(lost));
+        }
+    }
+    remote.set_available(false);
+    (1..=3).for_each(|id| three.start_broker(id));
+    for name in [METADATA_TOPIC, "t"] {
+        let elect = format!("cluster elect --unclean --topic {name} --accept-data-loss");
+        three.run(&elect, "");
+    }
+    let is_waiting =
+        |out: &String| out.contains("t-0 may have lost its log") && out.contains("does not exist");
+    until(|| three.run("cluster health", "").out, is_waiting);
+    until(
+        || [2, 3].map(|id| three.broker(id).said().contains("loaded the metadata of 0")),
+        |loaded| *loaded == [true; 2],
+    );
+    assert!(is_waiting(&three.run("cluster health", "").out));
+    remote.set_available(true);
+    assert_eq!(next_offset(three.broker(1)), 2);
+}
+
+#[test]
+fn new_partition_accepts_records_after_a_failover_during_an_outage() {
+    let remote = Remote::new();
+    let mut three = Three::start(&remote.settings);
+    remote.set_available(false);
+    let topic = tiered_topic_on(&three, &[2, 3]);
+    three.take(2).stop();
+    assert_eq!(first_append(three.broker(3), &topic), 0);
+}
+
+/// Sends a batch at once, and until it is accepted.
+fn first_append(broker: &Broker, topic: &Topic) -> i64 {
+    let mut client = broker.client();
+    let produce = || client.produce(topic, 0, crate::records::batch(&["new"]));
+    until(produce, |it| it.error_code == ErrorCode::NONE).base_offset
+}
+
+/// Runs `change`, and puts the directory back as it was before.
+fn with_backup(path: &Path, change: impl FnOnce()) {
+    let backup = Directory::new();
+    let mut copy = Command::new("cp");
+    let copied = copy.arg("-a").arg(path).arg(backup.data()).status();
+    assert!(copied.unwrap().success());
+    change();
+    fs::remove_dir_all(path).unwrap();
+    fs::rename(backup.data(), path).unwrap();
+}
+
+/// A stopped broker whose `restored` directory ends at offset 6, and whose archive ends at 8.
+fn restored_from_backup(remote: &Remote, directory: &Directory, restored: &Path) -> Topic {
+    let broker = remote.broker(directory, &[]);
     let topic = archived(&broker);
     broker.stop();
-    let (log, backup) = (
-        directory.data().join("t-0"),
-        directory.path().join("backup"),
-    );
-    let copied = Command::new("cp").arg("-a").args([&log, &backup]).status();
-    assert!(copied.unwrap().success());
+    with_backup(restored, || {
+        let broker = remote.broker(directory, &[]);
+        fill(&mut broker.client(), &topic, 3);
+        await_local_start(&broker, &topic, 8);
+        broker.stop();
+    });
+    topic
+}
+
+#[test]
+fn sole_replica_from_a_backup_continues_after_the_archive() {
+    for restored in ["data", "t-0"] {
+        let (remote, directory) = (Remote::new(), Directory::new());
+        let path = match restored {
+            "data" => directory.data(),
+            partition => directory.data().join(partition),
+        };
+        let topic = restored_from_backup(&remote, &directory, &path);
+        let broker = remote.broker(&directory, &[]);
+        assert_eq!(first_append(&broker, &topic), 8, "{restored}");
+        read_all(&mut broker.client(), &topic, 0..9);
+    }
+}
+
+#[test]
+fn restored_replica_that_the_metadata_topic_refutes_waits_out_an_outage() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let topic = restored_from_backup(&remote, &directory, &directory.data().join("t-0"));
+    remote.set_available(false);
     let broker = remote.broker(&directory, &[]);
-    fill(&mut broker.client(), &topic, 3);
+    let batch = crate::records::batch(&["early"]);
+    let refusal = broker.client().produce(&topic, 0, batch).error_code;
+    assert_eq!(refusal, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let health = || run(&broker, "cluster health").out;
+    until(health, |out| out.contains("t-0 may have lost its log"));
+    remote.set_available(true);
+    assert_eq!(first_append(&broker, &topic), 8);
+}
+
+#[test]
+fn last_of_two_replicas_from_a_backup_continues_after_the_archive() {
+    let remote = Remote::new();
+    let mut three = Three::start(&remote.settings);
+    let topic = tiered_topic_on(&three, &[2, 3]);
+    fill(&mut three.client(2), &topic, 3);
+    await_local_start(three.broker(2), &topic, 2);
+    let log = three.broker(2).partition(&topic, 0);
+    three.take(3).stop();
+    three.take(2).stop();
+    with_backup(&log, || {
+        three.start_broker(2);
+        assert_eq!(first_append(three.broker(2), &topic), 3);
+        fill(&mut three.client(2), &topic, 3);
+        await_local_start(three.broker(2), &topic, 6);
+        three.take(2).stop();
+    });
+    three.start_broker(2);
+    until(
+        || {
+            three.run("cluster elect --unclean --topic t --accept-data-loss", "");
+            crate::three::partition(&mut three.client(1), &topic).map(|it| it.leader_id)
+        },
+        |leader| *leader == Some(2),
+    );
+    assert_eq!(first_append(three.broker(2), &topic), 6);
+    three.start_broker(3);
+    await_local_start(three.broker(3), &topic, 6);
+}
+
+#[test]
+fn offsets_that_a_restored_node_reuses_during_an_outage_keep_both_histories() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let topic = restored_from_backup(&remote, &directory, &directory.data());
+    remote.set_available(false);
+    // Nothing tells this from an ordinary restart.
+    let broker = remote.broker(&directory, &[]);
+    let mut client = broker.client();
+    let values = ["a", "b", "c"].map(|it| it.repeat(300));
+    for (offset, value) in (6..).zip(&values) {
+        let batch = crate::records::batch(&[value]);
+        assert_eq!(client.append(&topic, 0, batch), offset);
+    }
+    remote.set_available(true);
     await_local_start(&broker, &topic, 8);
-    broker.stop();
-    fs::remove_dir_all(&log).unwrap();
-    fs::rename(backup, log).unwrap();
+    let problem = "offsets 6 to 7 of t-0 are hidden";
+    until(
+        || run(&broker, "cluster health").out,
+        |out| out.contains(problem),
+    );
+    assert_eq!(remote.segments(&topic), [0, 1, 2, 3, 4, 5, 6, 6, 7, 7]);
+
+    broker.kill();
+    let broker = remote.broker(&directory, &[]);
+    until(
+        || run(&broker, "doctor -i 1").out,
+        |out| out.contains("hidden"),
+    );
+    let consumed = run(&broker, "consume t --from 6 --exit").ok();
+    assert_eq!(Vec::from_iter(consumed.lines()), values);
+}
+
+#[test]
+fn snapshot_from_the_store_needs_no_free_space() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
+    let mut client = broker.client();
+    open_transaction(&mut client, &topic, (1, 0));
+    fill(&mut client, &topic, 1);
+    write(&mut client, &marker(&topic, (1, 0), false));
+    await_local_start(&broker, &topic, 2);
+    let log = broker.partition(&topic, 0);
+    broker.kill();
+    for offset in offsets(&log, ".snapshot") {
+        fs::remove_file(log.join(format!("{offset:020}.snapshot"))).unwrap();
+    }
+    let start = offsets(&log, ".log")[0];
+    // Every write to it fails with ENOSPC.
+    std::os::unix::fs::symlink("/dev/full", log.join(format!("{start:020}.snapshot"))).unwrap();
 
     let broker = remote.broker(&directory, &[]);
-    await_local_start(&broker, &topic, 8);
-    assert_eq!(next_offset(&broker), 8);
-    read_all(&mut broker.client(), &topic, 0..8);
+    let mut client = broker.client();
+    let fetched = until(
+        || read_committed(&mut client, &topic, 0),
+        |fetched| !fetched.records.is_empty(),
+    );
+    assert_eq!(aborted(&fetched), [(1, 0)]);
+    assert!(broker.said().contains("is restored only in memory"));
+    fill(&mut client, &topic, 2);
+    await_local_start(&broker, &topic, 4);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Appends transaction markers to the partitions that this shard leads. A marker is acknowledged like a produce
 //! with acks=all.
 
-use super::Partitions;
+use super::{Converting, Partitions};
 use crate::batch::{Checked, Header, TimestampType};
 use crate::config;
 use crate::io::Pieces;
@@ -62,6 +62,10 @@ impl Partitions {
         partition.leadership.accepts(acks)?;
         // No connection keeps the logs open for the markers of a local coordinator.
         if partition.state.has_pending_role()
+            || partition
+                .converting
+                .front()
+                .is_some_and(Converting::is_hold)
             || partition
                 .groups
                 .as_ref()

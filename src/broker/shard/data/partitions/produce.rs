@@ -19,29 +19,33 @@ use crate::wire::ErrorCode;
 /// so those behind one that is being converted wait for it.
 pub(crate) struct Converting {
     number: u64,
-    place: Place,
-    acks: Acks,
+    /// `None` for the entry of [`Partitions::hold_appends`], which is no batch.
+    client: Option<(Place, Acks)>,
     /// `None` while it is being converted.
     ready: Option<Result<(Checked, Pieces), Fault>>,
     /// The producer of a transactional batch.
     transaction: Option<(ProducerId, ProducerEpoch)>,
-    /// The error that it gets because its transaction has ended meanwhile.
+    /// The error that it gets because its transaction or its leader's role has ended meanwhile.
     overtaken: Option<ErrorCode>,
 }
 
 impl Converting {
-    fn new(number: u64, (place, acks): (Place, Acks), checked: &Checked) -> Converting {
+    fn new(number: u64, client: (Place, Acks), checked: &Checked) -> Converting {
         let header = &checked.header;
         Converting {
             number,
-            place,
-            acks,
+            client: Some(client),
             ready: None,
             transaction: header
                 .is_transactional()
                 .then_some((header.producer_id, header.producer_epoch)),
             overtaken: None,
         }
+    }
+
+    /// Whether it holds back the partition's appends.
+    pub(super) fn is_hold(&self) -> bool {
+        self.client.is_none()
     }
 
     /// Whether it is a transactional batch of this producer.
@@ -218,25 +222,61 @@ impl Partitions {
         let mut converting = partition.converting.iter_mut();
         let ended = converting.find(|it| it.number == number && it.ready.is_none());
         ended.expect("it waits for its end").ready = Some(result);
+        self.append_ready(now, slot, out);
+    }
+
+    /// Queues the batches of a partition that is at rest, and refuses its markers, until [`Partitions::release_appends`]
+    /// or [`Partitions::refuse_held_appends`]. It is not at rest meanwhile.
+    pub(crate) fn hold_appends(&mut self, slot: u32) {
+        self.slot(slot).converting.push_front(Converting {
+            number: u64::MAX,
+            client: None,
+            ready: None,
+            transaction: None,
+            overtaken: None,
+        });
+    }
+
+    pub(crate) fn release_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let converting = &mut self.slot(slot).converting;
+        if converting.front().is_some_and(Converting::is_hold) {
+            converting.pop_front();
+            self.append_ready(now, slot, out);
+            self.wake(slot);
+        }
+    }
+
+    /// Ends a hold, and has the producers of its batches look for the leader.
+    pub(crate) fn refuse_held_appends(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        let converting = &mut self.slot(slot).converting;
+        if converting.front().is_some_and(Converting::is_hold) {
+            for batch in converting {
+                batch.overtaken = Some(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            self.release_appends(now, slot, out);
+        }
+    }
+
+    /// Appends the queued batches up to the first that has to wait.
+    fn append_ready(&mut self, now: Now, slot: u32, out: &mut Outbox) {
         loop {
             let converting = &mut self.slot(slot).converting;
             if converting.front().is_none_or(|first| first.ready.is_none()) {
                 return;
             }
             let first = converting.pop_front().expect("just seen");
+            let (place, acks) = first.client.expect("a hold is never ready");
             if let Some(error) = first.overtaken {
-                self.responses
-                    .add(first.place, Produced::refused(error), out);
+                self.responses.add(place, Produced::refused(error), out);
                 continue;
             }
             match first.ready.expect("just seen") {
                 Ok((checked, pieces)) => {
-                    let client = (first.place, first.acks);
-                    self.append(now, slot, client, checked, pieces, out);
+                    self.append(now, slot, (place, acks), checked, pieces, out);
                 }
                 Err(fault) => {
                     let refused = self.reject_batch(now, slot, &fault, 0);
-                    self.responses.add(first.place, refused, out);
+                    self.responses.add(place, refused, out);
                 }
             }
         }

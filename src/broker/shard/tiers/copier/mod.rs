@@ -5,6 +5,7 @@
 //! upload and one batch of deletions in flight. These outlive leadership, and even the partition, so every continuation
 //! checks again what it relies on.
 
+mod check;
 mod deletion;
 mod marks;
 mod purge;
@@ -25,6 +26,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::tiers::pacing::{Backoff, TransferPacer};
 use crate::tiers::{RemoteSegments, copy, epochs};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId, TopicId};
+use check::Checks;
 use deletion::Deletions;
 use marks::Marks;
 use millstream_remote::{SegmentMetadata, SegmentState};
@@ -58,6 +60,7 @@ pub(crate) struct Copier {
     pub(crate) pacer: TransferPacer,
     purges: Purges,
     outage: Outage,
+    checks: Checks,
     /// What partitions are to do that have waited for the remote tier in that leader epoch.
     resumable: VecDeque<(PartitionId, LeaderEpoch, Resume)>,
     counters: RemoteWriteCounters,
@@ -116,9 +119,10 @@ impl Copier {
         if self.due_us.is_none_or(|due_us| due_us > now_us) {
             return;
         }
+        self.review_checks(partitions, now, out);
         if partitions.env().is_stopping() {
             self.tasks.values().for_each(|task| task.uploads.cancel());
-            self.due_us = None;
+            self.due_us = self.checks.due_us;
             return;
         }
         if self.round_us.is_some_and(|round_us| round_us <= now_us) {
@@ -145,6 +149,7 @@ impl Copier {
         self.due_us = [
             first_us,
             self.round_us,
+            self.checks.due_us,
             self.upload_slots.throttled_until_us,
             self.purges.poll_timeout(),
         ]

@@ -9,6 +9,7 @@ use crate::tiers::{RemoteSegments, copy};
 use crate::types::{Now, Offset, Outlook};
 use millstream_client::internal::{ArchiveIssue, ArchiveIssueKind, OffsetRange};
 use millstream_remote::SegmentState;
+use std::ops::Range;
 
 /// Copying has stalled if a segment that local retention would delete was last written so long ago, in ms.
 const STALLED_AFTER_MS: i64 = 5 * 60 * 1000;
@@ -101,6 +102,16 @@ impl Copier {
                     ..issue(ArchiveIssueKind::Waiting, end, end)
                 });
                 continue;
+            }
+            if self.checks.is_slow(*id) {
+                let end = partition.store.log().log_end();
+                issues.push(ArchiveIssue {
+                    cause: Some("the check is slow, and producers wait for it at most 20 s".into()),
+                    ..issue(ArchiveIssueKind::Waiting, end, end)
+                });
+            }
+            if let Some(Range { start, end }) = task.survey.hidden {
+                issues.push(issue(ArchiveIssueKind::Hidden, start, end.plus(-1)));
             }
             if let Some(missing) = &task.survey.missing {
                 let kind = match task.survey.is_complete_in(partition.epoch) {

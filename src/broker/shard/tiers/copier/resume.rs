@@ -1,7 +1,7 @@
 //! A replica that is to lead, but has lost records that the remote tier has, continues after them.
 //!
 //! An empty log that no other in-sync replica vouches for *waits* with its role until the store has been surveyed. So does a
-//! sole replica from the moment that it finds remote segments beyond its end, as after a restore from a backup. If there
+//! replica that finds remote segments beyond its end (`check`), as after a restore from a backup. If there
 //! are any, the log restarts after the newest, as a new follower's does. `shard/replication/archive.rs` does that.
 //!
 //! The markers of transactions that are open at the archive's end are lost. As in a restore, a tail segment aborts those.
@@ -11,8 +11,8 @@ use super::{Copier, Failures, RETRY_US};
 use crate::job::jobs;
 use crate::log::{LogSeed, empty_snapshot};
 use crate::mail::Outbox;
-use crate::metadata::Resource;
 use crate::metadata::restore::RESTORE_LEADER_EPOCH;
+use crate::metadata::{self, NO_LEADER, Resource};
 use crate::mutation::bug::Bug;
 use crate::shard::data::{Activity, Leadership, Partition, Partitions, Turn};
 use crate::shard::tiers::Tiers;
@@ -76,7 +76,12 @@ impl Shortfall {
         };
         if let Some(epoch) = rebuild::last_epoch(newest).filter(|epoch| *epoch > self.epoch) {
             let name = newest.name();
-            return Err(format!("{name} has leader epoch {epoch}, which has not begun").into());
+            let why = format!(
+                "{name} has leader epoch {epoch}, and the cluster's older metadata has only reached {}; each restart of \
+                 this broker raises that",
+                self.epoch
+            );
+            return Err(why.into());
         }
         let indexes = storage.fetch_indexes(newest, &storage.fetch_manifest(newest)?)?;
         let epochs =
@@ -119,6 +124,32 @@ impl Resumption {
     }
 }
 
+/// Whether a replica that is to lead may have lost records of the remote tier, for all that the metadata tells.
+pub(super) fn needs_comparison(
+    partition: &Partition,
+    assigned: &metadata::Partition,
+    env: &ShardEnv,
+) -> bool {
+    if !partition.is_tiered() || partition.leadership.leads() || partition.store.is_offline() {
+        return false;
+    }
+    // It is new, or a running leader has handed it over cleanly.
+    let is_complete = env.image_offset.0 >= 0
+        && match env.image.partition(partition.id.topic, partition.id.index) {
+            None => partition.epoch == LeaderEpoch(0),
+            Some((_, before)) => {
+                ![NO_LEADER, assigned.leader].contains(&before.leader)
+                    && before.leader_epoch.0.checked_add(1) == Some(assigned.leader_epoch.0)
+                    && !assigned.recovering
+            }
+        };
+    let settings = env.newest_image.config(&Resource::topic(&partition.topic));
+    assigned.isr.len() <= 1
+        && !is_complete
+        && settings.is_none_or(|it| !it.contains_key(RESTORE_LEADER_EPOCH))
+        && !Bug::ArchiveIgnored.is_planted()
+}
+
 impl Copier {
     /// Whether the partition is to lead, and has to wait with that.
     pub(crate) fn awaits_archive(&self, partition: &Partition, env: &ShardEnv) -> bool {
@@ -133,15 +164,13 @@ impl Copier {
         if let Some(gate) = task.and_then(|task| task.resumption.gate_in(partition.epoch)) {
             return gate == Gate::Closed;
         }
-        let is_new = partition.epoch == LeaderEpoch(0)
-            && env.image_offset.0 >= 0
-            && env.image.partition(id.topic, id.index).is_none();
-        let settings = env.newest_image.config(&Resource::topic(&partition.topic));
-        log.log_start() == log.log_end()
-            && assigned.isr.len() <= 1
-            && !is_new
-            && settings.is_none_or(|it| !it.contains_key(RESTORE_LEADER_EPOCH))
-            && !Bug::ArchiveIgnored.is_planted()
+        log.log_start() == log.log_end() && needs_comparison(partition, assigned, env)
+    }
+
+    /// Whether the partition has waited for the remote tier in its leader epoch.
+    pub(super) fn has_waited(&self, partition: &Partition) -> bool {
+        let task = self.tasks.get(&partition.id);
+        task.is_some_and(|task| task.resumption.gate_in(partition.epoch).is_some())
     }
 
     /// Has a sole replica wait if the remote tier reaches beyond its log. Returns whether that is so.
@@ -151,28 +180,37 @@ impl Copier {
         now: Now,
         (slot, remote): (u32, &RemoteSegments),
     ) -> bool {
-        let (partition, env) = partitions.slot_with_env(slot);
-        let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
-        let resumption = &mut self.task(id).resumption;
+        let partition = partitions.slot(slot);
+        let (id, log) = (partition.id, partition.store.log());
         let is_behind = matches!(partition.leadership, Leadership::Alone)
             && partition.is_tiered()
-            && resumption.gate_in(epoch).is_none()
+            && !self.has_waited(partition)
             && log.log_start() < log.log_end()
             && !Bug::ArchiveIgnored.is_planted()
             && rebuild::segment_beyond(log, remote).is_some();
+        if is_behind {
+            if partition.is_at_rest() && !partition.has_waiters() {
+                self.close_gate(partitions, now, slot);
+            }
+            self.schedule(id, now.monotonic_us + RETRY_US);
+        }
+        is_behind
+    }
+
+    /// Has a leader without appends in its store wait again. Returns false if its leader epoch is about to end.
+    pub(super) fn close_gate(&mut self, partitions: &mut Partitions, now: Now, slot: u32) -> bool {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, epoch) = (partition.id, partition.epoch);
         let assigned = env.newest_image.partition(id.topic, id.index);
-        let Some((_, assigned)) = assigned.filter(|(_, it)| is_behind && it.leader_epoch == epoch)
-        else {
+        let Some((_, assigned)) = assigned.filter(|(_, it)| it.leader_epoch == epoch) else {
             return false;
         };
-        if partition.is_at_rest() && !partition.has_waiters() {
-            resumption.gate = Some((epoch, Gate::Closed));
-            let high_watermark = log.high_watermark();
-            partition.leadership = Leadership::Following { high_watermark };
-            let role = Turn::Lead(Box::new(assigned.clone()));
-            partition.state.set_pending_role(role);
-        }
-        self.schedule(id, now.monotonic_us + RETRY_US);
+        self.task(id).resumption.gate = Some((epoch, Gate::Closed));
+        let high_watermark = partition.store.log().high_watermark();
+        partition.leadership = Leadership::Following { high_watermark };
+        let role = Turn::Lead(Box::new(assigned.clone()));
+        partition.state.set_pending_role(role);
+        self.schedule(id, now.monotonic_us);
         true
     }
 
@@ -206,16 +244,14 @@ impl Copier {
             .as_ref()
             .and_then(|it| rebuild::segment_beyond(log, it));
         // For a log that has been in use before, either the store or the index is enough to show that it lacks nothing.
+        // An unused one may have been lost together with the metadata topic.
         let is_used = log.epochs().latest().is_some();
-        let is_replicated =
-            matches!(partition.state.pending_role(), Some(Turn::Lead(it)) if it.replicas.len() > 1);
         if !task.survey.covers(occasion) {
-            let has_failed =
-                task.survey.was_attempted_in(epoch) && task.survey.failures.last.is_some();
+            let has_failed = task.survey.has_failed_in(epoch);
             let is_level = remote.is_some_and(|it| !it.has_gaps())
                 && newest.is_none()
                 && !task.survey.has_unrecorded;
-            if (has_failed || is_store_down) && is_level && (is_used || is_replicated) {
+            if (has_failed || is_store_down) && is_level && is_used {
                 return self.resume(id, epoch, Resume::Lead);
             }
             return self.survey(partitions, now, id, occasion, out);

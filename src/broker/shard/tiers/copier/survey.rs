@@ -11,7 +11,7 @@ use crate::mutation::bug::Bug;
 use crate::shard::data::{Leadership, Partition, Partitions};
 use crate::shard::tiers::{Tiers, is_being_restored};
 use crate::tiers::RemoteSegments;
-use crate::tiers::rebuild::{self, Surveyor};
+use crate::tiers::rebuild::{self, Fork, Surveyor};
 use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use millstream_remote::{
     ErrorKind, METADATA_TOPIC, RemoteStorage, Result, SegmentMetadata, SegmentState, StoredSegment,
@@ -49,6 +49,10 @@ pub(super) struct Survey {
     pub(super) failures: Failures,
     /// The first offsets that neither tier has.
     pub(super) missing: Option<Range<Offset>>,
+    /// The span of the remote records that the log has replaced or lacks.
+    pub(super) hidden: Option<Range<Offset>>,
+    /// The highest start offset in the last listing.
+    pub(super) last_listed: Option<Offset>,
     /// The last survey has found no manifest.
     pub(super) is_store_empty: bool,
     /// A survey has listed manifests that the index lacks, and none has completed since.
@@ -78,6 +82,7 @@ struct Run {
     listed: Vec<StoredSegment>,
     is_store_empty: bool,
     recorded: usize,
+    fork: Option<Fork>,
 }
 
 jobs! {
@@ -140,6 +145,10 @@ impl Survey {
         self.attempted_in == Some(epoch)
     }
 
+    pub(super) fn has_failed_in(&self, epoch: LeaderEpoch) -> bool {
+        self.was_attempted_in(epoch) && self.failures.last.is_some()
+    }
+
     pub(super) fn is_complete_in(&self, epoch: LeaderEpoch) -> bool {
         self.completed.is_some_and(|it| it.epoch == epoch)
     }
@@ -176,6 +185,20 @@ impl Copier {
             survey.missing = None;
         } else if is_round || survey.missing.is_some() {
             survey.missing = rebuild::missing(partition.store.log(), remote);
+        }
+        if !leads {
+            survey.hidden = None;
+        } else if is_round {
+            let hidden = rebuild::hidden(partition.store.log(), remote);
+            if let (None, Some(Range { start, end })) = (&survey.hidden, &hidden) {
+                tracing::warn!(
+                    "the store keeps other records for offsets {start} to {} of {}-{} than the log has",
+                    end.plus(-1),
+                    partition.topic,
+                    id.index
+                );
+            }
+            survey.hidden = hidden;
         }
         if survey.missing.is_none() {
             survey.repeat_us = None;
@@ -237,6 +260,7 @@ impl Copier {
             listed: Vec::new(),
             is_store_empty: true,
             recorded: 0,
+            fork: None,
         };
         env.submit(
             ListManifests { storage, topic, id },
@@ -263,6 +287,10 @@ impl Copier {
             }
         };
         self.outage = Outage::default();
+        self.checks.answered_us = now.monotonic_us;
+        if let Some(task) = self.tasks.get_mut(&run.id) {
+            task.survey.last_listed = run.listed.iter().map(|it| it.start_offset).max();
+        }
         run.is_store_empty = run.listed.is_empty();
         if run.is_store_empty || Bug::RemoteMetadataNotRebuilt.is_planted() {
             return self.end_survey(partitions, now, &run, Ok(true), out);
@@ -327,12 +355,22 @@ impl Copier {
         partitions: &mut Partitions,
         now: Now,
         mut run: Run,
-        segments: Vec<SegmentMetadata>,
+        mut segments: Vec<SegmentMetadata>,
         out: &mut Outbox,
     ) {
-        let Some((_, remote)) = run.subject(partitions) else {
+        let Some((partition, remote)) = run.subject(partitions) else {
             return self.end_survey(partitions, now, &run, Ok(false), out);
         };
+        if matches!(partition.leadership, Leadership::Alone) {
+            let (tiers, me) = (
+                (partition.store.log(), remote),
+                partitions.env().config.node_id,
+            );
+            run.fork = run.fork.or_else(|| Fork::find(tiers, &segments, me));
+            if let Some(fork) = run.fork {
+                fork.separate(tiers, &mut segments);
+            }
+        }
         let mut records = rebuild::records(remote, segments);
         let is_finished = |it: &&SegmentMetadata| it.state == SegmentState::CopyFinished;
         run.recorded += records.iter().filter(is_finished).count();

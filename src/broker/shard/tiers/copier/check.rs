@@ -1,0 +1,215 @@
+//! The first append of a replica that begins to lead alone in the ISR waits until its log is compared with the remote tier.
+//!
+//! A backup of a whole node has the checkpoints, the epochs and the metadata topic of an ordinary restart, so only the store
+//! can tell the two apart. The replica serves reads meanwhile. If the index or the store's listing shows records beyond its
+//! log, it gives up its role and waits as an empty one does (`resume`). Without such evidence the wait is bounded, because
+//! producers have to continue during an outage.
+
+use super::Copier;
+use super::resume::needs_comparison;
+use super::survey::Occasion;
+use crate::mail::Outbox;
+use crate::shard::data::{Activity, Leadership, Partition, Partitions, Turn};
+use crate::shard_env::ShardEnv;
+use crate::sorted::SortedMap;
+use crate::tiers::rebuild;
+use crate::types::{NodeId, Now, PartitionId};
+
+/// How often the checks are reviewed, in microseconds. It bounds how long they delay a role change or a shutdown.
+const POLL_US: u64 = 25_000;
+/// A check is reported once it has taken so long.
+const SLOW_US: u64 = 2_000_000;
+/// It is given up when the store has answered none of the shard's listings for so long,
+const SILENCE_US: u64 = 5_000_000;
+/// and in any case within the clients' default request timeout.
+const WAIT_MAX_US: u64 = 20_000_000;
+
+/// The checks of one shard. They outlive their tasks: a partition is not quiet while its appends are held.
+#[derive(Default)]
+pub(super) struct Checks {
+    by_partition: SortedMap<PartitionId, Check>,
+    pub(super) due_us: Option<u64>,
+    /// When the store last answered a listing.
+    pub(super) answered_us: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Check {
+    slot: u32,
+    /// `None` until the image is in force, which may wait for the recovery of other logs.
+    began_us: Option<u64>,
+    is_slow: bool,
+}
+
+enum Verdict {
+    Pending,
+    /// Appends continue at the log's end.
+    Release,
+    /// The remote tier has, or seems to have, records beyond the log.
+    Behind,
+}
+
+impl Checks {
+    pub(super) fn is_slow(&self, id: PartitionId) -> bool {
+        self.by_partition.get(&id).is_some_and(|it| it.is_slow)
+    }
+}
+
+impl Copier {
+    /// Holds the appends of a partition that is about to take its pending role, if its log needs a check.
+    pub(crate) fn begin_check(&mut self, partitions: &mut Partitions, now: Now, slot: u32) {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, running) = (partition.id, self.checks.by_partition.get(&partition.id));
+        let was_interrupted = running.is_some_and(|it| it.slot == slot)
+            && matches!(partition.state.pending_role(), Some(Turn::Lead(_)));
+        if !was_interrupted {
+            if running.is_some() || !self.needs_check(partition, env) {
+                return;
+            }
+            let check = Check {
+                slot,
+                began_us: None,
+                is_slow: false,
+            };
+            self.checks.by_partition.insert(id, check);
+        }
+        partitions.hold_appends(slot);
+        self.checks.due_us = Some(now.monotonic_us);
+        self.note_deadline(now.monotonic_us);
+    }
+
+    fn needs_check(&self, partition: &Partition, env: &ShardEnv) -> bool {
+        let Some(Turn::Lead(assigned)) = partition.state.pending_role() else {
+            return false;
+        };
+        if !needs_comparison(partition, assigned, env) || self.has_waited(partition) {
+            return false;
+        }
+        // As in Kafka, the unclean election of a replica that had fallen behind gives up the records after its log.
+        let has_me = |nodes: &[NodeId]| nodes.contains(&env.config.node_id);
+        let before = env.image.partition(partition.id.topic, partition.id.index);
+        !assigned.recovering
+            || assigned.replicas.len() == 1
+            || before.is_none_or(|(_, it)| {
+                has_me(&it.isr) || has_me(&it.elr) || has_me(&it.last_known_elr)
+            })
+    }
+
+    pub(super) fn review_checks(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let now_us = now.monotonic_us;
+        if self.checks.due_us.is_none_or(|due_us| due_us > now_us) {
+            return;
+        }
+        for id in Vec::from_iter(self.checks.by_partition.keys().copied()) {
+            if !self.review_check(partitions, now, id, out) {
+                self.checks.by_partition.remove(&id);
+            }
+        }
+        self.checks.due_us = (!self.checks.by_partition.is_empty()).then_some(now_us + POLL_US);
+    }
+
+    /// Returns whether the check continues.
+    fn review_check(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        id: PartitionId,
+        out: &mut Outbox,
+    ) -> bool {
+        let check = self.checks.by_partition.get_mut(&id).expect("just listed");
+        let slot = check.slot;
+        let Some(partition) = partitions.get(slot).filter(|it| it.id == id) else {
+            return false;
+        };
+        if !partition.leadership.leads()
+            || !partition.may_begin(Activity::RoleChange)
+            || partition.store.is_offline()
+            || partitions.env().is_stopping()
+        {
+            partitions.refuse_held_appends(now, slot, out);
+            return false;
+        }
+        // The next epoch begins when the log is at rest, and holds the appends again.
+        if partition.state.has_pending_role() {
+            partitions.refuse_held_appends(now, slot, out);
+            return true;
+        }
+        let verdict = if !partition.is_tiered() {
+            Verdict::Release
+        } else if self.tasks.contains_key(&id) {
+            let began_us = *check.began_us.get_or_insert(now.monotonic_us);
+            check.is_slow = now.monotonic_us >= began_us + SLOW_US;
+            self.compare(partitions, now, slot, began_us, out)
+        } else {
+            Verdict::Pending
+        };
+        match verdict {
+            Verdict::Pending => true,
+            Verdict::Release => {
+                partitions.release_appends(now, slot, out);
+                false
+            }
+            Verdict::Behind => {
+                let is_closed = self.close_gate(partitions, now, slot);
+                if is_closed {
+                    partitions.refuse_held_appends(now, slot, out);
+                }
+                !is_closed
+            }
+        }
+    }
+
+    /// Begins the survey that a verdict needs.
+    fn compare(
+        &mut self,
+        partitions: &mut Partitions,
+        now: Now,
+        slot: u32,
+        began_us: u64,
+        out: &mut Outbox,
+    ) -> Verdict {
+        let (partition, env) = partitions.slot_with_env(slot);
+        let (id, epoch, log) = (partition.id, partition.epoch, partition.store.log());
+        let remote = env.remote_segments(id).filter(|it| it.is_current_in(epoch));
+        if remote.is_some_and(|it| rebuild::segment_beyond(log, it).is_some()) {
+            return Verdict::Behind;
+        }
+        let occasion = Occasion {
+            epoch,
+            gaps: remote.map_or(0, |it| it.gap_count()),
+            is_resuming: true,
+        };
+        let is_store_down = self.outage.is_evident(now.monotonic_us);
+        let deadline_us =
+            (began_us.max(self.checks.answered_us) + SILENCE_US).min(began_us + WAIT_MAX_US);
+        let survey = &self.task(id).survey;
+        if survey.covers(occasion) {
+            return Verdict::Release;
+        }
+        let has_failed = is_store_down || survey.has_failed_in(epoch);
+        if now.monotonic_us < deadline_us && !(has_failed && remote.is_some()) {
+            self.survey(partitions, now, id, occasion, out);
+            return Verdict::Pending;
+        }
+        // Only closed segments are uploaded, but other replicas roll at other offsets.
+        let unsealed = match partition.leadership {
+            Leadership::Alone => log.active_segment().base,
+            Leadership::Leading(_) | Leadership::Following { .. } => log.log_end(),
+        };
+        if survey.last_listed.is_some_and(|start| start >= unsealed) {
+            return Verdict::Behind;
+        }
+        tracing::warn!(
+            "{}-{} accepts records from offset {}, although its log could not be compared with the store",
+            partition.topic,
+            id.index,
+            log.log_end()
+        );
+        Verdict::Release
+    }
+}
