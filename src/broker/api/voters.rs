@@ -204,18 +204,21 @@ pub(super) fn describe_cluster(
 
 pub(super) fn describe_quorum(context: &mut Context<'_>, head: &Head) -> Progress {
     let head = *head;
-    with_view(context, None, move |_, view| {
+    ask(context, QuorumAsk::LeaderView, move |_, answer| {
+        let QuorumAnswer::LeaderView(view) = answer else {
+            unreachable!("nobody asked for {answer:?}")
+        };
         let mut response = DescribeQuorumResponse {
             error_message: super::describe_quorum::no_error_message(),
             ..Default::default()
         };
-        let partition = if view.is_serving {
+        let partition = if let Some(view) = &view {
             let voters = view
                 .replicas
                 .iter()
                 .filter(|replica| replica.member.is_voter() && head.version >= 2);
             response.nodes = voters.map(quorum_node).collect();
-            quorum_partition(&view, head.version)
+            quorum_partition(view, head.version)
         } else {
             let error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
             DescribeQuorumPartitionResult {

@@ -70,6 +70,8 @@ pub enum QuorumAsk {
     Exchange(Status, QuorumRequest<'static>),
     /// The sender has committed a batch of that epoch, if one is given. -> [`QuorumAnswer::View`].
     View(Option<LeaderEpoch>),
+    /// Waits for a proof that this node leads. -> [`QuorumAnswer::LeaderView`].
+    LeaderView,
     /// A fetch from the leader of that epoch. -> [`Answer::MetadataLog`], or a view if this node is not that leader.
     Log(LeaderEpoch, LogAsk, Option<LogReader>),
     /// -> [`Answer::MetadataSnapshot`].
@@ -111,6 +113,8 @@ impl Pulse {
 pub enum QuorumAnswer {
     Status(Option<Status>),
     View(QuorumView),
+    /// `None` unless a majority has followed this node since the request arrived.
+    LeaderView(Option<QuorumView>),
     VoterChanged(Result<(), Refusal>),
 }
 

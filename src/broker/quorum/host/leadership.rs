@@ -4,7 +4,7 @@
 //! a commit, and share Raft's syncs. A response waits until the state that it was decided on is committed, and until a
 //! majority has followed this leader since the request arrived: otherwise a successor may have changed that state. The
 //! commit of a request's own records proves both. A refusal, or a change that changes nothing, waits for a round of the
-//! read index. When the node is deposed, whatever waits gets NOT_CONTROLLER.
+//! read index, and so does DescribeQuorum. When the node is deposed, whatever waits is refused.
 //!
 //! Only the heartbeat of an unfenced broker is answered at once: the response repeats a commit, and grants no lease.
 
@@ -42,6 +42,8 @@ pub(crate) struct Leadership {
     queues: [VecDeque<(ReturnTo, AdminAsk)>; 2],
     /// Each with the end offset that has to be committed first, and the round that has to be confirmed, or 0.
     held: VecDeque<(Offset, u64, Held)>,
+    /// DescribeQuorum requests, each with its round. They wait for no commit, because they show how far that is.
+    views: VecDeque<(u64, ReturnTo)>,
     /// Each with its deadline in microseconds.
     voter_changes: Vec<(ReturnTo, VoterChange, u64)>,
     /// Since when a broker has been reporting metadata that this leader lacks, in microseconds.
@@ -84,6 +86,7 @@ impl Leadership {
             active,
             queues: Default::default(),
             held: VecDeque::new(),
+            views: VecDeque::new(),
             voter_changes: Vec::new(),
             outdated_since_us: None,
         }
@@ -264,6 +267,16 @@ impl Leadership {
         self.held.push_back((end, voter.request_round(), held));
     }
 
+    pub(super) fn hold_view(&mut self, voter: &mut Voter, from: ReturnTo) {
+        self.views.push_back((voter.request_round(), from));
+    }
+
+    pub(super) fn pop_confirmed_view(&mut self, voter: &Voter) -> Option<ReturnTo> {
+        let confirmed = voter.confirmed_round();
+        let (_, to) = self.views.pop_front_if(|(round, _)| *round <= confirmed)?;
+        Some(to)
+    }
+
     /// Releases what is committed and confirmed. Returns the number of unclean elections that this includes.
     pub(super) fn release(&mut self, voter: &Voter, out: &mut Outbox) -> u64 {
         let (committed, confirmed) = (voter.state().position.end, voter.confirmed_round());
@@ -326,6 +339,9 @@ impl Leadership {
         }
         for (from, ask) in self.queues.into_iter().flatten() {
             out.answer(from, Answer::Admin(refused(&ask, &why)));
+        }
+        for (_, to) in self.views {
+            out.answer(to, Answer::Quorum(Box::new(QuorumAnswer::LeaderView(None))));
         }
         for (from, ..) in self.voter_changes {
             answer_voter_change(out, from, Err(why.clone()));

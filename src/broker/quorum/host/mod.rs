@@ -131,11 +131,11 @@ impl VoterHost {
         })
     }
 
-    fn view(&mut self, now: Now, committed_epoch: Option<LeaderEpoch>) -> QuorumAnswer {
+    fn view(&mut self, now: Now, committed_epoch: Option<LeaderEpoch>) -> QuorumView {
         let is_serving = self.serving_epoch().is_some_and(|epoch| {
             committed_epoch.is_none_or(|committed| committed <= epoch) || self.stays_outdated(now)
         });
-        QuorumAnswer::View(QuorumView {
+        QuorumView {
             epoch: self.voter.epoch(),
             leader: self
                 .voter
@@ -146,7 +146,7 @@ impl VoterHost {
             high_watermark: self.voter.state().position.end,
             replicas: self.voter.replicas(now),
             readers: self.published.readers(),
-        })
+        }
     }
 
     /// Handles a request.
@@ -171,9 +171,17 @@ impl VoterHost {
                 QuorumAnswer::Status(self.voter.status())
             }
             QuorumAsk::Pulse(_) => return Ok(()),
-            QuorumAsk::View(committed_epoch) => self.view(now, committed_epoch),
+            QuorumAsk::View(committed_epoch) => QuorumAnswer::View(self.view(now, committed_epoch)),
+            QuorumAsk::LeaderView => {
+                let is_serving = self.serving_epoch().is_some();
+                if let Some(leadership) = self.leadership.as_mut().filter(|_| is_serving) {
+                    leadership.hold_view(&mut self.voter, from);
+                    return Ok(());
+                }
+                QuorumAnswer::LeaderView(None)
+            }
             QuorumAsk::Log(epoch, ..) if self.serving_epoch() != Some(epoch) => {
-                self.view(now, None)
+                QuorumAnswer::View(self.view(now, None))
             }
             QuorumAsk::Log(_, ask, reader) => {
                 let served = self.published.serve_log(
@@ -351,6 +359,12 @@ impl VoterHost {
                 self.leadership = Some(leadership);
             }
             (None, None) => {}
+        }
+        while let Some(leadership) = &mut self.leadership
+            && let Some(to) = leadership.pop_confirmed_view(&self.voter)
+        {
+            let answer = QuorumAnswer::LeaderView(Some(self.view(now, None)));
+            out.answer(to, Answer::Quorum(Box::new(answer)));
         }
     }
 
