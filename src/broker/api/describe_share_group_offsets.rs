@@ -208,7 +208,7 @@ impl Lookup {
                 && (0..partition.leader_epoch.0).contains(&summary.leader_epoch.0)
             {
                 indexes.push(index);
-                // With the stored leader epoch, the read fences nobody.
+                // Passing the stored leader epoch leaves it unchanged, so this read does not fence a leader.
                 calls.push(ReadState {
                     key: call.key.clone(),
                     leader_epoch: summary.leader_epoch,

@@ -213,6 +213,30 @@ impl Verifier {
         }
     }
 
+    /// A verifier for [`Verifier::check_batch`], which knows neither the bounds of the segment nor its leader epochs.
+    pub(crate) fn unbounded() -> Verifier {
+        let offsets = Offset(0)..Offset(i64::MAX);
+        Verifier::new(offsets, u64::MAX, Offset(0), Epochs::default(), u64::MAX)
+    }
+
+    /// Verifies the batch at that position, which must not begin before `next`.
+    pub(crate) fn check_batch(
+        &self,
+        walk: &mut Walk<'_>,
+        position: u64,
+        next: Offset,
+    ) -> io::Result<Result<Header, Flaw>> {
+        let epoch = None;
+        self.check(
+            walk,
+            Cursor {
+                position,
+                next,
+                epoch,
+            },
+        )
+    }
+
     pub(crate) fn offsets(&self) -> Range<Offset> {
         self.offsets.clone()
     }

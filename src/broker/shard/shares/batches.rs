@@ -7,7 +7,7 @@
 use crate::batch::Header;
 use crate::io::FileRange;
 use crate::job::jobs;
-use crate::log::{Aborted, Log, Source, Walk};
+use crate::log::{Aborted, Log, Source, Verifier, Walk};
 use crate::mutation::bug::Bug;
 use crate::share::{AcquiredRange, Extent};
 use crate::store::files::FileSource;
@@ -64,8 +64,11 @@ jobs! {
 impl ScanPlan {
     fn scan(&self, walk: &mut Walk<'_>, range: &FileRange) -> io::Result<Option<Vec<Span>>> {
         let (mut spans, mut next, mut position) = (Vec::new(), self.from, range.position);
+        let verifier = Verifier::unbounded();
         while spans.is_empty() || next < self.until && spans.len() < BATCHES_PER_READ_MAX {
-            let Some(header) = self.check(walk, position, next, spans.is_empty())? else {
+            let Some(header) =
+                self.next_batch(&verifier, walk, position, next, spans.is_empty())?
+            else {
                 return Ok((!spans.is_empty()).then_some(spans));
             };
             let (last, length) = (header.last_offset(), header.size() as u64);
@@ -90,10 +93,13 @@ impl ScanPlan {
         Ok(Some(spans))
     }
 
-    /// The header at that position, if its batch is intact and the next for the offset `next`. No CRC covers a base offset,
-    /// so one that is not `next` needs a witness.
-    fn check(
+    /// The header at that position, if the verifier accepts its batch as the next for the offset `next`.
+    ///
+    /// A scan begins without the preceding batch, and an acquired record cannot be taken back. So a base offset other
+    /// than `next`, which no CRC covers, also needs a witness.
+    fn next_batch(
         &self,
+        verifier: &Verifier,
         walk: &mut Walk<'_>,
         position: u64,
         next: Offset,
@@ -105,19 +111,23 @@ impl ScanPlan {
         if Bug::ShareBatchNotVerified.is_planted() {
             return Ok(Some(header));
         }
-        if !walk.crc_holds(position, &header)? {
+        let begins_within = is_first && header.base_offset < next;
+        let lowest = if begins_within {
+            header.base_offset
+        } else {
+            next
+        };
+        if verifier.check_batch(walk, position, lowest)?.is_err() {
             return Ok(None);
         }
         if header.base_offset == next || header.is_legacy() || is_first && self.trusts_first {
             return Ok(Some(header));
         }
         let following = walk.header(position + header.size() as u64)?;
-        let following = following.map(|it| it.base_offset);
-        let is_witnessed = match (is_first, header.base_offset < next) {
-            // The read begins within the batch.
-            (true, true) => following.unwrap_or(self.readable_to) == header.next_offset(),
-            (false, false) => self.expects_gaps && following >= Some(header.next_offset()),
-            (true, false) | (false, true) => false,
+        let is_witnessed = if begins_within {
+            following.map_or(self.readable_to, |it| it.base_offset) == header.next_offset()
+        } else {
+            !is_first && self.expects_gaps && following.is_some()
         };
         Ok(is_witnessed.then_some(header))
     }
