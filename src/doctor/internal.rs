@@ -6,7 +6,8 @@ use crate::collect::topics::{disk, topic};
 use crate::observation::{Broker, Marks, Observation};
 use crate::{Options, collect, rules};
 use millstream_client::admin::Admin;
-use millstream_client::internal::{LogDir, TopicState};
+use millstream_client::clock::wall_ms;
+use millstream_client::internal::{Health, LogDir, TopicState};
 use std::collections::BTreeMap;
 
 /// [`crate::examine`] or, with `local`, [`crate::examine_from_broker`], with the kind of each finding.
@@ -27,6 +28,22 @@ pub fn examine(
         interval_ms: (observation.seconds() * 1e3) as u64,
         findings: rules::findings(&observation),
         skipped,
+    })
+}
+
+/// The findings about records, offline replicas, the store and voters in these brokers' reports, for `cluster health`.
+pub fn reported(reports: BTreeMap<i32, Health>) -> Vec<Finding> {
+    let brokers = reports.into_iter().map(|(node, health)| {
+        let broker = Broker {
+            health,
+            ..Broker::default()
+        };
+        (node, broker)
+    });
+    rules::reported(&Observation {
+        now_ms: wall_ms(),
+        brokers: brokers.collect(),
+        ..Observation::default()
     })
 }
 

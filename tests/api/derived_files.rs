@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::client::Client;
 use crate::delete_records::{delete, earliest};
+use crate::findings::await_finding;
 use crate::members::until;
 use crate::records::{batch, values};
 use crate::remote_reads::{SEGMENT, TIERED, fill, flip, settings, value};
@@ -126,7 +127,11 @@ fn snapshot_and_epochs_of_remote_records_are_restored_from_the_store() {
     assert!(text.ends_with(" 10\n"), "{text}");
     fs::write(&epochs, text.replace(" 10\n", " 12\n")).unwrap();
 
+    let unmounted = directory.path().join("unmounted");
+    fs::rename(store.path(), &unmounted).unwrap();
     let broker = Broker::start(&directory, &settings);
+    await_finding(&broker, "awaited_snapshot", "t-0: ");
+    fs::rename(&unmounted, store.path()).unwrap();
     let mut client = broker.client();
     let fetched = until(
         || read_committed(&mut client, &topic, 0),

@@ -73,6 +73,7 @@ mod extreme_settings;
 mod fetch;
 mod fetch_sessions;
 mod find_coordinator;
+mod findings;
 mod flush;
 mod followers;
 mod group_commands;

@@ -3,6 +3,7 @@
 
 use crate::broker::{Broker, Directory};
 use crate::command_line::run_at;
+use crate::findings::await_finding;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -40,6 +41,7 @@ fn a_partition_that_cannot_be_made_is_offline_until_it_can() {
     broker.topic("t", 3);
     assert_eq!(leaders(&broker, "t"), [1, -1, 1]);
     assert_eq!(offline_partitions(&broker), 1);
+    await_finding(&broker, "offline_replicas", "t-1: ");
     std::fs::remove_file(&obstacle).unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
     while leaders(&broker, "t") != [1, 1, 1] {

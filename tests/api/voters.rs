@@ -4,12 +4,14 @@ use crate::alter_client_quotas::set;
 use crate::broker::{Broker, Directory, Topic, command, free_port, wait_until_closed};
 use crate::client::Client;
 use crate::create_acls::topic_acl;
+use crate::findings::{await_finding, await_health};
 use crate::members::until;
 use crate::metrics::ask;
 use crate::records::{batch, values};
 use crate::recover::nodes::{copy, from_directory, recover};
 use crate::sasl::{drive, password, upsertion};
 use crate::three::{partition, topic_request};
+use crate::tiers_command::run;
 use millstream::metadata;
 use millstream::security::{CLUSTER_NAME, Operation, ResourceType};
 use millstream::wire::*;
@@ -163,13 +165,7 @@ impl Voters {
 
     /// The quorum, asked through that node's broker.
     pub fn describe(&self, id: usize) -> DescribeQuorumPartitionResult<'static> {
-        let request = DescribeQuorumRequest {
-            topics: vec![DescribeQuorumTopic {
-                topic_name: "__cluster_metadata".into(),
-                partitions: vec![DescribeQuorumPartition::default()],
-            }],
-        };
-        let mut response: DescribeQuorumResponse<'static> = self.call(id, 2, &request);
+        let mut response: DescribeQuorumResponse<'static> = self.call(id, 2, &quorum_request());
         response.topics.remove(0).partitions.remove(0)
     }
 
@@ -265,6 +261,15 @@ impl Voters {
             },
             |found| found == expected,
         );
+    }
+}
+
+fn quorum_request() -> DescribeQuorumRequest<'static> {
+    DescribeQuorumRequest {
+        topics: vec![DescribeQuorumTopic {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![DescribeQuorumPartition::default()],
+        }],
     }
 }
 
@@ -822,4 +827,46 @@ fn metrics_show_a_lost_majority() {
     voters.take(2).kill();
     voters.take(3).kill();
     wait_for(&voters, "millstream_quorum_up 0");
+}
+
+#[test]
+fn leader_without_a_majority_does_not_describe_itself_and_tools_name_the_voters() {
+    let mut voters = Voters::three();
+    voters.wait_for_voters(&[1, 2, 3]);
+    // Each journal gets frames after its checkpoint.
+    voters.topic_on(1, "t", &[1, 2, 3]);
+    voters.wait_for_voters(&[1, 2, 3]);
+    let leader = voters.leader(1);
+    let [damaged, down] = others(leader);
+    let mut client = voters.controller_client(leader);
+    for id in [damaged, down] {
+        voters.take(id).kill();
+    }
+    let response: DescribeQuorumResponse<'_> = client.call(2, &quorum_request());
+    let error = response.topics[0].partitions[0].error_code;
+    assert_eq!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+
+    let unreachable = format!("voter {down} is unreachable from node {leader}");
+    until(
+        || run(voters.node(leader), "cluster quorum --timeout 1"),
+        |ran| ran.code != 0 && ran.err.contains(&unreachable),
+    );
+
+    let directory = voters.directories[damaged - 1].data();
+    let journal = directory
+        .join(metadata::DIRECTORY)
+        .join("millstream.quorum");
+    let mut bytes = fs::read(&journal).unwrap();
+    let last = bytes.len() - 1;
+    bytes[last] ^= 1;
+    fs::write(&journal, bytes).unwrap();
+    voters.spawn(damaged);
+    let text = format!("{damaged} does not vote");
+    await_finding(voters.node(leader), "damaged_voter_journal", &text);
+    let text = format!("{unreachable}, and voter {damaged} has a damaged journal");
+    await_health(voters.node(leader), "controller", &text);
+
+    voters.start(&[down]);
+    voters.wait_until_ready(damaged);
+    voters.wait_for_voters(&[1, 2, 3]);
 }

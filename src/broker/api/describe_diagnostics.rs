@@ -133,6 +133,9 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
         .archives
         .retain(|issue| may_see(&issue.range.topic));
     all.sick.retain(|replica| may_see(&replica.topic));
+    all.offline.retain(|replica| may_see(&replica.topic));
+    all.doubted_starts
+        .retain(|start| may_see(&start.range.topic));
     if all
         .remote
         .backlogs

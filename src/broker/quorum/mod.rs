@@ -20,6 +20,7 @@
 mod admission;
 mod codec;
 mod founding;
+mod health;
 mod history;
 pub(crate) mod host;
 mod journal;

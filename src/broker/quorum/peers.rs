@@ -13,8 +13,9 @@ use crate::wire::{Message, QuorumStatus, Reader, RegisteredFeature};
 const CURRENT_US: u64 = 2_000_000;
 /// How large a status may be.
 const STATUS_BYTES_MAX: usize = 16 * 1024;
-/// A bit in the optional byte of flags that follows a [`QuorumStatus`]. Releases that do not know it ignore that byte.
+/// The bits of the optional byte of flags that follows a [`QuorumStatus`]. Releases ignore those that they do not know.
 const DISK_FULL: u8 = 1;
+const JOURNAL_DAMAGED: u8 = 2;
 
 /// What a controller says of itself with every request and response.
 #[derive(Clone, PartialEq, Debug)]
@@ -31,6 +32,7 @@ pub struct Status {
     pub(super) has_partitions: bool,
     pub(super) auto_join: bool,
     pub(super) is_disk_full: bool,
+    pub(super) is_damaged: bool,
     pub(super) leader: Vec<Endpoint>,
 }
 
@@ -57,7 +59,9 @@ impl Status {
             auto_join: self.auto_join,
             leader: members::endpoints_to_wire(&self.leader),
         });
-        bytes.extend(self.is_disk_full.then_some(DISK_FULL));
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let flags = flag(self.is_disk_full, DISK_FULL) | flag(self.is_damaged, JOURNAL_DAMAGED);
+        bytes.extend((flags != 0).then_some(flags));
         bytes
     }
 
@@ -80,6 +84,7 @@ impl Status {
             has_partitions: status.has_partitions,
             auto_join: status.auto_join,
             is_disk_full: flags.is_some_and(|flags| flags & DISK_FULL != 0),
+            is_damaged: flags.is_some_and(|flags| flags & JOURNAL_DAMAGED != 0),
             leader: registered_endpoints(&status.leader),
         })
     }

@@ -272,6 +272,7 @@ impl Voter {
             has_partitions: self.found.has_partitions,
             auto_join: self.config.auto_join,
             is_disk_full: self.is_disk_full,
+            is_damaged: self.is_damaged,
             leader: self
                 .leader()
                 .map(|leader| leader.endpoints.clone())

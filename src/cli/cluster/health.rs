@@ -7,7 +7,7 @@ use super::check::{PROBE_TIMEOUT, Reason, live_brokers};
 use super::overview::{degraded_document, load_degraded};
 use super::quorum;
 use super::selection::name_partitions;
-use crate::client::{Client, Connect, Deadline, Part, Parts, Snapshot, To, accepted, required};
+use crate::client::{Client, Connect, Deadline, Part, Parts, Snapshot, accepted, required};
 use crate::failure::Failure;
 use crate::output::{Out, list, plural};
 use crate::time;
@@ -17,9 +17,11 @@ use millstream::types::{NodeId, Timestamp};
 use millstream::wire::{DescribeClusterBroker, ErrorCode};
 use millstream_client::clock::wall_ms;
 use millstream_client::internal::{
-    ArchiveIssue, ArchiveIssueKind, Availability, Degraded, present,
+    ArchiveIssue, ArchiveIssueKind, Availability, Degraded, QuorumHealth, present,
 };
+use millstream_doctor::Severity;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -32,10 +34,10 @@ pub(super) const TWO_VOTERS: &str =
 
 /// Says whether the cluster is healthy. Exits with 0 if so, 3 if not, and 1 if it cannot tell.
 ///
-/// It is not healthy while a broker or voter is down, no controller is active, a log directory is offline or full, or a
-/// partition is offline or under-replicated. A node that takes more than 5 s to respond counts as down. Maintenance,
-/// reassignments, leaders that are not the preferred ones and a quorum of two voters are only noted. Only topics that
-/// the user may describe are checked.
+/// It is not healthy while a broker or voter is down, no controller is active, a log directory is offline or full, a
+/// partition is offline or under-replicated, or a broker cannot serve some records. A node that takes more than 5 s to
+/// respond counts as down. Maintenance, reassignments, leaders that are not the preferred ones and a quorum of two voters
+/// are only noted. Only topics that the user may describe are checked.
 #[derive(Args)]
 pub(super) struct Health {
     /// Wait until the cluster is healthy, at most this long if given, such as 90s or 10m. Brokers may be unreachable
@@ -47,6 +49,9 @@ pub(super) struct Health {
     #[arg(short, long)]
     watch: bool,
 }
+
+/// What each Millstream broker knows to be wrong.
+type Reports = BTreeMap<i32, millstream_client::internal::Health>;
 
 /// The result of one examination.
 #[derive(Default)]
@@ -127,7 +132,8 @@ impl Verdict {
         Verdict::examine(client, None)
     }
 
-    /// A full disk of the broker `to_drain` is no reason, and neither are the replicas that it then lacks.
+    /// A full disk of the broker `to_drain` is no reason, and neither are the replicas that it then lacks. Nor do damaged
+    /// records keep a broker from being drained.
     pub(super) fn examine(client: &mut Client, to_drain: Option<i32>) -> Result<Verdict, Failure> {
         let mut verdict = Verdict::default();
         // First, because it may take seconds, and the rest should be recent.
@@ -140,8 +146,15 @@ impl Verdict {
         }
         load_degraded(client, &mut snapshot)?;
         verdict.judge_partitions(&snapshot, excused);
-        verdict.judge_stores(client, &snapshot);
-        verdict.judge_archives(client, &snapshot);
+        let reports = gather_reports(client, &snapshot, has_controller);
+        if !has_controller {
+            verdict.reasons.insert(0, no_controller(&reports));
+        }
+        verdict.judge_stores(&reports);
+        verdict.judge_archives(&reports);
+        if to_drain.is_none() {
+            verdict.add_findings(reports);
+        }
         // It takes DescribeConfigs on the cluster, which the verdict does not.
         snapshot.load_marks(client);
         verdict.add_notes(&snapshot);
@@ -163,8 +176,6 @@ impl Verdict {
         let found =
             described.and_then(|it| Some((it.voters, quorum::caught_up_voters(client, &[]).ok()?)));
         let Some((voters, caught_up)) = found else {
-            let message = "no active controller answers".to_owned();
-            self.reasons.push(reason("controller", message, json!({})));
             return Ok(false);
         };
         let mut behind: Vec<i32> = voters.iter().map(|voter| voter.replica_id).collect();
@@ -261,21 +272,10 @@ impl Verdict {
         }
     }
 
-    /// Explains the replicas that responsive brokers keep offline for lack of a store. Only brokers with an offline
-    /// replica are asked, because Apache Kafka logs the request as an error.
-    fn judge_stores(&mut self, client: &mut Client, snapshot: &Snapshot) {
-        let suspects = snapshot.partitions().flat_map(|(_, partition)| {
-            // A single node lists no offline replica.
-            let idle = partition.in_sync.iter().filter(|_| partition.is_offline());
-            partition.offline.iter().chain(idle).copied()
-        });
-        for id in suspects.collect::<SortedSet<i32>>() {
-            if present(snapshot.log_dirs.get(&id)).is_none() {
-                continue;
-            }
-            let diagnostics = client.extended_diagnostics(To::Node(NodeId(id)));
-            let health = diagnostics.ok().and_then(|it| it.health);
-            let topics = health.unwrap_or_default().remote.unserved_topics;
+    /// Explains the replicas that brokers keep offline for lack of a store.
+    fn judge_stores(&mut self, reports: &Reports) {
+        for (id, health) in reports {
+            let topics = &health.remote.unserved_topics;
             let Some(first) = topics.first() else {
                 continue;
             };
@@ -293,16 +293,9 @@ impl Verdict {
         }
     }
 
-    /// Asks the brokers that respond about their tiered partitions. Condemned segments that cannot be taken back are a note.
-    fn judge_archives(&mut self, client: &mut Client, snapshot: &Snapshot) {
-        if !snapshot
-            .topics
-            .contains_key(millstream_remote::METADATA_TOPIC)
-        {
-            return;
-        }
-        let responding = snapshot.log_dirs.iter().filter(|(_, dirs)| dirs.is_ok());
-        let issues = responding.flat_map(|(&id, _)| client.archive_issues(NodeId(id)));
+    /// Judges the remote tiers of partitions. Condemned segments that cannot be taken back are a note.
+    fn judge_archives(&mut self, reports: &Reports) {
+        let issues = reports.values().flat_map(|it| it.remote.archives.clone());
         let mut issues = Vec::from_iter(issues);
         let is_note = |it: &ArchiveIssue| {
             it.kind == ArchiveIssueKind::Condemned && it.reclaimable_from.is_none()
@@ -325,6 +318,27 @@ impl Verdict {
             match is_note(&alike[0]) {
                 true => self.notes.push(found),
                 false => self.reasons.push(found),
+            }
+        }
+    }
+
+    /// Adds what `doctor` finds in the reports. A critical finding is a reason, and any other a note.
+    fn add_findings(&mut self, reports: Reports) {
+        for finding in millstream_doctor::internal::reported(reports) {
+            let mut message = finding.problem.trim_end_matches('.').to_owned();
+            if let Some(initial) = message.get_mut(..1) {
+                initial.make_ascii_lowercase();
+            }
+            if let Some(fact) = finding.evidence.first() {
+                message += &format!(" ({fact})");
+            }
+            message += &format!(". {}", finding.fix);
+            let document = json!(finding);
+            let kind = document["kind"].as_str().unwrap_or_default();
+            let found = reason(kind, message, json!({"evidence": finding.evidence}));
+            match finding.severity {
+                Severity::Critical => self.reasons.push(found),
+                Severity::Warning => self.notes.push(found),
             }
         }
     }
@@ -388,6 +402,33 @@ impl Verdict {
             "notes": documents(&self.notes),
         })
     }
+}
+
+/// Asks the brokers that respond about themselves.
+fn gather_reports(client: &mut Client, snapshot: &Snapshot, has_controller: bool) -> Reports {
+    let with_offline_replica = snapshot.partitions().flat_map(|(_, partition)| {
+        // A single node lists no offline replica.
+        let idle = partition.in_sync.iter().filter(|_| partition.is_offline());
+        partition.offline.iter().chain(idle).copied()
+    });
+    let with_offline_replica: SortedSet<i32> = with_offline_replica.collect();
+    let is_tiered = snapshot
+        .topics
+        .contains_key(millstream_remote::METADATA_TOPIC);
+    let responding = snapshot.log_dirs.iter().filter(|(_, dirs)| dirs.is_ok());
+    let reports = responding.filter_map(|(&id, _)| {
+        let is_suspect = !has_controller || is_tiered || with_offline_replica.contains(&id);
+        Some((id, client.reported_health(NodeId(id), is_suspect)?))
+    });
+    reports.collect()
+}
+
+fn no_controller(reports: &Reports) -> Reason {
+    let mut message = quorum::NO_CONTROLLER.to_owned();
+    if let Some(outage) = QuorumHealth::outage(reports.values()) {
+        message += &format!(": {outage}; {}", quorum::OUTAGE_REMEDY);
+    }
+    reason("controller", message, json!({}))
 }
 
 /// A disk of unknown size is not full.

@@ -1,13 +1,15 @@
 //! `cluster quorum`: who votes on the metadata log, who follows it, and how far each has come.
 
+use super::check::live_brokers;
+use super::health::impatient_client;
 use crate::client::{Client, Connect, Deadline, accepted};
 use crate::failure::Failure;
 use crate::output::{Out, Table, known_json};
 use crate::time;
 use millstream::config::Listener;
-use millstream::types::Timestamp;
+use millstream::types::{NodeId, Timestamp};
 use millstream::wire::QuorumReplica;
-use millstream_client::internal::{self, Quorum};
+use millstream_client::internal::{self, Outcome, QUORUM_TIMEOUT, Quorum, QuorumHealth};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -15,10 +17,45 @@ use std::time::Duration;
 const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
+pub(super) const NO_CONTROLLER: &str = "no active controller answers";
+pub(super) const OUTAGE_REMEDY: &str = "start a majority of the voters on their own disks, or if too few of those are \
+    intact, run `millstream cluster recover`";
+
 /// The metadata quorum as its leader describes it.
 pub(super) fn describe(client: &mut Client) -> Result<Quorum, Failure> {
-    let quorum = accepted(client.describe_quorum()?, "the quorum")?;
+    described(client.describe_quorum()?)
+}
+
+fn described(outcome: Outcome<Option<Quorum>>) -> Result<Quorum, Failure> {
+    let quorum = accepted(outcome, "the quorum")?;
     quorum.ok_or_else(|| Failure::new("the broker says nothing of the metadata log"))
+}
+
+/// [`describe`], which gives up early if the voters report that they have no majority.
+fn describe_or_explain(connect: &Connect) -> Result<Quorum, Failure> {
+    let mut client = Client::new(connect);
+    let deadline = Deadline::after(client.timeout());
+    let mut limit = QUORUM_TIMEOUT;
+    loop {
+        // Fails if no broker answers, which says nothing about the controllers.
+        let brokers = client.cluster()?.brokers;
+        let error = match client.describe_quorum_within(limit) {
+            Err(error) if error.is_retriable() => error,
+            outcome => return described(outcome?),
+        };
+        let mut prober = impatient_client(connect);
+        let live = live_brokers(connect, &brokers).into_iter();
+        let reports =
+            Vec::from_iter(live.filter_map(|id| prober.reported_health(NodeId(id), true)));
+        let outage = QuorumHealth::outage(&reports);
+        if outage.is_some() || !deadline.back_off() {
+            let why = outage.unwrap_or_else(|| error.to_string());
+            return Err(
+                Failure::connection(format!("{NO_CONTROLLER}: {why}")).advise(OUTAGE_REMEDY)
+            );
+        }
+        limit = deadline.left().unwrap_or(limit);
+    }
 }
 
 /// The voters, apart from `except`, that have the leader's whole log at some moment after this call begins.
@@ -87,12 +124,13 @@ pub(super) fn majority(voters: usize) -> usize {
 
 /// The active controller, if the cluster tells.
 pub(super) fn leader(client: &mut Client) -> Option<i32> {
-    Some(describe(client).ok()?.leader).filter(|leader| *leader >= 0)
+    let outcome = client.describe_quorum_within(QUORUM_TIMEOUT).ok()?;
+    Some(described(outcome).ok()?.leader).filter(|leader| *leader >= 0)
 }
 
 /// Shows the quorum.
 pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
-    let quorum = describe(&mut Client::new(connect))?;
+    let quorum = describe_or_explain(connect)?;
     let end = |replicas: &[QuorumReplica]| replicas.iter().map(|it| it.log_end_offset).max();
     let log_end = end(&quorum.voters).max(end(&quorum.observers));
     let lag = |it: &QuorumReplica| match it.log_end_offset {

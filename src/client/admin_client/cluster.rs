@@ -1,9 +1,9 @@
 //! Metadata, the registered brokers, and the metadata quorum.
 
 use super::{AdminClient, Outcome, To, TopicState, owned};
-use crate::Result;
 use crate::blocking::{Connection, Reply};
 use crate::metadata::address;
+use crate::{NEWEST, Result};
 use millstream_formats::sorted::SortedMap;
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{
@@ -12,6 +12,7 @@ use millstream_formats::wire::{
     DescribeQuorumTopic, MetadataRequest, MetadataResponse, MetadataTopic, QuorumReplica,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
+use std::time::Duration;
 
 /// The `endpoint_type` of controllers in DescribeCluster (KIP-919).
 const CONTROLLER_ENDPOINTS: i8 = 2;
@@ -130,13 +131,19 @@ impl AdminClient {
 
     /// DescribeQuorum. The value is `None` if the response has no metadata log.
     pub fn describe_quorum(&mut self) -> Result<Outcome<Option<Quorum>>> {
+        self.describe_quorum_within(self.timeout())
+    }
+
+    /// The same, waiting no longer than `limit`. A broker holds the request while there is no active controller.
+    pub fn describe_quorum_within(&mut self, limit: Duration) -> Result<Outcome<Option<Quorum>>> {
         let request = DescribeQuorumRequest {
             topics: vec![DescribeQuorumTopic {
                 topic_name: "__cluster_metadata".into(),
                 partitions: vec![DescribeQuorumPartition { partition_index: 0 }],
             }],
         };
-        let reply = self.call(To::Any, &request)?;
+        let sent = self.send(To::Any, &request, NEWEST)?;
+        let reply = self.receive_within(sent, limit.min(self.timeout()))?;
         let response: DescribeQuorumResponse = reply.body()?;
         let mut logs = response.topics.into_iter().flat_map(|it| it.partitions);
         let code = response.error_code;

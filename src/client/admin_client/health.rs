@@ -1,8 +1,9 @@
 //! The members of a Millstream broker's diagnostics that the released `Diagnostics` has no fields for.
 
-use super::{AdminClient, To};
+use super::{AdminClient, QuorumHealth, To, resource};
 use crate::Result;
 use crate::diagnostics::Sections;
+use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -31,6 +32,12 @@ pub struct Health {
     pub repairs: Vec<Repair>,
     /// Replicas whose disk is stalled or full.
     pub sick: Vec<SickReplica>,
+    /// Replicas whose logs do not open, although their log directories work.
+    pub offline: Vec<OfflineReplica>,
+    /// Partitions that it leads, and whose oldest records may be only on replicas that do not answer.
+    pub doubted_starts: Vec<DoubtedStart>,
+    /// The metadata quorum, if the node is also one of several controllers.
+    pub quorum: Option<QuorumHealth>,
     /// Logs with closed segments of which no complete scrub is known.
     pub unscrubbed_logs: u64,
     /// The oldest end of any other log's last complete scrub.
@@ -135,6 +142,44 @@ pub struct SickReplica {
     pub state: String,
 }
 
+/// A replica whose log does not open.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OfflineReplica {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// What it waits for.
+    pub reason: OfflineReason,
+    /// The last failure, or empty.
+    pub cause: String,
+}
+
+/// See [`OfflineReplica`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OfflineReason {
+    /// It needs a producer snapshot from the remote tier.
+    Snapshot,
+    /// It has lost records that others rely on, and waits for a restart.
+    ShortLog,
+    /// Opening it is retried.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// Offsets before a leader's log start offset that nothing is known to have deleted.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DoubtedStart {
+    /// The offsets.
+    pub range: OffsetRange,
+    /// The brokers of the replicas that may have them.
+    pub awaited: Vec<i32>,
+}
+
 impl fmt::Display for OffsetRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -151,6 +196,9 @@ impl Health {
         self.corrupt.extend_from_slice(&other.corrupt);
         self.repairs.extend_from_slice(&other.repairs);
         self.sick.extend_from_slice(&other.sick);
+        self.offline.extend_from_slice(&other.offline);
+        self.doubted_starts.extend_from_slice(&other.doubted_starts);
+        self.quorum = self.quorum.take().or_else(|| other.quorum.clone());
         self.unscrubbed_logs += other.unscrubbed_logs;
         self.oldest_scrub_at_ms = self
             .oldest_scrub_at_ms
@@ -186,5 +234,25 @@ impl AdminClient {
         self.with_connection(to, |connection| {
             connection.describe_diagnostics(HEALTH_SECTION, None)
         })
+    }
+
+    /// What a broker reports; `None` if it does not answer, is not Millstream's, or denies Describe on the cluster.
+    ///
+    /// Apache Kafka logs a request for diagnostics as an error, so a property of Millstream's is looked up first. If the
+    /// broker denies that, it is asked only if it `is_suspect`.
+    pub fn reported_health(&mut self, node: NodeId, is_suspect: bool) -> Option<Health> {
+        let (names, keys) = ([node.to_string()], ["num.shards"]);
+        let described = self.config_values(To::Node(node), resource::BROKER, &names, &keys);
+        let may_ask = described.ok()?.iter().all(|(_, it)| {
+            if it.code.is_none() {
+                !it.value.is_empty()
+            } else {
+                is_suspect
+            }
+        });
+        if !may_ask {
+            return None;
+        }
+        self.extended_diagnostics(To::Node(node)).ok()?.health
     }
 }

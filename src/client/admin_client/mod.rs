@@ -31,6 +31,7 @@ mod marks;
 mod offsets;
 mod outcome;
 mod parallel;
+mod quorum_health;
 mod quotas;
 mod records;
 mod replicas;
@@ -54,8 +55,8 @@ pub use coordinators::{CoordinatorKey, is_moving};
 pub use deadline::{Deadline, RETRY_BACKOFF};
 pub use groups::{CommittedOffset, Committer, Group, GroupKind, GroupMember, ListedGroup};
 pub use health::{
-    DamagedSegment, ExtendedDiagnostics, HEALTH_SECTION, Health, OffsetRange, RemoteHealth, Repair,
-    SickReplica, UploadBacklog,
+    DamagedSegment, DoubtedStart, ExtendedDiagnostics, HEALTH_SECTION, Health, OfflineReason,
+    OfflineReplica, OffsetRange, RemoteHealth, Repair, SickReplica, UploadBacklog,
 };
 pub use internal_topics::InternalTopic;
 pub use log_dirs::LogDir;
@@ -64,6 +65,7 @@ pub(crate) use offsets::list_offsets_request;
 pub use offsets::{At, OffsetAt, Visibility, is_stale};
 pub use outcome::{ByName, ByPartition, Outcome, check_all};
 pub use parallel::in_parallel;
+pub use quorum_health::{QUORUM_TIMEOUT, QuorumHealth};
 pub use quotas::{ClientQuota, QuotaEntity};
 pub use records::{FetchLimits, Fetched, Produced, Wanted};
 pub use replicas::{EligibleLeaders, Reassignment, Reassignments};

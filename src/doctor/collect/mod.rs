@@ -11,7 +11,9 @@ use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{AdminClient, Health, Outcome, Snapshot, Source, To, client_of};
+use millstream_client::internal::{
+    AdminClient, Health, Outcome, QUORUM_TIMEOUT, Snapshot, Source, To, client_of,
+};
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
@@ -104,7 +106,7 @@ impl Collector<'_> {
 
     /// Brokers forward the request to the active controller. A refusal says nothing about the quorum.
     fn describe_quorum(&mut self) {
-        let described = client_of(self.admin).describe_quorum();
+        let described = client_of(self.admin).describe_quorum_within(QUORUM_TIMEOUT);
         let failure = described
             .and_then(|it| it.check("describe the quorum"))
             .err();

@@ -1,4 +1,4 @@
-//! What brokers report of their own disks, and of the controllers.
+//! What brokers report of their own disks and clocks.
 
 use super::Kind;
 use crate::finding::Finding;
@@ -16,21 +16,7 @@ pub(super) fn sick_brokers(seen: &Observation) -> Vec<Finding> {
         .collect()
 }
 
-pub(super) fn no_active_controller(seen: &Observation) -> Vec<Finding> {
-    let findings = seen.quorum_failure.iter().map(|failure| {
-        let problem = "No active controller answers, so leaders cannot fail over and metadata cannot change.";
-        Finding::new(Kind::NoActiveController, &seen.cluster_id, problem.to_owned())
-            .evidence([failure.clone()])
-            .fix(
-                "Start a majority of the controllers on their own disks. If those are lost, or the brokers log that they \
-                 refuse the controller, run `millstream cluster recover`.",
-                &[],
-            )
-    });
-    findings.collect()
-}
-
-fn last_scrub(health: &Health, now_ms: i64) -> String {
+pub(super) fn last_scrub(health: &Health, now_ms: i64) -> String {
     match (health.unscrubbed_logs, health.oldest_scrub_at_ms) {
         (0, None) => "no log has a closed segment to scrub".to_owned(),
         (0, Some(at_ms)) => format!(
@@ -47,7 +33,6 @@ fn last_scrub(health: &Health, now_ms: i64) -> String {
 fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
     let finding = |kind, problem| Finding::new(kind, &node.to_string(), problem);
     let mut findings = Vec::new();
-    let scrub = || last_scrub(health, now_ms);
     for (error_ms, direction) in [
         (health.clock_ahead_ms, "ahead"),
         (health.clock_behind_ms, "behind"),
@@ -71,28 +56,6 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
             );
         }
     }
-    if let Some(range) = health.corrupt.first() {
-        let fix = format!(
-            "Start any replica that is down: the broker copies them from one that has them intact. If none has, a group skips \
-             the first range with `millstream groups reset GROUP --topic {}:{} --to-offset {} --execute`.",
-            range.topic,
-            range.partition,
-            range.last + 1
-        );
-        let problem = format!(
-            "Broker {node} has {} of corrupt records.",
-            count(health.corrupt.len(), "range")
-        );
-        findings.push(
-            finding(Kind::CorruptRecords, problem)
-                .evidence(
-                    [scrub()]
-                        .into_iter()
-                        .chain(health.corrupt.iter().map(ToString::to_string)),
-                )
-                .fix(fix, &[]),
-        );
-    }
     let repairs = health
         .repairs
         .iter()
@@ -110,7 +73,7 @@ fn findings(node: i32, health: &Health, now_ms: i64) -> Vec<Finding> {
         );
         findings.push(
             finding(Kind::RepairedRecords, problem)
-                .evidence([scrub()].into_iter().chain(repairs))
+                .evidence([last_scrub(health, now_ms)].into_iter().chain(repairs))
                 .fix(
                     "These ranges are intact again. Check the machine's disks and memory.",
                     &[],

@@ -8,6 +8,8 @@ mod health;
 mod lag;
 #[cfg(test)]
 mod manual;
+mod quorum;
+mod replicas;
 mod replication;
 mod shares;
 #[cfg(test)]
@@ -100,12 +102,20 @@ kinds! {
     UnderReplicated "under_replicated" UnavailableReplicas Warning "cluster";
     /// No controller answers
     NoActiveController "no_active_controller" UnavailableReplicas Critical "cluster";
+    /// The end of a voter's [journal](quorum.md#files) is damaged\*
+    DamagedVoterJournal "damaged_voter_journal" UnavailableReplicas Critical "cluster";
     /// A broker's [clock](recovery.md#a-clock-is-wrong) has jumped, or differs from the others'\*
     WrongClock "wrong_clock" UnavailableReplicas Warning "broker";
     /// A broker has [corrupt records](recovery.md#records-are-corrupt)\*
     CorruptRecords "corrupt_records" UnavailableReplicas Critical "broker";
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
+    /// Only a silent replica may have [the oldest records](recovery.md#a-replica-starts-later-than-the-others)\*
+    DoubtedLogStart "doubted_log_start" UnavailableReplicas Critical "broker";
+    /// A replica's log does not open\*
+    OfflineReplicas "offline_replicas" UnavailableReplicas Critical "broker";
+    /// A tiered replica waits for its producer snapshot\*
+    AwaitedSnapshot "awaited_snapshot" UnavailableReplicas Critical "broker";
     /// A replica's disk is [stalled or full](recovery.md#a-disk-is-stalled-or-full)\*
     StalledOrFullDisk "stalled_or_full_disk" UnavailableReplicas Warning "broker";
     /// A broker without a store keeps its replicas of tiered topics offline\*
@@ -149,8 +159,12 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     topics::oversized_records,
     replication::weak_settings,
     replication::unavailable_replicas,
-    health::no_active_controller,
+    quorum::no_active_controller,
+    quorum::damaged_journals,
     health::sick_brokers,
+    replicas::corrupt_records,
+    replicas::doubted_starts,
+    replicas::offline,
     clients::unreachable_brokers,
     clients::stranded,
     transactions::blocking,
@@ -166,6 +180,18 @@ pub(crate) fn findings(seen: &Observation) -> Vec<Finding> {
     let mut findings: Vec<Finding> = RULES.iter().flat_map(|rule| rule(seen)).collect();
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
+}
+
+/// Only the findings about records and voters that the brokers' reports show at one moment.
+pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
+    let rules = [
+        quorum::damaged_journals,
+        replicas::corrupt_records,
+        replicas::doubted_starts,
+        replicas::offline,
+        tiers::remote_storage,
+    ];
+    rules.iter().flat_map(|rule| rule(seen)).collect()
 }
 
 /// Only the findings about uneven leaders, replicas and bytes, which need no interval.

@@ -111,7 +111,7 @@ pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
                 match state {
  "offline" => "Start those brokers, or read their logs for failed disks; `millstream topics describe` names the \
                      eligible replicas. If one will not return, give up what only it has with `millstream cluster \
-                     elect --unclean --topic TOPIC`.",
+                     elect --unclean --topic TOPIC --accept-data-loss`.",
  _ => "Start those brokers, or read their logs for failed disks and for committed offsets that they are keeping. A \
                      reassignment causes this until it ends.", },
                 &[],

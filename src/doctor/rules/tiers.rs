@@ -104,7 +104,7 @@ fn remedy(segments: &[&DamagedSegment]) -> String {
          and a broker still has {topic}-{partition}/{first:020}.log, raise the topic's local retention and copy that file \
          over the object. That needs a file of exactly {bytes} bytes (replicas may roll elsewhere) and an object that Kafka \
          did not compress. Otherwise `millstream topics delete-records {topic} -p {partition} --before {readable}` gives up \
-         these records AND ALL OLDER ONES."
+         these records AND ALL OLDER ONES. A repaired segment is listed until a consumer has read it."
     )
 }
 

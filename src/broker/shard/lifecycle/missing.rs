@@ -14,6 +14,7 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::exhaustion::advice;
 use crate::store::{LoadFault, LoadWithSnapshot, LogToLoad, OpenedLog, Remembered};
 use crate::types::{NodeId, Now, Offset, Outlook, PartitionId, ShardId};
+use millstream_client::internal::{OfflineReason, OfflineReplica};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -152,6 +153,27 @@ impl Shard {
     pub fn miss(&mut self, partition: MissingPartition) {
         self.lifecycle.missing.waiting.push_back(partition);
         self.lifecycle.missing.due_us = Some(0);
+    }
+
+    /// The replicas whose logs do not open. A failed log directory and a missing store are reported by themselves.
+    pub(crate) fn offline_replicas(&self) -> impl Iterator<Item = OfflineReplica> {
+        let (missing, env) = (&self.lifecycle.missing, self.partitions.env());
+        let waiting = missing.waiting.iter().filter(move |it| {
+            !env.failed_dirs.contains(&it.log_dir) && !self.cannot_serve(&it.topic)
+        });
+        waiting.map(move |it| {
+            let (reason, cause) = match missing.snapshots.obstacle(it.id) {
+                _ if missing.damaged.contains(&it.id) => (OfflineReason::ShortLog, ""),
+                Some(obstacle) => (OfflineReason::Snapshot, obstacle),
+                None => (OfflineReason::Other, it.why.as_str()),
+            };
+            OfflineReplica {
+                topic: it.topic.to_string(),
+                partition: it.id.index.0,
+                reason,
+                cause: cause.to_owned(),
+            }
+        })
     }
 
     /// The process may open no more files than for the partitions that are here or were tried: another one

@@ -21,6 +21,8 @@ pub(super) struct SnapshotRestores {
 }
 
 enum Restore {
+    /// The remote metadata is still being loaded.
+    Postponed,
     Downloading(LostSnapshot),
     Downloaded(Offset, Vec<u8>),
     /// Its cause has been logged.
@@ -37,6 +39,16 @@ impl SnapshotRestores {
                 None
             }
         }
+    }
+
+    /// What the partition waits for, if it needs a snapshot.
+    pub(super) fn obstacle(&self, id: PartitionId) -> Option<&str> {
+        Some(match self.by_partition.get(&id)? {
+            Restore::Postponed => "__remote_log_metadata is not loaded",
+            Restore::Downloading(_) => "the download has not finished",
+            Restore::Downloaded(..) => "the log has not been reopened",
+            Restore::Failed(why) => why.as_str(),
+        })
     }
 
     pub(super) fn forget(&mut self, id: PartitionId) {
@@ -60,7 +72,7 @@ impl Shard {
         };
         let restores = &mut self.lifecycle.missing.snapshots.by_partition;
         let logged = match restores.get(&id) {
-            None => None,
+            None | Some(Restore::Postponed) => None,
             Some(Restore::Failed(why)) => Some(why.clone()),
             Some(Restore::Downloading(_) | Restore::Downloaded(..)) => return,
         };
@@ -87,8 +99,11 @@ impl Shard {
         let (Some(segments), Some(storage)) =
             (env.remote_segments(id).cloned(), env.remote_storage.clone())
         else {
-            // The remote metadata is still being loaded.
-            return self.lifecycle.missing.snapshots.forget(id);
+            let restores = &mut self.lifecycle.missing.snapshots.by_partition;
+            if let Some(restore) = restores.get_mut(&id) {
+                *restore = Restore::Postponed;
+            }
+            return;
         };
         let finished = || {
             segments

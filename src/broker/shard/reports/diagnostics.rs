@@ -5,9 +5,21 @@ use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
 use crate::types::Now;
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
-use millstream_client::internal::HEALTH_SECTION;
+use millstream_client::internal::{HEALTH_SECTION, Health};
+
+/// The most partitions that a shard lists in one state.
+const PARTITIONS_MAX: usize = 1000;
 
 impl Shard {
+    /// [`Shard::health`] with the states that have no metric.
+    fn diagnosed_health(&self, now: Now) -> Health {
+        Health {
+            offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
+            quorum: self.voter_host().and_then(|host| host.voter().health(now)),
+            ..self.health()
+        }
+    }
+
     /// Adds its partitions and the rebalances of its groups. Returns the number of its partitions.
     pub(crate) fn diagnose(
         &self,
@@ -62,7 +74,7 @@ impl Shard {
                 .extend_from_slice(&partitions.metrics().oversized.entries);
         }
         if sections.contains(HEALTH_SECTION) {
-            part.health = Some(self.health());
+            part.health = Some(self.diagnosed_health(now));
             part.share_partitions = self.share_report(now).partitions;
             part.share_partitions
                 .retain(|window| group.is_none_or(|group| window.group == group));

@@ -1,0 +1,96 @@
+//! Records that a broker cannot serve, and replicas that it cannot open.
+
+use super::Kind;
+use super::health::last_scrub;
+use crate::finding::Finding;
+use crate::observation::Observation;
+use crate::text::{count, list};
+use millstream_client::internal::{OfflineReason, OffsetRange};
+use std::collections::BTreeSet;
+
+pub(super) fn corrupt_records(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.brokers.iter().filter_map(|(node, broker)| {
+        let ranges = &broker.health.corrupt;
+        let OffsetRange { topic, partition, last, .. } = ranges.first()?;
+        let next = last.saturating_add(1);
+        let problem = format!("Broker {node} has {} of corrupt records.", count(ranges.len(), "range"));
+        let fix = format!(
+            "Start any replica that is down: the broker copies them from one that has them intact. If none has, a group skips \
+             the first range with `millstream groups reset GROUP --topic {topic}:{partition} --to-offset {next} --execute`, \
+             and `millstream topics delete-records {topic} -p {partition} --before {next}` gives it up WITH ALL OLDER RECORDS."
+        );
+        let finding = Finding::new(Kind::CorruptRecords, &node.to_string(), problem)
+            .evidence(ranges.iter().map(ToString::to_string))
+            .evidence([last_scrub(&broker.health, seen.now_ms)]);
+        Some(finding.fix(fix, &[]))
+    });
+    findings.collect()
+}
+
+pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.brokers.iter().filter_map(|(node, broker)| {
+        let starts = &broker.health.doubted_starts;
+        let awaited = BTreeSet::from_iter(starts.iter().flat_map(|start| &start.awaited));
+        let first = awaited.first()?;
+        let problem = format!(
+            "Broker {node} leads {} whose oldest records may be only on a replica that does not answer.",
+            count(starts.len(), "partition")
+        );
+        let evidence = starts
+            .iter()
+            .map(|start| format!("{} may be on broker {}", start.range, list(&start.awaited)));
+        let fix = format!(
+            "Start broker {}: the leader copies the records from there. Consumers wait for a while and then skip them. If \
+             broker {first} is gone for good, `millstream cluster move --empty {first} --execute` gives up what only it has.",
+            list(&awaited)
+        );
+        let finding = Finding::new(Kind::DoubtedLogStart, &node.to_string(), problem);
+        Some(finding.evidence(evidence).fix(fix, &[]))
+    });
+    findings.collect()
+}
+
+/// A finding for each broker and reason.
+pub(super) fn offline(seen: &Observation) -> Vec<Finding> {
+    let reasons = [
+        (
+            OfflineReason::Snapshot,
+            Kind::AwaitedSnapshot,
+            "until a producer snapshot is restored from tiered storage",
+            "Make the store and __remote_log_metadata available, and repair the objects that `millstream tiers verify` \
+             names; the broker retries by itself. If another replica is in sync, reassigning the partition away from this \
+             broker and back helps too.",
+        ),
+        (
+            OfflineReason::ShortLog,
+            Kind::OfflineReplicas,
+            "after finding the log shorter than it was",
+            "Restart the broker. It then fetches what the other replicas have.",
+        ),
+        (
+            OfflineReason::Other,
+            Kind::OfflineReplicas,
+            "because opening the log fails",
+            "Remove the cause, such as a full disk or the limit of open files; the broker retries by itself. If another \
+             replica is in sync, reassigning the partition away from this broker helps too.",
+        ),
+    ];
+    let mut findings = Vec::new();
+    for (node, broker) in &seen.brokers {
+        for (reason, kind, why, fix) in reasons {
+            let replicas = broker.health.offline.iter();
+            let evidence = replicas.filter(|it| it.reason == reason).map(|it| {
+                let separator = if it.cause.is_empty() { "" } else { ": " };
+                format!("{}-{}{separator}{}", it.topic, it.partition, it.cause)
+            });
+            let evidence = Vec::from_iter(evidence);
+            if !evidence.is_empty() {
+                let replicas = count(evidence.len(), "replica");
+                let problem = format!("Broker {node} keeps {replicas} offline {why}.");
+                let finding = Finding::new(kind, &node.to_string(), problem);
+                findings.push(finding.evidence(evidence).fix(fix, &[]));
+            }
+        }
+    }
+    findings
+}
