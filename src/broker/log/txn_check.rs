@@ -43,6 +43,8 @@ pub(super) struct TxnCheck {
     first_unindexed: Option<Offset>,
     /// See [`TxnCheck::accepting_later_starts`]: the offsets that the pass has yet to reach, each with its entry's marker.
     later_starts: Option<SortedMap<Offset, Offset>>,
+    /// See [`TransactionsAtEnd::undecided`].
+    undecided: Option<Range<Offset>>,
 }
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -80,6 +82,7 @@ impl TxnCheck {
             mismatch: None,
             first_unindexed: None,
             later_starts: None,
+            undecided: None,
         }
     }
 
@@ -181,6 +184,25 @@ impl TxnCheck {
         }
         (self.open, self.maybe_open) = Default::default();
         self.is_open_complete = false;
+    }
+
+    /// The corrupt batches that the pass has just skipped, up to `end`, may include a marker. A transaction that is open
+    /// there without an entry was committed or has continued, unless the index has lost its entry.
+    pub(super) fn note_unreadable_marker(&mut self, end: Offset) {
+        let unknown = (!self.knows_base()).then_some(self.log_start);
+        let earlier = self.undecided.as_ref().map(|it| it.start);
+        if let Some(start) = [self.first_open(), unknown].into_iter().flatten().min() {
+            self.undecided = Some(earlier.map_or(start, |it| it.min(start))..end);
+        }
+    }
+
+    pub(super) fn has_undecided(&self) -> bool {
+        self.undecided.is_some()
+    }
+
+    fn first_open(&self) -> Option<Offset> {
+        let transactions = self.transactions.values();
+        transactions.filter_map(Transaction::start).min()
     }
 
     fn pop_later_start(&mut self, before: Offset) -> Option<(Offset, Offset)> {
@@ -287,17 +309,13 @@ impl TxnCheck {
 
     /// After the last batch of a segment that ends before `end`.
     pub(super) fn summary(&self, end: Offset, is_intact: bool) -> TxnSummary {
-        let first_open = self
-            .transactions
-            .values()
-            .filter_map(Transaction::start)
-            .min();
         TxnSummary {
             aborted: self.rebuilt.clone(),
             knows_base: self.knows_base(),
             at_end: TransactionsAtEnd {
                 end,
-                last_stable: first_open.unwrap_or(end),
+                last_stable: self.first_open().unwrap_or(end),
+                undecided: self.undecided.clone(),
                 open: self.open_transactions().filter(|_| is_intact),
             },
         }

@@ -11,13 +11,16 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Offset;
 use std::ops::Range;
 
-/// Both maps are keyed by base offset, and may name segments that are gone.
+/// The maps are keyed by base offset, and may name segments that are gone.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Unconfirmed {
     /// No record from this offset on is affected.
     end: Offset,
     ages: SortedMap<Offset, Age>,
+    /// The segments whose aborted transactions are still to be verified.
     aborts: SortedMap<Offset, Aborts>,
+    /// Those that have been verified since the load. No segment is in both maps.
+    confirmed: SortedMap<Offset, TransactionsAtEnd>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +35,6 @@ enum Aborts {
     Indexed,
     /// The segment has no producer snapshot, so only the previous one can tell which transactions are open at its base.
     AwaitsPrevious,
-    Confirmed(TransactionsAtEnd),
 }
 
 /// The transactions that are open after a pass over a segment.
@@ -41,6 +43,9 @@ pub(super) struct TransactionsAtEnd {
     pub(super) end: Offset,
     /// Every transaction with a batch of this pass before that offset has ended.
     pub(super) last_stable: Offset,
+    /// From the first transaction whose marker may be corrupt, and for which the index has no entry, to the end of the
+    /// corruption.
+    pub(super) undecided: Option<Range<Offset>>,
     /// `None` unless all are known.
     pub(super) open: Option<OpenTransactions>,
 }
@@ -121,8 +126,19 @@ impl Log {
     }
 
     fn has_indexed_aborts(&self, base: Offset) -> bool {
-        let aborts = self.unconfirmed.aborts.get(&base);
-        matches!(aborts, Some(Aborts::Indexed | Aborts::AwaitsPrevious))
+        self.unconfirmed.aborts.contains_key(&base)
+    }
+
+    /// The offsets whose transactions may have been aborted by a corrupt marker in that segment.
+    pub(crate) fn undecided_in(&self, base: Offset) -> Option<&Range<Offset>> {
+        self.unconfirmed.confirmed.get(&base)?.undecided.as_ref()
+    }
+
+    /// Takes the segment's transaction index for complete where its markers are corrupt.
+    pub(crate) fn trust_indexed_aborts(&mut self, base: Offset) {
+        if let Some(at_end) = self.unconfirmed.confirmed.get_mut(&base) {
+            at_end.undecided = None;
+        }
     }
 
     /// Whether the aborted transactions that a reader of that offset is told rest on an index alone.
@@ -145,24 +161,24 @@ impl Log {
     /// The next segment to verify before it is known which records with these offsets are aborted. A marker may lie in any
     /// later segment.
     pub(crate) fn next_abort_check(&self, offsets: Range<Offset>) -> Option<Offset> {
-        let aborts = &self.unconfirmed.aborts;
         let start = offsets.start.max(self.local_start);
         if start >= self.unconfirmed.end {
             return None;
         }
-        for (&base, state) in aborts.range(self.segment_of(start).base..) {
-            match state {
-                Aborts::Confirmed(at_end)
-                    if at_end.last_stable >= offsets.end.min(self.unconfirmed.end) =>
-                {
-                    break;
-                }
-                Aborts::Confirmed(_) => {}
-                _ if self.segment_of(base).base != base => {}
-                _ => return Some(self.first_awaited(base)),
-            }
-        }
-        None
+        let first = self.segment_of(start).base;
+        let mut pending = self
+            .unconfirmed
+            .aborts
+            .range(first..)
+            .map(|(base, _)| *base);
+        let next = pending.find(|base| self.segment_of(*base).base == *base)?;
+        // The last stable offset grows from segment to segment, unless a stale snapshot holds it back.
+        let mut confirmed = self.unconfirmed.confirmed.range(first..next);
+        let is_decided = [confirmed.next(), confirmed.next_back()]
+            .into_iter()
+            .flatten()
+            .any(|(_, at_end)| at_end.last_stable >= offsets.end.min(self.unconfirmed.end));
+        (!is_decided).then(|| self.first_awaited(next))
     }
 
     fn first_awaited(&self, mut base: Offset) -> Offset {
@@ -182,10 +198,11 @@ impl Log {
 
     /// The transactions that are open at a segment's base, if the previous segment has been verified.
     pub(super) fn confirmed_open_at(&self, base: Offset) -> Option<OpenTransactions> {
-        match self.unconfirmed.aborts.get(&self.previous_segment(base)?)? {
-            Aborts::Confirmed(at_end) if at_end.end == base => at_end.open.clone(),
-            _ => None,
-        }
+        let at_end = self
+            .unconfirmed
+            .confirmed
+            .get(&self.previous_segment(base)?)?;
+        at_end.open.clone().filter(|_| at_end.end == base)
     }
 
     /// For a pass that does not know the open transactions at its base: has the previous segment verified first. Returns
@@ -195,12 +212,12 @@ impl Log {
         let Some(previous) = previous.filter(|_| self.has_indexed_aborts(base)) else {
             return false;
         };
-        let aborts = &mut self.unconfirmed.aborts;
-        match aborts.entry(previous).or_insert(Aborts::Indexed) {
+        if let Some(at_end) = self.unconfirmed.confirmed.get(&previous) {
             // It was confirmed while the pass ran, and a new pass inherits from it.
-            Aborts::Confirmed(at_end) => return at_end.end == base && at_end.open.is_some(),
-            Aborts::Indexed | Aborts::AwaitsPrevious => {}
+            return at_end.end == base && at_end.open.is_some();
         }
+        let aborts = &mut self.unconfirmed.aborts;
+        aborts.entry(previous).or_insert(Aborts::Indexed);
         aborts.insert(base, Aborts::AwaitsPrevious);
         true
     }
@@ -222,8 +239,8 @@ impl Log {
             && (transactions.knows_base || !self.await_previous_segment(base))
         {
             self.replace_aborted(summary.offsets, &transactions.aborted);
-            let confirmed = Aborts::Confirmed(transactions.at_end);
-            self.unconfirmed.aborts.insert(base, confirmed);
+            self.unconfirmed.aborts.remove(&base);
+            self.unconfirmed.confirmed.insert(base, transactions.at_end);
         }
     }
 
@@ -250,8 +267,8 @@ impl Log {
 
     /// A repair has restored batches that an earlier pass may have had to skip.
     pub(crate) fn unconfirm(&mut self, base: Offset) {
-        if let Some(aborts) = self.unconfirmed.aborts.get_mut(&base) {
-            *aborts = Aborts::Indexed;
+        if self.unconfirmed.confirmed.remove(&base).is_some() || self.has_indexed_aborts(base) {
+            self.unconfirmed.aborts.insert(base, Aborts::Indexed);
             self.unconfirmed.ages.insert(base, Age::Indexed);
         }
     }

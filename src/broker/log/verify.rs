@@ -16,12 +16,14 @@ use crate::batch::Header;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 /// The most index entries that are tried in search of an intact batch beside a corrupt one.
 const RESYNC_ENTRIES_MAX: usize = 4096;
 /// Bytes read at once during that search.
 const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
+/// The size of a transaction marker. A delete horizon lengthens its timestamp delta.
+const MARKER_BYTES: RangeInclusive<usize> = 78..=88;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
@@ -94,6 +96,28 @@ pub(crate) struct IntactPrefix {
     pub(crate) length: u64,
     /// Whether the first of them holds the wanted offset. If not, its predecessor may have a wrong base offset.
     pub(crate) has_offset: bool,
+}
+
+/// How the header fields that no CRC covers agree with the preceding batches and with the leader epoch cache.
+pub(super) struct Placement {
+    /// The batch begins before its predecessor ends.
+    pub(super) overlaps: bool,
+    /// The epoch that the cache has for the batch, if that differs from its own.
+    pub(super) other_epoch: Option<LeaderEpoch>,
+}
+
+impl Placement {
+    /// `next` is the offset after the preceding batches.
+    pub(super) fn of(header: &Header, next: Offset, epochs: Option<&Epochs>) -> Placement {
+        // Messages of the old formats have no leader epoch.
+        let cached = epochs
+            .filter(|_| !header.is_legacy())
+            .and_then(|epochs| epochs.epoch_of(header.base_offset));
+        Placement {
+            overlaps: header.base_offset < next,
+            other_epoch: cached.filter(|epoch| *epoch != header.leader_epoch),
+        }
+    }
 }
 
 /// Whether a batch behind a gap that begins at `next` overlaps the following one, and would fit before it.
@@ -281,6 +305,12 @@ impl Verifier {
         transactions.is_some_and(|it| !it.knows_base())
     }
 
+    /// Whether a corrupt range so far may hold the marker of a transaction that the index does not have.
+    pub(crate) fn has_undecided_transactions(&self) -> bool {
+        let transactions = self.checks.transactions.as_ref();
+        transactions.is_some_and(TxnCheck::has_undecided)
+    }
+
     pub(crate) fn is_at_end(&self) -> bool {
         self.cursor.position >= self.size
     }
@@ -421,14 +451,12 @@ impl Verifier {
         if header.is_legacy() {
             return Ok(Ok(header));
         }
-        if header.base_offset < at.next || header.last_offset() >= self.offsets.end {
+        let placement = Placement::of(&header, at.next, Some(&self.epochs));
+        if placement.overlaps || header.last_offset() >= self.offsets.end {
             return Ok(Err(Flaw::Offsets));
         }
         let has_gap = header.base_offset > at.next;
-        let known_epoch = self
-            .epochs
-            .epoch_of(header.base_offset)
-            .filter(|epoch| *epoch != header.leader_epoch);
+        let known_epoch = placement.other_epoch;
         if !has_gap && known_epoch.is_none() {
             return Ok(Ok(header));
         }
@@ -477,7 +505,8 @@ impl Verifier {
         let mut walk = Walk::in_chunks(log, self.size.min(log.length()), RESYNC_CHUNK_BYTES);
         let from = self.cursor;
         let mut resumed = None;
-        if let Some(header) = walk.header(from.position)? {
+        let corrupt = walk.header(from.position)?;
+        if let Some(header) = corrupt {
             let mut behind = from.position + header.size() as u64;
             // Of two batches that overlap behind a gap, either may be the wrong one, unless the second closes the gap.
             let span = header.next_offset().0.saturating_sub(header.base_offset.0);
@@ -506,6 +535,14 @@ impl Verifier {
         self.corrupt_end = Some(self.cursor.next);
         self.checks
             .skip(self.cursor.position, from.next..self.cursor.next);
+        let is_one_data_batch = corrupt.is_some_and(|header| {
+            from.position + header.size() as u64 == self.cursor.position
+                && !header.is_control()
+                && !MARKER_BYTES.contains(&header.size())
+        });
+        if !is_one_data_batch && let Some(transactions) = &mut self.checks.transactions {
+            transactions.note_unreadable_marker(self.cursor.next);
+        }
         Ok(Corruption {
             segment: self.offsets.start,
             bytes: from.position..self.cursor.position,
