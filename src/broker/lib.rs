@@ -139,7 +139,9 @@ pub mod internal {
     pub use crate::config::environment::{Environment, FileView};
     pub use crate::config::shard_cpus::listed_cpus;
     pub use crate::job::BoxedJob as Task;
-    pub use crate::log::offline::{IndexFiles, LogIndexCheck, verify_closed_segment};
+    pub use crate::log::offline::{
+        BatchOrderCheck, IndexFiles, LogIndexCheck, verify_closed_segment,
+    };
     pub use crate::log::tier::is_snapshot;
     pub use crate::metadata::restore::RESTORE_LEADER_EPOCH;
     pub use crate::mutation::bug::Bug;

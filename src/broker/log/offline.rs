@@ -8,9 +8,10 @@ use super::producers::Marker;
 use super::time::largest_time_in;
 use super::time_check::TimeCheck;
 use super::txn_check::TxnCheck;
+use super::verify::Placement;
 use super::{Epochs, FileKind, Flaw, OFFSET_ENTRY_BYTES, Source, TIME_ENTRY_BYTES, Verifier};
 use crate::batch::{HEADER_BYTES, Header};
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -107,6 +108,73 @@ impl LogIndexCheck {
         });
         wrong.retain(|(kind, _)| *kind != FileKind::TxnIndex || !self.awaits_rebuild);
         wrong
+    }
+}
+
+/// Checks the offsets and leader epochs of a partition's batches, which the caller reads in order.
+#[derive(Debug)]
+pub struct BatchOrderCheck {
+    /// The offset after the batches so far.
+    next: Offset,
+    /// Their highest leader epoch.
+    epoch: LeaderEpoch,
+    /// The checkpoint is contradicted once per segment at most.
+    has_contradicted_checkpoint: bool,
+}
+
+impl BatchOrderCheck {
+    /// For a log whose first segment has this base offset.
+    pub fn new(start: Offset) -> BatchOrderCheck {
+        BatchOrderCheck {
+            next: start,
+            epoch: LeaderEpoch::UNKNOWN,
+            has_contradicted_checkpoint: false,
+        }
+    }
+
+    /// The offset after the batches so far.
+    pub fn next_offset(&self) -> Offset {
+        self.next
+    }
+
+    /// Begins the next segment. Returns what is wrong with its base offset.
+    pub fn begin_segment(&mut self, base: Offset) -> Option<String> {
+        let end = self.next;
+        (self.next, self.has_contradicted_checkpoint) = (end.max(base), false);
+        (end > base).then(|| format!("begins before {end}, where the one before ends"))
+    }
+
+    /// Takes the next batch, and returns what is wrong with it.
+    pub fn pass(&mut self, header: &Header, epochs: Option<&Epochs>) -> Vec<String> {
+        let (placement, epoch) = (
+            Placement::of(header, self.next, epochs),
+            header.leader_epoch,
+        );
+        let mut problems = Vec::new();
+        if placement.overlaps {
+            problems.push(format!("the log has come to {} before", self.next));
+        }
+        self.next = self.next.max(header.next_offset());
+        if !header.is_legacy() {
+            if epoch < self.epoch {
+                problems.push(format!("epoch {epoch} after {}", self.epoch));
+            }
+            self.epoch = self.epoch.max(epoch);
+        }
+        if let Some(known) = placement.other_epoch
+            && !std::mem::replace(&mut self.has_contradicted_checkpoint, true)
+        {
+            problems.push(format!(
+                "epoch {epoch}, leader-epoch-checkpoint says {known}"
+            ));
+        }
+        problems
+    }
+
+    /// Ends a segment. Returns what is wrong if it overlaps the one at `next_base`.
+    pub fn end_segment(&self, next_base: Option<Offset>) -> Option<String> {
+        let overlaps = next_base.is_some_and(|base| self.next > base);
+        overlaps.then(|| format!("goes on to {}, beyond the next segment", self.next))
     }
 }
 

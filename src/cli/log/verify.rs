@@ -10,7 +10,8 @@ use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
 use millstream::internal::{
-    IndexFiles, LogIndexCheck, check_leader_epochs, is_snapshot, read_checkpoint_copy,
+    BatchOrderCheck, IndexFiles, LogIndexCheck, check_leader_epochs, is_snapshot,
+    read_checkpoint_copy,
 };
 use millstream::log::{
     Epochs, FileKind, Stage, file_name, parse_offsets, parse_partition_metadata,
@@ -20,7 +21,7 @@ use millstream::sorted::SortedMap;
 use millstream::store::files::LEADER_EPOCHS;
 use millstream::store::quarantine::EntryName;
 use millstream::sys::Files;
-use millstream::types::{LeaderEpoch, Offset};
+use millstream::types::Offset;
 use millstream::wire::{MetadataRecord, Reader};
 use serde_json::{Value, json};
 use std::fs;
@@ -74,9 +75,7 @@ impl Verify {
 
 /// Where the segments before the present one have led.
 struct Walk {
-    /// The offset behind the last batch.
-    next: Offset,
-    epoch: LeaderEpoch,
+    order: BatchOrderCheck,
     indexes: LogIndexCheck,
 }
 
@@ -190,8 +189,7 @@ impl Findings {
                     metadata: holds_metadata(path),
                 };
                 let mut walk = Walk {
-                    next: base,
-                    epoch: LeaderEpoch::UNKNOWN,
+                    order: BatchOrderCheck::new(base),
                     indexes: LogIndexCheck::new(None),
                 };
                 self.segment(&partition, path, base, None, &mut walk)
@@ -246,8 +244,7 @@ impl Findings {
         logs.sort();
         let first = logs.first().map_or(Offset(0), |(base, _)| *base);
         let mut walk = Walk {
-            next: first,
-            epoch: LeaderEpoch::UNKNOWN,
+            order: BatchOrderCheck::new(first),
             indexes: LogIndexCheck::new(partition.epochs.as_ref()),
         };
         if let Some(epochs) = &partition.epochs {
@@ -266,7 +263,7 @@ impl Findings {
             let next_base = logs.get(at + 1).map(|(base, _)| *base);
             self.segment(&partition, path, *base, next_base, &mut walk)?;
         }
-        Ok(walk.next)
+        Ok(walk.order.next_offset())
     }
 
     /// One segment with its indexes.
@@ -279,13 +276,9 @@ impl Findings {
         walk: &mut Walk,
     ) -> Result<(), Failure> {
         self.segments += 1;
-        if walk.next > base {
-            self.problem(
-                path,
-                format!("begins before {}, where the one before ends", walk.next),
-            );
+        if let Some(what) = walk.order.begin_segment(base) {
+            self.problem(path, what);
         }
-        walk.next = walk.next.max(base);
         let beside = |kind| partition.directory.join(file_name(base, kind));
         let indexes = IndexFiles {
             offsets: read_if_there(&beside(FileKind::Index))?,
@@ -295,7 +288,6 @@ impl Findings {
         walk.indexes.begin_segment(base, next_base, indexes);
         let unreadable = |error| Failure::new(format!("{}: {error}", path.display()));
         let mut batches = Batches::open(path).map_err(unreadable)?;
-        let mut epoch_told = false;
         loop {
             let batch = match batches.next().map_err(unreadable)? {
                 Next::End => break,
@@ -322,17 +314,12 @@ impl Findings {
             };
             self.batches += 1;
             self.bytes += batch.bytes.len() as u64;
-            self.batch(partition, path, &batch, walk, &mut epoch_told);
+            self.batch(partition, path, &batch, walk);
         }
-        if let Some(next_base) = next_base
-            && walk.next > next_base
-        {
-            self.problem(
-                path,
-                format!("goes on to {}, beyond the next segment", walk.next),
-            );
+        if let Some(what) = walk.order.end_segment(next_base) {
+            self.problem(path, what);
         }
-        let snapshot = file_name(walk.next, FileKind::Snapshot);
+        let snapshot = file_name(walk.order.next_offset(), FileKind::Snapshot);
         let has_snapshot = partition.directory.join(snapshot).exists();
         for (kind, what) in walk.indexes.end_segment(has_snapshot) {
             self.problem(&beside(kind), what);
@@ -346,7 +333,6 @@ impl Findings {
         path: &Path,
         batch: &Batch<'_>,
         walk: &mut Walk,
-        epoch_told: &mut bool,
     ) {
         let header = &batch.header;
         let place = format!(
@@ -366,41 +352,8 @@ impl Findings {
                 }
             }
         }
-        if header.base_offset < walk.next {
-            self.problem(
-                path,
-                format!("{place}: the log has come to {} before", walk.next),
-            );
-        }
-        walk.next = walk.next.max(header.next_offset());
-        // Messages of the old formats do not say who led.
-        if header.is_legacy() {
-            return;
-        }
-        if header.leader_epoch < walk.epoch {
-            self.problem(
-                path,
-                format!(
-                    "{place}: epoch {} after {}",
-                    header.leader_epoch, walk.epoch
-                ),
-            );
-        }
-        walk.epoch = walk.epoch.max(header.leader_epoch);
-        let known = partition.epochs.as_ref();
-        let known = known.and_then(|epochs| epochs.epoch_of(header.base_offset));
-        if let Some(known) = known
-            && known != header.leader_epoch
-            && !*epoch_told
-        {
-            *epoch_told = true;
-            self.problem(
-                path,
-                format!(
-                    "{place}: epoch {}, leader-epoch-checkpoint says {known}",
-                    header.leader_epoch
-                ),
-            );
+        for what in walk.order.pass(header, partition.epochs.as_ref()) {
+            self.problem(path, format!("{place}: {what}"));
         }
     }
 
