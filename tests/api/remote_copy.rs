@@ -1,5 +1,6 @@
 //! The write path of tiered storage on a directory store: uploads, local retention, retention over both tiers, deletion.
 
+mod manifests;
 mod recovery;
 
 use crate::broker::{Broker, Directory, Topic, free_port};

@@ -450,3 +450,19 @@ impl Run {
         is_current.then_some((partition, &**remote))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outage_is_evident_only_right_after_several_failures() {
+        let mut outage = Outage::default();
+        let evident = [10, 20, 30].map(|now_us| {
+            outage.note_failure(now_us);
+            outage.is_evident(now_us)
+        });
+        assert_eq!(evident, [false, false, true]);
+        assert!(!outage.is_evident(30 + RETRY_US));
+    }
+}
