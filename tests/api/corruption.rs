@@ -10,7 +10,7 @@ use crate::members::until;
 use crate::records::{batch, builder, now_ms};
 use crate::three::Three;
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
-use millstream::batch::Header;
+use millstream::batch::{Header, scan};
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
 use millstream::wire::ErrorCode;
 use std::fs::{self, OpenOptions};
@@ -501,6 +501,59 @@ fn read_committed_waits_for_the_markers_of_a_lost_segment() {
     assert_eq!(
         until(|| read(&three), |(error, _)| error.is_none()).1,
         [(7, 0)]
+    );
+}
+
+fn corrupt_marker(segment: &Path) {
+    let bytes = fs::read(segment).unwrap();
+    let marker = scan(&bytes).find(|(_, header)| header.is_control());
+    let (position, header) = marker.unwrap();
+    flip(segment, (position + header.size() - 2) as u64, 1);
+}
+
+#[test]
+fn read_committed_waits_for_a_corrupt_marker_that_the_transaction_index_lacks() {
+    let mut three = Three::start(&[SEGMENT_BYTES, UNVERIFIED]);
+    let topic = three.topic_on("t", &[2, 3]);
+    let segment = with_aborted_transaction(three.broker(2), &topic);
+    let read = |three: &Three| {
+        let fetched = read_committed(&mut three.client(2), &topic, 0);
+        (fetched.response.error_code, aborted(&fetched))
+    };
+    corrupt_marker(&segment);
+    lose(&mut three, &segment, &["txnindex"], |three| {
+        three.wait_for_leader(&topic, 2);
+        until(
+            || (read(three), three.broker(2).said()),
+            |(_, log)| log.contains("are corrupt"),
+        );
+        assert_eq!(read(three).0, ErrorCode::KAFKA_STORAGE_ERROR);
+    });
+    assert_eq!(
+        until(|| read(&three), |(error, _)| error.is_none()).1,
+        [(7, 0)]
+    );
+}
+
+#[test]
+fn read_committed_does_not_wait_for_a_marker_that_no_replica_can_repair() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES, UNVERIFIED]);
+    let (topic, mut client) = (broker.topic("t", 1), broker.client());
+    open_transaction(&mut client, &topic, (7, 0));
+    write(&mut client, &marker(&topic, (7, 0), true));
+    fill(&broker, &topic);
+    let segment = first_segment(&broker, &topic);
+    broker.stop();
+    corrupt_marker(&segment);
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES, UNVERIFIED]);
+    until(
+        || {
+            read_committed(&mut broker.client(), &topic, 0)
+                .records
+                .len()
+        },
+        |bytes| *bytes > 0,
     );
 }
 

@@ -126,6 +126,7 @@ fn merge_health(context: &Context<'_>, parts: &[ShardDiagnostics]) -> Option<Hea
     }
     let may_see = |topic: &str| context.may(Operation::Describe, ResourceType::Topic, topic);
     all.corrupt.retain(|range| may_see(&range.topic));
+    all.lost.retain(|range| may_see(&range.topic));
     all.repairs.retain(|repair| may_see(&repair.range.topic));
     all.remote.damaged.retain(|range| may_see(&range.topic));
     all.remote.unserved_topics.retain(|topic| may_see(topic));

@@ -84,6 +84,7 @@ impl Repairs {
             }
             let corruptions = shard.repairer().corruptions(id);
             let has_gap = corruptions.iter().any(|it| it.flaw == Flaw::Missing);
+            let has_file_check = shard.repairer().has_pending_file_check(id);
             let is_salvaging = shard.repairer().is_salvage_fetching(id);
             let (image, config) = (shard.image(), shard.config());
             let ranges = corruptions.len() + usize::from(is_salvaging);
@@ -92,6 +93,10 @@ impl Repairs {
             } else {
                 PAUSE_US.1
             };
+            if ranges == 0 && has_file_check {
+                self.schedule.insert(id, (now_us + GAP_PAUSE_US_MAX, 0));
+                continue;
+            }
             if ranges == 0 || Bug::CorruptionNotRepaired.is_planted() {
                 self.schedule.remove(&id);
                 continue;

@@ -3,11 +3,15 @@
 //! Either a file has been lost or shortened, or the topic was compacted once. Only the other replicas can tell, so readers
 //! wait at such a gap until those have been asked.
 
-use super::{Integrity, Repairs};
+use super::removed::FileCheck;
+use super::{DamagedRanges, Integrity, Repairs};
 use crate::log::{Corruption, Flaw};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{NodeId, Now, Offset};
 use std::ops::Range;
+
+/// The most lost ranges that a log remembers for the diagnostics.
+const LOST_RANGES_MAX: usize = 16;
 
 /// The gaps of a log, each by the segment before it.
 #[derive(Default)]
@@ -16,7 +20,10 @@ pub(super) struct Gaps {
     accepted: SortedSet<Offset>,
     open: SortedMap<Offset, Inquiry>,
     /// The files of the log have changed.
-    is_to_reopen: bool,
+    pub(super) is_to_reopen: bool,
+    pub(super) file_check: FileCheck,
+    /// Offsets whose segment is gone, and that no other replica has.
+    lost: Vec<Range<Offset>>,
 }
 
 #[derive(Default)]
@@ -25,6 +32,8 @@ struct Inquiry {
     search: Search,
     /// The replicas that lack the offset that the search has come to.
     lacking: Vec<NodeId>,
+    /// The replicas of a compacted log that have served the lowest offset in question, and have no record in the gap.
+    exhausted: Vec<NodeId>,
     /// The replica that has sent the last new segment.
     last_source: Option<NodeId>,
     /// Compaction has removed the rest from that replica, as it does with the last offsets of most segments.
@@ -36,6 +45,9 @@ struct Inquiry {
 }
 
 /// Bisects a gap whose start no replica has, for the first offset that one does have.
+///
+/// A replica refuses the offsets of its own known gaps. A compacted one answers any other offset with its next batch, so
+/// there the search is for the first offset that is not refused.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Search {
     /// The highest offset that all replicas lack.
@@ -52,6 +64,12 @@ impl Search {
             (Some(_), None) => Offset(gap.end.0 - 1),
             (Some(lacked), Some(held)) => Offset(held.0 - (held.0 - lacked.0) / 2),
         }
+    }
+
+    /// Whether all offsets before the wanted one are known to be lacking.
+    pub(super) fn is_at_lowest(self, gap: &Range<Offset>) -> bool {
+        self.lacked
+            .is_none_or(|lacked| lacked.plus(1) == self.wanted(gap))
     }
 
     /// A replica's response begins at `first`, and fills nothing. Returns whether that changes what is wanted.
@@ -72,6 +90,48 @@ impl Search {
             self.lacked = Some(wanted);
         }
         has_more
+    }
+}
+
+impl Inquiry {
+    /// A replica has sent nothing that fills the gap. Its response begins at `first`, unless it has refused.
+    fn on_lacking(
+        &mut self,
+        gap: &Range<Offset>,
+        source: NodeId,
+        mut first: Option<Offset>,
+        is_compacted: bool,
+    ) {
+        if is_compacted && first.is_some() {
+            // A replica that sends what follows the gap knows of no loss there.
+            self.is_complete |= first >= Some(gap.end) && self.last_source == Some(source);
+            if self.search.is_at_lowest(gap) && !self.exhausted.contains(&source) {
+                self.exhausted.push(source);
+                if self.search.held.take().is_some() {
+                    return self.lacking.clear();
+                }
+            }
+            first = (!self.exhausted.contains(&source)).then(|| self.search.wanted(gap));
+        }
+        if first.is_some_and(|first| self.search.on_response(gap, first)) {
+            self.lacking.clear();
+        } else if !self.lacking.contains(&source) {
+            self.lacking.push(source);
+        }
+    }
+
+    /// Whether one of the sources may have a later part of the gap than it was asked for.
+    fn may_find_more(&self, sources: &[NodeId]) -> bool {
+        !self.is_complete && sources.iter().any(|node| !self.exhausted.contains(node))
+    }
+}
+
+impl DamagedRanges {
+    /// Keeps the losses that were known before the log was reopened.
+    pub(crate) fn inherit(&mut self, before: &DamagedRanges) {
+        if let Some(gaps) = before.gaps.as_ref().filter(|gaps| !gaps.lost.is_empty()) {
+            self.gaps.get_or_insert_default().lost = gaps.lost.clone();
+        }
     }
 }
 
@@ -106,6 +166,12 @@ impl<'a> Integrity<'a> {
         self.corruptions().filter(|it| it.flaw == Flaw::Missing)
     }
 
+    /// The offsets that are lost for good, until the log start offset has moved beyond them.
+    pub(crate) fn lost_ranges(self) -> impl Iterator<Item = &'a Range<Offset>> {
+        let lost = self.ranges.gaps.iter().flat_map(|gaps| &gaps.lost);
+        lost.filter(move |range| range.end >= self.log.log_start())
+    }
+
     fn inquiry(self, segment: Offset) -> Option<&'a Inquiry> {
         self.ranges.gaps.as_ref()?.open.get(&segment)
     }
@@ -130,7 +196,7 @@ impl<'a> Integrity<'a> {
         self.search(range).wanted(&self.undeleted(range))
     }
 
-    fn undeleted(self, range: &Corruption) -> Range<Offset> {
+    pub(super) fn undeleted(self, range: &Corruption) -> Range<Offset> {
         range.offsets.start.max(self.log.log_start())..range.offsets.end
     }
 
@@ -146,10 +212,20 @@ impl<'a> Integrity<'a> {
             .fold(from, Offset::min)
     }
 
-    /// Whether a gap that is still to be filled may have the marker of a transaction at or after that offset.
+    /// Whether a range that is still to be repaired may have the marker of a transaction that a read of that offset meets.
     pub(crate) fn may_lack_markers_after(self, offset: Offset) -> bool {
-        self.known_gaps()
-            .any(|gap| gap.offsets.end > offset && !self.is_gap_overdue(gap.segment))
+        self.corruptions().any(|range| match range.flaw {
+            Flaw::Missing => range.offsets.end > offset && !self.is_gap_overdue(range.segment),
+            _ => self.log.undecided_in(range.segment).is_some_and(|it| {
+                it.end > offset && it.start < self.log.rest_of_segment(offset).end
+            }),
+        })
+    }
+
+    /// Whether a corrupt range may have the marker of a transaction whose outcome nothing else confirms.
+    pub(crate) fn has_undecided_transactions(self) -> bool {
+        self.corruptions()
+            .any(|range| self.log.undecided_in(range.segment).is_some())
     }
 
     /// Whether a read of that offset has passed a known gap to get to that segment.
@@ -190,6 +266,17 @@ impl Repairs<'_> {
             .retain(|it| (it.segment, it.flaw) != (segment, Flaw::Missing));
     }
 
+    /// Remembers offsets that no replica has any more.
+    pub(crate) fn add_lost_range(&mut self, offsets: Range<Offset>) {
+        let lost = &mut self.ranges.gaps.get_or_insert_default().lost;
+        if !lost.contains(&offsets) {
+            if lost.len() == LOST_RANGES_MAX {
+                lost.remove(0);
+            }
+            lost.push(offsets);
+        }
+    }
+
     fn inquiry(&mut self, now: Now, segment: Offset) -> &mut Inquiry {
         let open = &mut self.ranges.gaps.get_or_insert_default().open;
         open.entry(segment).or_insert_with(|| Inquiry {
@@ -207,17 +294,8 @@ impl Repairs<'_> {
         first: Option<Offset>,
     ) {
         let (is_compacted, offsets) = (self.log.config().compact, self.integrity().undeleted(gap));
-        let inquiry = self.inquiry(now, gap.segment);
-        // A replica that sends what follows the gap knows of no loss there.
-        inquiry.is_complete |=
-            is_compacted && first >= Some(gap.offsets.end) && inquiry.last_source == Some(source);
-        if first.is_some_and(|first| inquiry.search.on_response(&offsets, first)) {
-            return inquiry.lacking.clear();
-        }
-        let lacking = &mut inquiry.lacking;
-        if !lacking.contains(&source) {
-            lacking.push(source);
-        }
+        self.inquiry(now, gap.segment)
+            .on_lacking(&offsets, source, first, is_compacted);
     }
 
     /// The start of a gap, up to `next`, is in a new segment.
@@ -264,22 +342,25 @@ impl Repairs<'_> {
         {
             return Some(GapVerdict::Filled);
         }
+        if sources.is_empty() {
+            // No repair can bring a corrupt marker back, so the transaction index is the only evidence left.
+            for range in &self.ranges.corruptions {
+                self.log.trust_indexed_aborts(range.segment);
+            }
+        }
         for gap in self.integrity().known_gaps().cloned().collect::<Vec<_>>() {
-            let (is_compacted, offsets) =
-                (self.log.config().compact, self.integrity().undeleted(&gap));
+            let offsets = self.integrity().undeleted(&gap);
             let inquiry = self.inquiry(now, gap.segment);
             let is_answered =
                 inquiry.is_complete || sources.iter().all(|node| inquiry.lacking.contains(node));
-            // A response from a compacted log does not tell whether it begins at the first record that the source has.
-            if is_answered
-                && !is_compacted
-                && !sources.is_empty()
-                && inquiry.search.advance(&offsets)
-            {
+            if is_answered && inquiry.may_find_more(sources) && inquiry.search.advance(&offsets) {
                 inquiry.lacking.clear();
                 return Some(GapVerdict::Narrowed);
             }
             if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
+                if sources.is_empty() || inquiry.may_find_more(sources) {
+                    self.add_lost_range(offsets);
+                }
                 return Some(GapVerdict::Answered(gap));
             }
             let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
@@ -330,6 +411,35 @@ mod tests {
                 }
             };
             assert_eq!(found, (held_from < gap.end).then_some(held_from));
+        }
+    }
+
+    #[test]
+    fn the_search_in_a_compacted_log_finds_the_end_of_a_sources_own_gap() {
+        let (gap, sources) = (Offset(100)..Offset(140), [NodeId(1), NodeId(2)]);
+        for served_from in (101..=140).map(Offset) {
+            // Source 1 has no record in the gap. Source 2 has every seventh offset after a gap of its own.
+            let first_batch = |source: NodeId, wanted: Offset| match source.0 {
+                1 => Some(gap.end),
+                _ => (wanted >= served_from).then_some(Offset((wanted.0 + 6) / 7 * 7)),
+            };
+            let (mut inquiry, mut found) = (Inquiry::default(), None);
+            for source in sources.into_iter().cycle().take(40) {
+                let first = first_batch(source, inquiry.search.wanted(&gap));
+                if inquiry.search.is_at_lowest(&gap) && first.is_some_and(|it| it < gap.end) {
+                    found = first;
+                    break;
+                }
+                inquiry.on_lacking(&gap, source, first, true);
+                if inquiry.lacking.len() == sources.len() {
+                    if !inquiry.may_find_more(&sources) || !inquiry.search.advance(&gap) {
+                        break;
+                    }
+                    inquiry.lacking.clear();
+                }
+            }
+            let expected = first_batch(NodeId(2), served_from).filter(|it| *it < gap.end);
+            assert_eq!(found, expected, "{served_from}");
         }
     }
 }

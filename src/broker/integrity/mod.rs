@@ -6,6 +6,7 @@
 //! | `gaps` | When the other replicas have been asked enough about missing offsets |
 //! | `patch` | What another replica's records repair |
 //! | `reads` | Whether a read is served, verified first or refused |
+//! | `removed` | When the directory of an open log is searched for removed segments |
 //! | `segment_list` | Which segments a log has lost while it was closed |
 //! | `suspects` | Which reads are verified afterwards |
 //!
@@ -15,6 +16,7 @@ mod gaps;
 mod patch;
 mod ranges;
 mod reads;
+mod removed;
 mod segment_list;
 mod suspects;
 
@@ -22,5 +24,6 @@ pub(crate) use gaps::GapVerdict;
 pub(crate) use patch::Patch;
 pub(crate) use ranges::{DamagedRanges, Integrity, Repairs};
 pub(crate) use reads::{Admission, Read, Reader};
+pub(crate) use removed::FileCheck;
 pub(crate) use segment_list::{Difference, SegmentList};
 pub(crate) use suspects::{Suspect, Suspects};

@@ -1,4 +1,4 @@
-//! What the records that another replica has sent for a damaged range are good for.
+//! Decides how records fetched from another replica repair a damaged range.
 
 use super::Integrity;
 use crate::batch::Header;
@@ -18,7 +18,8 @@ pub(crate) enum Patch {
 }
 
 impl Integrity<'_> {
-    /// `None` if the range is no longer damaged, or the records do not fit it.
+    /// Chooses the next repair step for fetched `records`. Returns `None` if the range has been repaired already, or if the
+    /// records do not match it.
     pub(crate) fn patch(
         self,
         range: &Corruption,
@@ -32,11 +33,16 @@ impl Integrity<'_> {
         let fill = |(length, next)| Patch::Fill { length, next };
         if range.flaw == Flaw::Missing {
             let first = Header::find(records).map(|header| header.base_offset);
-            let filling = match self.search(range).lacked {
+            let search = self.search(range);
+            let filling = match search.lacked {
                 None => {
                     let may_skip = is_compacted || range.offsets.start < self.log.log_start();
                     filling(range.offsets.clone(), records, epochs, may_skip)
                 }
+                Some(_) if is_compacted => search
+                    .is_at_lowest(&self.undeleted(range))
+                    .then(|| filling(range.offsets.clone(), records, epochs, true))
+                    .flatten(),
                 Some(lacked) => first
                     .filter(|first| (range.offsets.start..=lacked.plus(1)).contains(first))
                     .and_then(|first| filling(first..range.offsets.end, records, epochs, false)),

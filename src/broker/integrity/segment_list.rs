@@ -6,7 +6,7 @@
 //!
 //! | Bytes | Field, big-endian |
 //! |---|---|
-//! | 4 | Version, 1 |
+//! | 4 | Version: 1, or 2 once another broker is known to have used the directory |
 //! | 4 | Number of closed segments |
 //! | 8 | Base offset of the active segment |
 //! | 32 each | Base offset, size, modification time in ms, and first missing offset after the segment or -1 |
@@ -18,6 +18,7 @@ use crate::log::{Corruption, Log, Segment};
 use crate::types::{Offset, Timestamp};
 
 const VERSION: u32 = 1;
+const OUTDATED_VERSION: u32 = 2;
 const HEAD_BYTES: usize = 16;
 const ENTRY_BYTES: usize = 32;
 
@@ -36,6 +37,8 @@ pub(crate) struct SegmentList {
     /// In order. Each ends where the next begins.
     closed: Vec<Entry>,
     active: Offset,
+    /// A broker that ignores the list has had the log open since it was written.
+    pub(crate) is_outdated: bool,
 }
 
 /// How a closed segment, or what follows it, differs from the list.
@@ -47,6 +50,8 @@ pub(crate) enum Difference {
     Short,
     /// The same, unless compaction has rewritten it, and with it its indexes.
     ShortOrCompacted,
+    /// The list does not describe the segment, so only its own files can tell.
+    Unlisted,
 }
 
 impl SegmentList {
@@ -71,7 +76,11 @@ impl SegmentList {
                 closed[at].gap_start = Some(gap.offsets.start);
             }
         }
-        SegmentList { closed, active }
+        SegmentList {
+            closed,
+            active,
+            is_outdated: false,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -85,7 +94,12 @@ impl SegmentList {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + self.closed.len() * ENTRY_BYTES + 4);
-        bytes.extend(VERSION.to_be_bytes());
+        let version = if self.is_outdated {
+            OUTDATED_VERSION
+        } else {
+            VERSION
+        };
+        bytes.extend(version.to_be_bytes());
         bytes.extend((self.closed.len() as u32).to_be_bytes());
         bytes.extend(self.active.0.to_be_bytes());
         for entry in &self.closed {
@@ -105,7 +119,8 @@ impl SegmentList {
         let end = (word(4)? as usize)
             .checked_mul(ENTRY_BYTES)?
             .checked_add(HEAD_BYTES)?;
-        if word(0)? != VERSION || word(end)? != crc32c(&file[..end]) {
+        let version = word(0)?;
+        if ![VERSION, OUTDATED_VERSION].contains(&version) || word(end)? != crc32c(&file[..end]) {
             return None;
         }
         let entry = |at: usize| {
@@ -122,6 +137,7 @@ impl SegmentList {
                 .map(entry)
                 .collect::<Option<_>>()?,
             active: Offset(long(8)?),
+            is_outdated: version == OUTDATED_VERSION,
         };
         let is_ordered = list.bases().is_sorted_by(|a, b| a < b);
         (is_ordered && list.start() >= Offset(0) && list.active <= Offset::MAX).then_some(list)
@@ -136,18 +152,24 @@ impl SegmentList {
         Some((at, self.closed[at]))
     }
 
+    /// Whether the list has that segment with its present size.
+    pub(crate) fn describes(&self, segment: &Segment) -> bool {
+        self.entry(segment.base)
+            .is_some_and(|(_, entry)| entry.size == segment.size)
+    }
+
     /// The listed segments before the `first` one on disk, unless the list is known to be stale.
     ///
     /// Retention under another broker looks the same. If the caller has no second witness of where the log starts,
-    /// the list counts only if the log has not rolled since, so that `last` is still its active segment.
+    /// the list counts only if it is not outdated and the log has not rolled since, so that `last` is still its active segment.
     pub(crate) fn missing_before(
         &self,
         first: Offset,
         last: Offset,
         has_witness: bool,
     ) -> Vec<Offset> {
-        let is_usable =
-            self.bases().any(|base| base == first) && (has_witness || last == self.active);
+        let is_current = !self.is_outdated && last == self.active;
+        let is_usable = self.bases().any(|base| base == first) && (has_witness || is_current);
         self.bases()
             .take_while(|base| is_usable && *base < first)
             .collect()
@@ -175,7 +197,9 @@ impl SegmentList {
             let last = covered[covered.len() - 1];
             let is_active_gone = self.active < next;
             let difference = if segment.size < entry.size {
+                // Another broker may have truncated the segment, refilled it and then compacted it.
                 let was_written_to = has_original_times
+                    && !self.is_outdated
                     && !is_active_gone
                     && covered.iter().all(|it| segment.modified > it.modified);
                 if !may_be_compacted || was_written_to {
@@ -225,19 +249,23 @@ mod tests {
         SegmentList {
             closed: (0..3).map(entry).collect(),
             active: Offset(30),
+            is_outdated: false,
         }
     }
 
-    fn compare_compacted(found: &[(i64, u64, i64)]) -> Vec<(i64, Difference)> {
-        let segment = |&(base, size, modified): &(i64, u64, i64)| Segment {
+    fn segment((base, size, modified): (i64, u64, i64)) -> Segment {
+        Segment {
             base: Offset(base),
             size,
             first_timestamp: Timestamp::NONE,
             max_timestamp: Timestamp::NONE,
             max_timestamp_offset: Offset(base),
             modified: Timestamp(modified),
-        };
-        let found: Vec<Segment> = found.iter().map(segment).collect();
+        }
+    }
+
+    fn compare_compacted(found: &[(i64, u64, i64)]) -> Vec<(i64, Difference)> {
+        let found: Vec<Segment> = found.iter().copied().map(segment).collect();
         let differences = list().compare(&found, true).into_iter();
         differences
             .map(|(base, difference)| (base.0, difference))
@@ -293,5 +321,20 @@ mod tests {
         assert_eq!(missing(10, 40, true), [Offset(0)]);
         assert!(missing(10, 40, false).is_empty());
         assert!(missing(40, 50, true).is_empty());
+    }
+
+    #[test]
+    fn an_outdated_list_proves_neither_a_deletion_nor_a_rewrite() {
+        let outdated = SegmentList {
+            is_outdated: true,
+            ..list()
+        };
+        let list = SegmentList::parse(&outdated.encode()).unwrap();
+        assert!(
+            list.missing_before(Offset(20), Offset(30), false)
+                .is_empty()
+        );
+        let found = [(0, 100, 1), (10, 50, 9), (20, 100, 3), (30, 0, 9)].map(segment);
+        assert_eq!(list.compare(&found, true), [(Offset(10), ShortOrCompacted)]);
     }
 }

@@ -3,6 +3,7 @@
 use super::names::FileKind;
 use crate::types::Offset;
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 
 /// What a replica lacks after its log was opened.
@@ -12,6 +13,8 @@ pub(crate) struct Damage {
     pub(crate) quarantine_entry: Option<PathBuf>,
     /// The offsets of lost segments.
     pub(crate) gaps: Vec<super::Corruption>,
+    /// The same for a sole replica, which has nowhere to copy them from.
+    pub(crate) lost: Vec<Range<Offset>>,
 }
 
 /// Something that was not as it should be.

@@ -1108,7 +1108,7 @@ pub(super) fn marker(
 }
 
 /// The last whole entry of an index file; empty if there is none.
-pub(super) fn last_entry(source: &dyn Source, entry_bytes: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn last_entry(source: &dyn Source, entry_bytes: usize) -> io::Result<Vec<u8>> {
     let entries = source.length() / entry_bytes as u64;
     let Some(last) = entries.checked_sub(1) else {
         return Ok(Vec::new());

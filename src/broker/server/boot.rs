@@ -17,6 +17,7 @@ use crate::server::{Progress, Worker};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOCK, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedMap;
 use crate::store::checkpoints::{IfMissing, StoredCheckpoint};
+use crate::store::segment_list;
 use crate::store::{self, Remembered, files};
 use crate::types::{Now, Offset, PartitionIndex, Uuid};
 use std::fmt;
@@ -128,11 +129,21 @@ pub(super) struct Directory {
     /// What its checkpoint files say, by their names.
     pub(super) checkpoints: SortedMap<&'static str, OffsetCheckpoint>,
     /// Those files, which are repaired once nothing prevents the start.
-    pub(super) stored_checkpoints: Vec<StoredCheckpoint>,
+    stored_checkpoints: Vec<StoredCheckpoint>,
 }
 
 impl Directory {
-    /// What they say of a partition.
+    /// A repair gives the checkpoints their copies back, whose absence shows that the segment lists are outdated.
+    pub(super) fn repair_checkpoints(&self, disk: &dyn Disk) {
+        if StoredCheckpoint::are_from_another_broker(&self.stored_checkpoints) {
+            segment_list::mark_outdated(disk, &self.path);
+        }
+        for checkpoint in &self.stored_checkpoints {
+            checkpoint.repair(disk);
+        }
+    }
+
+    /// What its checkpoints say of a partition.
     pub(super) fn remembered(&self, topic: &str, index: PartitionIndex) -> Remembered {
         let key = (topic.to_string(), index.0);
         let known = |name| {

@@ -252,8 +252,8 @@ impl Node {
         shard.set_start_conditions(disk.open_files_max(), failed);
         let are_logs_intact = remember_partitions(disk, directories, &mut shard)?;
         write_identities(config, disk, directories, &self.home)?;
-        for checkpoint in directories.iter().flat_map(|it| &it.stored_checkpoints) {
-            checkpoint.repair(disk);
+        for directory in directories.iter() {
+            directory.repair_checkpoints(disk);
         }
         if let Some(metadata) = metadata {
             let mut controller =

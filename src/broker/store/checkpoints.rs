@@ -74,6 +74,13 @@ impl StoredCheckpoint {
         text.and_then(|text| parse(text)).unwrap_or_default()
     }
 
+    /// Whether another broker has used the log directory with these checkpoints. A crash of this broker can leave one of
+    /// them without its copy, too.
+    pub(crate) fn are_from_another_broker(checkpoints: &[StoredCheckpoint]) -> bool {
+        let lacks_copy = |it: &&StoredCheckpoint| it.file.is_some() && it.copy.is_none();
+        checkpoints.iter().filter(lacks_copy).count() > 1
+    }
+
     /// Restores whichever of the two files is wrong from the other. A failure leaves the right one as it is.
     pub(crate) fn repair(&self, disk: &dyn Disk) {
         let path = self.path.display();

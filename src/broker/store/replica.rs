@@ -137,6 +137,7 @@ impl Store {
     /// epoch of the leader that it matches, so that a later leader can detect a divergence.
     pub(crate) fn inherit(&mut self, before: &Store, out: &mut Operations) {
         self.succeed(before);
+        self.damage.inherit(&before.damage);
         self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();
         self.replica.checkpointed_start = before.durable_log_start().min(start);

@@ -93,6 +93,20 @@ jobs! {
     }
 }
 
+/// Marks the lists in a log directory as outdated. A list that stays unmarked can only cause a false report of a loss.
+pub(crate) fn mark_outdated(disk: &dyn Disk, log_dir: &Path) {
+    for entry in disk.list(log_dir).unwrap_or_default() {
+        let path = log_dir.join(entry.name).join(FILE_NAME);
+        let file = files::read_whole(disk, &path).unwrap_or_default();
+        if let Some(mut list) = SegmentList::parse(&file) {
+            list.is_outdated = true;
+            if let Err(error) = files::note(disk, &path, &list.encode()) {
+                tracing::warn!("failed to update {}: {error}", path.display());
+            }
+        }
+    }
+}
+
 /// Rewrites the file in place, which needs no space for a shorter list. If that fails the file is removed: the log does
 /// without a list, but a stale one could mislead.
 pub(super) fn write(

@@ -1,6 +1,7 @@
 //! The front of a log: what is deleted there, and which files go with it.
 
 use super::{Background, Event, Lane, Store, is_of_the_disk, jobs};
+use crate::integrity::FileCheck;
 use crate::job::Operations;
 use crate::log::{RetentionRules, StartCause};
 use crate::types::{Now, Offset};
@@ -225,6 +226,7 @@ impl Store {
         // Until the next file is open, the one before is all that says where the log is.
         self.active.unopened() == Some(next)
             || self.durability.pins_segment(base..next)
+            || self.integrity().file_check() == FileCheck::Running
             || self
                 .in_flight
                 .has(|it| matches!(it, Background::Opening { base: at, .. } if *at == base))

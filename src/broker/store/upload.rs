@@ -61,6 +61,8 @@ pub(crate) enum Defect {
     Indexes(Vec<(FileKind, Vec<u8>)>),
     /// The log has taken its largest timestamp or its aborted transactions from a wrong index.
     Metadata,
+    /// Its file does not exist.
+    Removed,
 }
 
 impl Store {
@@ -201,6 +203,7 @@ impl VerifiedReader<'_> {
                 corruption.flaw.description()
             }
             Some(Defect::Indexes(_) | Defect::Metadata) => "an index does not match the segment",
+            Some(Defect::Removed) => "the segment file does not exist",
         };
         Err(io::Error::new(io::ErrorKind::InvalidData, cause))
     }

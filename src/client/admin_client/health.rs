@@ -28,6 +28,8 @@ pub struct ExtendedDiagnostics {
 pub struct Health {
     /// Corrupt records that are not repaired yet.
     pub corrupt: Vec<OffsetRange>,
+    /// Records of lost segments that no other replica has.
+    pub lost: Vec<OffsetRange>,
     /// The newest repairs since the broker's start.
     pub repairs: Vec<Repair>,
     /// Replicas whose disk is stalled or full.
@@ -194,6 +196,7 @@ impl Health {
     /// Adds the part of another shard.
     pub fn add(&mut self, other: &Health) {
         self.corrupt.extend_from_slice(&other.corrupt);
+        self.lost.extend_from_slice(&other.lost);
         self.repairs.extend_from_slice(&other.repairs);
         self.sick.extend_from_slice(&other.sick);
         self.offline.extend_from_slice(&other.offline);

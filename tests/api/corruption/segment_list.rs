@@ -1,4 +1,4 @@
-//! Segments are lost or shortened while a broker is down, and the list of segments is stale or corrupt.
+//! Segments are lost or shortened, and the list of segments is missing, stale or corrupt.
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::run_at;
@@ -6,9 +6,11 @@ use crate::delete_records::{delete, earliest};
 use crate::members::until;
 use crate::old_formats::{PLAIN, at};
 use crate::records::{builder, now_ms};
+use crate::remote_reads;
 use crate::three::Three;
 use millstream::types::Timestamp;
-use millstream::wire::ErrorCode;
+use millstream::wire::{DescribeDiagnosticsRequest, DescribeDiagnosticsResponse, ErrorCode};
+use millstream_client::internal::{ExtendedDiagnostics, HEALTH_SECTION};
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 
@@ -17,6 +19,7 @@ const SETTINGS: [&str; 2] = [
     "log.segment.bytes=1048576",
     "auto.leader.rebalance.enable=false",
 ];
+const NO_CLEANING: &str = "log.cleaner.min.compaction.lag.ms=3600000";
 const DISTINCT: &str = "abcdefghij";
 
 /// One record for each key. Three fill a segment, so ten leave segments 0, 3 and 6 closed.
@@ -86,12 +89,7 @@ fn offsets(broker: &Broker, topic: &str) -> String {
 
 /// Broker 2 loses files of each log in a crash, and is restarted once more before broker 3 returns.
 fn losses_are_copied(policy: &'static str, losses: &[fn(&Path)]) {
-    let mut three = Three::start(&[
-        SETTINGS[0],
-        SETTINGS[1],
-        policy,
-        "log.cleaner.min.compaction.lag.ms=3600000",
-    ]);
+    let mut three = Three::start(&[SETTINGS[0], SETTINGS[1], policy, NO_CLEANING]);
     let mut logs = Vec::new();
     for number in 0..losses.len() {
         let topic = three.topic_on(&format!("t{number}"), &[2, 3]);
@@ -126,11 +124,22 @@ fn losses_are_copied(policy: &'static str, losses: &[fn(&Path)]) {
     }
 }
 
-const LOSSES: [fn(&Path); 4] = [
+fn without_list(directory: &Path) -> &Path {
+    fs::remove_file(directory.join(LIST)).unwrap();
+    directory
+}
+
+const LOSSES: [fn(&Path); 7] = [
     |log| remove(log, 0),
     |log| remove(log, 3),
     |log| shorten(log, 3, 2),
     |log| shorten(log, 6, 3),
+    |log| shorten(without_list(log), 3, 2),
+    |log| shorten(without_list(log), 6, 3),
+    |log| {
+        fs::remove_file(file(without_list(log), 3, "log")).unwrap();
+        fs::remove_file(file(log, 3, "index")).unwrap();
+    },
 ];
 
 #[test]
@@ -143,12 +152,14 @@ fn lost_and_short_segments_of_a_compacted_topic_are_copied() {
     losses_are_copied("log.cleanup.policy=compact", &LOSSES);
 }
 
-#[test]
-fn the_rest_of_a_gap_is_copied_if_no_replica_has_its_start() {
-    let mut three = Three::start(&SETTINGS);
+/// Leader 2 loses segments 3 and 6, and its follower loses segment 3.
+fn rest_of_a_gap_is_copied(policy: &'static str) -> Three {
+    let mut three = Three::start(&[SETTINGS[0], SETTINGS[1], policy, NO_CLEANING]);
     let topic = three.topic_on("t", &[2, 3]);
     fill(three.broker(2), &topic, DISTINCT);
     let [own, other] = [2, 3].map(|id| three.broker(id).partition(&topic, 0));
+    list_of(&own, 3);
+    list_of(&other, 3);
     three.take(3).stop();
     three.take(2).stop();
     remove(&own, 3);
@@ -157,6 +168,17 @@ fn the_rest_of_a_gap_is_copied_if_no_replica_has_its_start() {
     three.start_broker(2);
     three.start_broker(3);
     assert_eq!(offsets(three.broker(2), "t"), "0 1 2 6 7 8 9");
+    three
+}
+
+#[test]
+fn the_rest_of_a_compacted_gap_is_copied_if_no_replica_has_its_start() {
+    rest_of_a_gap_is_copied("log.cleanup.policy=compact");
+}
+
+#[test]
+fn the_rest_of_a_gap_is_copied_if_no_replica_has_its_start() {
+    let three = rest_of_a_gap_is_copied("log.cleanup.policy=delete");
     until(
         || three.broker(2).said(),
         |log| log.contains("offsets 3 to 5 of t-0 are missing"),
@@ -265,4 +287,107 @@ fn a_sole_replica_names_its_losses_and_serves_the_rest_whatever_the_list_says() 
     );
     assert_eq!(said.matches("is lost").count(), 2, "{said}");
     assert_eq!(list_of(&corrupt, 3), intact);
+    assert_eq!(
+        lost_ranges(&broker),
+        ["offsets 0 to 2 of lost-0", "offsets 6 to 8 of lost-0"]
+    );
+}
+
+/// What the broker's diagnostics list as lost.
+fn lost_ranges(broker: &Broker) -> Vec<String> {
+    let request = DescribeDiagnosticsRequest {
+        sections: HEALTH_SECTION.0,
+        group_id: None,
+    };
+    let response: DescribeDiagnosticsResponse = broker.client().call(0, &request);
+    let diagnostics: ExtendedDiagnostics = serde_json::from_slice(&response.document).unwrap();
+    let lost = diagnostics.health.unwrap().lost;
+    lost.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_segment_that_is_removed_while_the_broker_runs_is_copied() {
+    let mut three = Three::start(&SETTINGS);
+    let logs = ["read", "unread"].map(|name| {
+        let topic = three.topic_on(name, &[2, 3]);
+        fill(three.broker(2), &topic, DISTINCT);
+        three.broker(2).partition(&topic, 0)
+    });
+    // The restart closes the segments' files.
+    three.take(3).stop();
+    three.take(2).stop();
+    let intact = logs.each_ref().map(|log| records(log));
+    // No file shows this loss. Retention must not pass it, so it is copied without a read.
+    remove(without_list(&logs[1]), 3);
+    three.start_broker(2);
+    three.start_broker(3);
+    until(|| records(&logs[1]) == intact[1], |is_intact| *is_intact);
+    until(
+        || {
+            run_at(
+                three.broker(2),
+                &["consume", "read", "--from", "9", "--exit"],
+                b"",
+            )
+            .out
+        },
+        |out| !out.is_empty(),
+    );
+    remove(without_list(&logs[0]), 3);
+    assert_eq!(offsets(three.broker(2), "read"), "0 1 2 3 4 5 6 7 8 9");
+    assert!(records(&logs[0]) == intact[0]);
+}
+
+#[test]
+fn a_sole_replica_restores_removed_segments_that_are_open_and_reports_the_others() {
+    let directory = Directory::new();
+    let broker = Broker::start(
+        &directory,
+        &[SETTINGS[0], "millstream.scrub.interval.ms=100"],
+    );
+    let topic = broker.topic("t", 1);
+    fill(&broker, &topic, DISTINCT);
+    let log = broker.partition(&topic, 0);
+    list_of(&log, 3);
+    let intact = records(&log);
+    // Segment 9 is the active one.
+    remove(&log, 9);
+    remove(&log, 3);
+    until(|| records(&log) == intact, |is_intact| *is_intact);
+    broker.stop();
+
+    let broker = Broker::start(&directory, &SETTINGS);
+    fill(&broker, &topic, "k");
+    remove(&log, 3);
+    assert_eq!(offsets(&broker, "t"), "0 1 2 6 7 8 9 10");
+    assert_eq!(lost_ranges(&broker), ["offsets 3 to 5 of t-0"]);
+}
+
+#[test]
+fn local_retention_by_another_broker_is_no_loss() {
+    let (store, directory) = (Directory::new(), Directory::new());
+    let settings = [&remote_reads::settings(&store)[..], &SETTINGS].concat();
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic_with("t", 1, &[remote_reads::TIERED[0]]);
+    fill(&broker, &topic, DISTINCT);
+    let log = broker.partition(&topic, 0);
+    list_of(&log, 3);
+    broker.stop();
+    remove(&log, 0);
+    // Apache Kafka and earlier releases write each checkpoint by way of this name.
+    for name in ["recovery-point", "replication"] {
+        let copy = format!("{name}-offset-checkpoint.tmp");
+        fs::remove_file(directory.data().join(copy)).unwrap();
+    }
+    let broker = Broker::start(&directory, &settings);
+    list_of(&log, 2);
+    assert!(!broker.said().contains("is lost"), "{}", broker.said());
+
+    broker.stop();
+    remove(&log, 3);
+    let broker = Broker::start(&directory, &settings);
+    until(
+        || broker.said(),
+        |log| log.contains("offsets 3 to 5 is lost"),
+    );
 }

@@ -11,6 +11,7 @@ use crate::sorted::SortedSet;
 use crate::store::integrity::{Verification, Verified, VerifyStep};
 use crate::types::{Now, Offset, PartitionId, Timestamp};
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::ops::Range;
 
 /// How long a read waits for a large segment, in microseconds. Then it gets a retriable error, so that the other
@@ -107,7 +108,7 @@ impl Confirmations {
         if !is_confirmed {
             self.request(Waiter::Compaction, partition.id, Goal::Aborts(all));
         }
-        is_confirmed
+        is_confirmed && !partition.store.integrity().has_undecided_transactions()
     }
 
     fn request(&mut self, waiter: Waiter, id: PartitionId, goal: Goal) {
@@ -240,6 +241,9 @@ impl Confirmations {
                 let directory = store.directory().display();
                 tracing::error!(%directory, "failed to verify segment {base}: {error}");
                 if !pass.is_file_expired {
+                    if error.kind() == ErrorKind::NotFound {
+                        partitions.request_file_check(slot);
+                    }
                     return self.end(pass.request, false);
                 }
                 // An unreadable segment must not keep all later ones for ever.
@@ -256,8 +260,9 @@ impl Confirmations {
         {
             return self.begin_pass(partitions, pass.request, out);
         }
-        // What is about to be deleted needs no repair.
-        if let Some(corruption) = corruption.filter(|_| is_for_aborts) {
+        // What is about to be deleted needs no repair, but readers rely on this pass if the segment stays.
+        let needs_repair = is_for_aborts || verifier.has_undecided_transactions();
+        if let Some(corruption) = corruption.filter(|_| needs_repair) {
             partitions.add_corruption(slot, corruption);
         }
         if !verifier.is_at_end() {
@@ -276,6 +281,9 @@ impl Confirmations {
             }
             None => {
                 store.confirm(verifier.summary());
+                if store.integrity().has_undecided_transactions() {
+                    partitions.want_repair(pass.request.id);
+                }
                 if let Some(gap) = verifier.missing().filter(|_| is_for_aborts) {
                     partitions.add_gap(slot, gap);
                 }

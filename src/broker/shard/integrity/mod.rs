@@ -49,6 +49,10 @@ impl IntegrityService {
             partitions.slot(slot).store.repairs().add_corruption(gap);
             partitions.want_repair(id);
         }
+        for offsets in damage.lost {
+            let store = &mut partitions.slot(slot).store;
+            store.repairs().add_lost_range(offsets);
+        }
         if let Some(entry) = damage.quarantine_entry {
             self.salvages.add_entry(partitions, id, entry);
         }
@@ -93,7 +97,12 @@ impl Repairer<'_> {
         )
     }
 
-    /// What stands for the remote tier among the sources of the partition's repairs, if it is one.
+    pub(crate) fn has_pending_file_check(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.by_id(id);
+        partition.is_some_and(|it| it.store.integrity().has_pending_file_check())
+    }
+
+    /// The placeholder node id of the remote tier, if the partition can be repaired from there.
     pub(crate) fn remote_source(&self, id: PartitionId) -> Option<NodeId> {
         may_repair_from_remote(self.partitions, id).then_some(REMOTE_TIER)
     }

@@ -2,12 +2,13 @@
 
 use super::{IntegrityService, Step};
 use crate::batch::Header;
-use crate::integrity::{GapVerdict, Patch};
+use crate::integrity::{FileCheck, GapVerdict, Patch};
 use crate::log::Corruption;
 use crate::mail::{ControlMessage, Outbox, QuarantineEvent};
 use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
+use crate::store::removed_segments::FindRemovedSegments;
 use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
@@ -48,6 +49,10 @@ pub(super) fn review_gaps(
     let (slot, partition) = partitions
         .find(id)
         .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
+    if let Some(job) = partition.store.begin_file_check() {
+        check_files(partitions, slot, job, out);
+        return None;
+    }
     loop {
         match partition
             .store
@@ -74,6 +79,26 @@ pub(super) fn review_gaps(
             ),
         }
     }
+}
+
+fn check_files(partitions: &mut Partitions, slot: u32, job: FindRemovedSegments, out: &mut Outbox) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    partition.state.begin(Activity::Repair);
+    let id = partition.id;
+    env.submit_in(
+        partition.log_dir,
+        job,
+        out,
+        move |partitions: &mut Partitions, _, now, removed, out: &mut Outbox| {
+            partitions.end(slot, Activity::Repair);
+            let store = &mut partitions.slot(slot).store;
+            store.end_file_check(removed, now, &mut out.operations);
+            // A check that has to be repeated waits for the pause between two attempts.
+            if store.integrity().file_check() == FileCheck::Idle {
+                partitions.want_repair(id);
+            }
+        },
+    );
 }
 
 fn warn_of_missing(directory: &Path, topic: &str, id: PartitionId, offsets: Range<Offset>) {
@@ -150,6 +175,7 @@ pub(super) fn repair(
     );
     let first = match Header::find(&batches) {
         Some(header) if is_gap && !is_compacted && !header.is_legacy() => header.base_offset,
+        Some(_) if is_gap && is_compacted => store.integrity().fetch_offset(&corruption),
         _ => corruption.offsets.start,
     };
     let then = move |service: &mut IntegrityService,
@@ -177,6 +203,7 @@ pub(super) fn repair(
         let skipped_from = corruption.offsets.start.max(store.log().log_start());
         if skipped_from < first {
             warn_of_missing(store.directory(), &partition.topic, id, skipped_from..first);
+            store.repairs().add_lost_range(skipped_from..first);
         }
         // The copy of a late start says nothing about the disk.
         let is_restored = is_gap && store.agreed_start().is_restoring(&corruption.offsets);

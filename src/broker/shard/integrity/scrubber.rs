@@ -332,6 +332,9 @@ impl Scrubber {
                 if let Some(progress) = self.progress.get_mut(&id).filter(|_| is_scrub) {
                     (progress.next, progress.is_incomplete) = (Some(offsets.end), true);
                 }
+                if error.kind() == ErrorKind::NotFound {
+                    partitions.request_file_check(slot);
+                }
                 return;
             }
         }
@@ -349,10 +352,11 @@ impl Scrubber {
             .verifier
             .open_transactions()
             .map(|open| ((id, offsets.end), open));
-        partitions
-            .slot(slot)
-            .store
-            .confirm(verification.verifier.summary());
+        // A range that this pass has skipped may have been repaired since.
+        if verification.verifier.is_intact() {
+            let store = &mut partitions.slot(slot).store;
+            store.confirm(verification.verifier.summary());
+        }
         let indexes = verification.correct_indexes();
         if !indexes.is_empty() {
             rewrite_indexes(partitions, slot, offsets.start, indexes, out);

@@ -4,7 +4,9 @@ use crate::log::{Corruption, Flaw};
 use crate::shard::Shard;
 use crate::shard::replication::Symptom;
 use crate::store::Store;
+use crate::types::Offset;
 use millstream_client::internal::{Health, OffsetRange, RemoteHealth, SickReplica, UploadBacklog};
+use std::ops::Range;
 
 /// The most corrupt ranges that a shard lists.
 const RANGES_MAX: usize = 1000;
@@ -19,21 +21,23 @@ impl Shard {
             ..Health::default()
         };
         for (_, partition) in self.partitions.listed() {
+            let describe = |offsets: &Range<Offset>| OffsetRange {
+                topic: partition.topic.to_string(),
+                partition: partition.id.index.0,
+                first: offsets.start.0,
+                last: offsets.end.0 - 1,
+            };
+            let integrity = partition.store.integrity();
+            let corrupt = integrity
+                .corruptions()
+                .filter(|it| !is_being_restored(&partition.store, it))
+                .map(|it| describe(&it.offsets));
             let room = RANGES_MAX - health.corrupt.len();
-            health.corrupt.extend(
-                partition
-                    .store
-                    .integrity()
-                    .corruptions()
-                    .filter(|it| !is_being_restored(&partition.store, it))
-                    .take(room)
-                    .map(|corruption| OffsetRange {
-                        topic: partition.topic.to_string(),
-                        partition: partition.id.index.0,
-                        first: corruption.offsets.start.0,
-                        last: corruption.offsets.end.0 - 1,
-                    }),
-            );
+            health.corrupt.extend(corrupt.take(room));
+            let room = RANGES_MAX - health.lost.len();
+            health
+                .lost
+                .extend(integrity.lost_ranges().map(describe).take(room));
             let log = partition.store.log();
             if log.local_log_start() < log.active_segment().base {
                 let completed_ms = self

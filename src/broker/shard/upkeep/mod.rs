@@ -29,7 +29,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    /// The indexes of the partition in that slot no longer hold a service up.
+    /// Resumes the service that has waited for the indexes of the partition in that slot to be verified.
     pub(super) fn on_confirmed(&mut self, waiter: Waiter, slot: u32) {
         match waiter {
             Waiter::Retention => self.retention.look_again(slot),

@@ -1,20 +1,20 @@
 //! Finds the segments that a replica has lost, by what is left of them, so that `store::gaps` copies them again.
 //!
 //! No reader would notice these: a compacted log has gaps anyway, and a lost first segment looks like retention. The evidence
-//! is the list of segments, an offset index without its segment, which stays until the gap is filled, or leader epochs that
-//! begin before the log.
+//! is the list of segments, an index without its segment, or leader epochs that begin before the log. An offset index
+//! stays until its gap is filled. A segment that the list does not describe is compared with its own indexes.
 
 use crate::integrity::{Difference, SegmentList};
 use crate::io::{Disk, OpenMode};
 use crate::log::{
-    self, Corruption, Epochs, FileKind, Flaw, Log, OffsetIndex, Segment, Source, Stage, TimeIndex,
-    Walk,
+    self, Corruption, Epochs, FileKind, Flaw, Log, OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex,
+    Segment, Source, Stage, TIME_ENTRY_BYTES, TimeIndex, Walk,
 };
 use crate::sorted::SortedSet;
 use crate::store::files::{self, FileSource};
 use crate::store::{is_disk_full, segment_list};
 use crate::types::Offset;
-use std::io::Result;
+use std::io::{ErrorKind, Result};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -40,6 +40,42 @@ pub(super) struct LostSegments<'a> {
     list: Option<SegmentList>,
     /// The base offsets of the segments that seem lost, in order.
     bases: Vec<Offset>,
+    /// The offsets before the first segment of a sole replica, if they are lost.
+    lost_start: Option<Range<Offset>>,
+    /// A swap of segments was interrupted, so indexes may belong to other files.
+    has_swap: bool,
+}
+
+/// What the batch headers of a segment say, from some position on.
+struct Extent {
+    /// The position and the offset after the last whole batch.
+    position: u64,
+    end: Offset,
+    /// No batch begins before its predecessor ends.
+    is_ordered: bool,
+    /// Every offset has a record, as in a segment that was never compacted.
+    is_dense: bool,
+}
+
+impl Extent {
+    fn of(file: &dyn Source, base: Offset, position: u64) -> Result<Extent> {
+        let mut walk = Walk::headers(file, file.length());
+        let mut extent = Extent {
+            position,
+            end: base,
+            is_ordered: true,
+            is_dense: true,
+        };
+        while let Some(header) = walk.header(extent.position)? {
+            extent.is_ordered &= header.base_offset >= extent.end;
+            extent.is_dense &= !header.is_legacy()
+                && header.base_offset == extent.end
+                && i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+            extent.position += header.size() as u64;
+            extent.end = header.next_offset();
+        }
+        Ok(extent)
+    }
 }
 
 impl<'a> LostSegments<'a> {
@@ -59,6 +95,8 @@ impl<'a> LostSegments<'a> {
             has_list_file: names.iter().any(|name| name == segment_list::FILE_NAME),
             list: None,
             bases: Vec::new(),
+            lost_start: None,
+            has_swap: false,
         };
         if is_replicated || lost.has_list_file {
             lost.search(names, log_start, evidence)?;
@@ -86,10 +124,15 @@ impl<'a> LostSegments<'a> {
         for (base, kind, stage) in names.iter().filter_map(|name| log::parse_file_name(name)) {
             match (kind, stage) {
                 // A swap deletes each segment before its indexes.
-                (_, Stage::Swap) => return Ok(()),
+                (_, Stage::Swap) => {
+                    self.has_swap = true;
+                    return Ok(());
+                }
                 (FileKind::Log, Stage::Deleted) => deleted.insert(base),
                 (FileKind::Log, Stage::Live) => segments.insert(base),
-                (FileKind::Index, Stage::Live) => indexes.insert(base),
+                (FileKind::Index | FileKind::TimeIndex | FileKind::TxnIndex, Stage::Live) => {
+                    indexes.insert(base)
+                }
                 _ => continue,
             };
         }
@@ -143,7 +186,10 @@ impl<'a> LostSegments<'a> {
         let base = indexed.or(is_unexplained.then_some(start));
         match base.filter(|_| start < first) {
             Some(base) if self.is_replicated => self.stand_in(base, first, names)?,
-            Some(_) => self.report(start..first),
+            Some(_) => {
+                self.report(start..first);
+                self.lost_start = Some(start..first);
+            }
             None => {}
         }
         if !self.is_replicated {
@@ -188,19 +234,36 @@ impl<'a> LostSegments<'a> {
             let before = segments.iter().rfind(|segment| segment.base <= base);
             claims.extend(before.map(|before| (before.base, Difference::Missing(base))));
         }
+        let claimed: SortedSet<Offset> = claims.iter().map(|(base, _)| *base).collect();
+        for pair in segments.windows(2) {
+            let (segment, next) = (&pair[0], pair[1].base);
+            let is_listed = self.list.as_ref().is_some_and(|it| it.describes(segment));
+            if !is_listed && !self.has_swap && next > log.local_log_start() {
+                // A segment that cannot be read is left to the scrubber.
+                let difference = self.examine_unlisted(segment, next, may_be_compacted);
+                claims.extend(difference.ok().flatten().map(|it| (segment.base, it)));
+            }
+        }
         // Of several claims after one segment, the one that begins earliest comes first.
         claims.sort_by_key(|(segment, difference)| match difference {
             Difference::Missing(start) => (*segment, *start),
-            Difference::Short | Difference::ShortOrCompacted => (*segment, Offset::UNKNOWN),
+            _ => (*segment, Offset::UNKNOWN),
         });
         let mut gaps: Vec<Corruption> = Vec::new();
+        let mut lost = Vec::from_iter(self.lost_start.clone());
         for (base, difference) in claims {
             let at = segments.partition_point(|segment| segment.base < base);
             if let [segment, next, ..] = &segments[at..]
                 && next.base > log.local_log_start()
                 && gaps.last().is_none_or(|gap| gap.segment != base)
+                && let Some(gap) = self.gap_after(segment, next.base, difference)?
             {
-                gaps.extend(self.gap_after(segment, next.base, difference)?);
+                // Without any evidence, the topic may have been compacted once. The other replicas are asked anyway.
+                if difference != Difference::Unlisted || claimed.contains(&base) {
+                    self.report(gap.offsets.clone());
+                    lost.push(gap.offsets.clone());
+                }
+                gaps.push(gap);
             }
         }
         for &base in &self.bases {
@@ -209,9 +272,11 @@ impl<'a> LostSegments<'a> {
                 files::unlink_if_there(self.disk, &self.path(base, FileKind::Index))?;
             }
         }
-        gaps.iter().for_each(|gap| self.report(gap.offsets.clone()));
         if !self.is_replicated {
             gaps.clear();
+            if !lost.is_empty() {
+                log.damage.get_or_insert_default().lost = lost;
+            }
         }
         let list = SegmentList::new(log, &gaps);
         if self.list.as_ref() != Some(&list) && (self.has_list_file || !list.is_empty()) {
@@ -225,6 +290,37 @@ impl<'a> LostSegments<'a> {
         Ok(())
     }
 
+    fn open_segment(&self, base: Offset) -> Result<FileSource<'a>> {
+        let path = self.path(base, FileKind::Log);
+        FileSource::new(self.disk, self.disk.open(&path, OpenMode::Read)?)
+    }
+
+    /// How a segment may end early that the list does not describe. Of most segments only the last batches are read.
+    fn examine_unlisted(
+        &self,
+        segment: &Segment,
+        next: Offset,
+        may_be_compacted: bool,
+    ) -> Result<Option<Difference>> {
+        let file = self.open_segment(segment.base)?;
+        let indexed = self.last_offset_entry(segment.base)?.map(|it| it.position);
+        let from = indexed.filter(|it| *it < segment.size).unwrap_or(0);
+        let tail = Extent::of(&file, segment.base, from)?;
+        let is_whole = tail.position == segment.size;
+        if is_whole && tail.end >= next {
+            return Ok(None);
+        }
+        let has_evidence = !is_whole || self.is_indexed(segment.base, tail.end..next)?;
+        if !has_evidence && may_be_compacted {
+            return Ok(None);
+        }
+        let all = Extent::of(&file, segment.base, 0)?;
+        Ok(match has_evidence {
+            true => all.is_ordered.then_some(Difference::ShortOrCompacted),
+            false => all.is_dense.then_some(Difference::Unlisted),
+        })
+    }
+
     /// The gap between a segment and the `next`, if the segment's batches confirm it.
     fn gap_after(
         &self,
@@ -232,15 +328,8 @@ impl<'a> LostSegments<'a> {
         next: Offset,
         difference: Difference,
     ) -> Result<Option<Corruption>> {
-        let file = self
-            .disk
-            .open(&self.path(segment.base, FileKind::Log), OpenMode::Read)?;
-        let file = FileSource::new(self.disk, file)?;
-        let mut walk = Walk::headers(&file, file.length());
-        let (mut position, mut end) = (0, segment.base);
-        while let Some(header) = walk.header(position)? {
-            (position, end) = (position + header.size() as u64, header.next_offset());
-        }
+        let file = self.open_segment(segment.base)?;
+        let Extent { position, end, .. } = Extent::of(&file, segment.base, 0)?;
         // Bytes that intact batches follow are corrupt, not cut off. They are left to the scrubber.
         let is_torn =
             position < segment.size && !log::has_intact_batch(&file, segment.base, position)?;
@@ -248,9 +337,9 @@ impl<'a> LostSegments<'a> {
         let start = match difference {
             Difference::Missing(_) if segment.size == 0 => end,
             Difference::Missing(start) if start >= end => start,
-            Difference::Short if is_torn || is_whole => end,
+            Difference::Short | Difference::Unlisted if is_torn || is_whole => end,
             Difference::ShortOrCompacted
-                if is_torn || is_whole && self.is_indexed(segment.base, end)? =>
+                if is_torn || is_whole && self.is_indexed(segment.base, end..next)? =>
             {
                 end
             }
@@ -265,19 +354,26 @@ impl<'a> LostSegments<'a> {
         }))
     }
 
-    /// Whether a segment's indexes know of a record at or after that offset.
-    fn is_indexed(&self, base: Offset, offset: Offset) -> Result<bool> {
-        let read = |kind| {
-            files::read_if_there(self.disk, &self.path(base, kind)).map(Option::unwrap_or_default)
-        };
-        let (offsets, times) = (read(FileKind::Index)?, read(FileKind::TimeIndex)?);
-        let by_offset = OffsetIndex::new(base, &offsets)
-            .last()
-            .map(|entry| entry.offset);
-        let by_time = TimeIndex::new(base, &times)
-            .last()
-            .map(|entry| entry.offset);
-        Ok(by_offset.max(by_time) >= Some(offset))
+    /// Whether the last entry of a segment's offset index or time index has one of these offsets.
+    fn is_indexed(&self, base: Offset, offsets: Range<Offset>) -> Result<bool> {
+        let by_offset = self.last_offset_entry(base)?.map(|entry| entry.offset);
+        let times = self.last_entry(base, FileKind::TimeIndex, TIME_ENTRY_BYTES)?;
+        let by_time = TimeIndex::new(base, &times).last().map(|it| it.offset);
+        let mut indexed = by_offset.into_iter().chain(by_time);
+        Ok(indexed.any(|offset| offsets.contains(&offset)))
+    }
+
+    fn last_offset_entry(&self, base: Offset) -> Result<Option<OffsetEntry>> {
+        let entry = self.last_entry(base, FileKind::Index, OFFSET_ENTRY_BYTES)?;
+        Ok(OffsetIndex::new(base, &entry).last())
+    }
+
+    /// Empty if the index is missing or has no entry.
+    fn last_entry(&self, base: Offset, kind: FileKind, entry_bytes: usize) -> Result<Vec<u8>> {
+        match self.disk.open(&self.path(base, kind), OpenMode::Read) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            file => log::last_entry(&FileSource::new(self.disk, file?)?, entry_bytes),
+        }
     }
 
     fn report(&self, offsets: Range<Offset>) {

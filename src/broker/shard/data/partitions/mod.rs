@@ -448,6 +448,11 @@ impl Partitions {
 
     /// A task could not read a partition's log.
     pub(crate) fn read_failed(&mut self, id: PartitionId, error: &io::Error, out: &mut Outbox) {
+        if error.kind() == io::ErrorKind::NotFound
+            && let Some(slot) = self.slot_of(id)
+        {
+            self.request_file_check(slot);
+        }
         if is_of_the_disk(error)
             && let Some((_, partition)) = self.find(id)
         {

@@ -1,6 +1,7 @@
 //! Records the corrupt and missing ranges that reads, uploads and scrubs find. `shard/integrity` repairs them.
 
 use super::Partitions;
+use crate::integrity::FileCheck;
 use crate::log::Corruption;
 use crate::mail::ReplicaNews;
 use crate::types::PartitionId;
@@ -41,6 +42,16 @@ impl Partitions {
                 end.0 - 1,
                 bytes.start
             );
+            self.want_repair(id);
+        }
+    }
+
+    /// A segment file could not be opened, and may have been removed.
+    pub(crate) fn request_file_check(&mut self, slot: u32) {
+        let partition = self.slot(slot);
+        let (id, store) = (partition.id, &mut partition.store);
+        if !store.integrity().has_pending_file_check() {
+            store.repairs().set_file_check(FileCheck::Requested);
             self.want_repair(id);
         }
     }

@@ -448,6 +448,7 @@ impl Readers {
             let is_deleted = is_deleted(partitions.slot(slot), &lookup);
             match &failed {
                 Some(why) if !is_deleted => {
+                    partitions.request_file_check(slot);
                     self.storage_failed(partitions, slot, &lookup, why, out)
                 }
                 _ => self.look_up(partitions, slot, lookup, out),

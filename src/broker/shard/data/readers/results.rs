@@ -15,7 +15,7 @@ pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> Re
             if partition
                 .store
                 .integrity()
-                .may_lack_markers_after(want.offset) =>
+                .may_lack_markers_after(want.offset.max(slice.segment)) =>
         {
             return ReadResult::refused(ErrorCode::KAFKA_STORAGE_ERROR);
         }

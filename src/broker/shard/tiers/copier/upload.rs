@@ -57,7 +57,10 @@ jobs! {
     ) in RemoteWrite -> Uploaded {
         let (mut reader, files) = match upload.open(disk, snapshot.as_deref(), is_cancelled) {
             Ok(opened) => opened,
-            Err(error) => return Uploaded { result: Err(Error::local(error)), defect: None, summary: None, rebuilt_snapshot: None },
+            Err(error) => {
+                let defect = (error.kind() == std::io::ErrorKind::NotFound).then_some(Defect::Removed);
+                return Uploaded { result: Err(Error::local(error)), defect, summary: None, rebuilt_snapshot: None };
+            }
         };
         let indexes = SegmentIndexes {
             offset: files.index,
@@ -265,6 +268,7 @@ impl Copier {
             Some(Defect::Indexes(indexes)) => {
                 rewrite_indexes(partitions, slot, segment.start_offset, indexes, out)
             }
+            Some(Defect::Removed) => partitions.request_file_check(slot),
             Some(Defect::Metadata) | None => {}
         }
         let bytes_max = self.settings().custom_metadata_bytes_max;
