@@ -366,6 +366,15 @@ impl S3Store {
             }
             (current, _) => current.map_err(|why| (ErrorKind::Denied, why))?,
         };
+        self.open_session(purpose, credentials, credentials_due_ns)
+    }
+
+    fn open_session(
+        &self,
+        purpose: Purpose,
+        credentials: Credentials,
+        credentials_due_ns: u64,
+    ) -> std::result::Result<Session, (ErrorKind, String)> {
         let (client, builder) = self
             .builder(purpose, &credentials)
             .and_then(|builder| Ok((builder.clone().build()?, builder)))

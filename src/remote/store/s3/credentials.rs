@@ -117,9 +117,9 @@ impl CredentialSource {
 }
 
 /// Looks up an environment variable.
-type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-fn first_configured(
+pub(super) fn first_configured(
     providers: &[Provider],
     variable: Variables<'_>,
 ) -> Result<Credentials, String> {

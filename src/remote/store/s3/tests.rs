@@ -1,9 +1,11 @@
 //! Failures that a real server does not produce on demand, from a script of responses.
 
+mod roles;
+
 use super::credentials::AccessKey;
 use super::*;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
 /// A store with parts of four bytes.
@@ -28,10 +30,19 @@ fn store_at(listener: &TcpListener) -> S3Store {
 fn scripted(responses: Vec<String>) -> (S3Store, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let store = store_at(&listener);
+    (store, serve(listener, responses, |socket| socket))
+}
+
+/// Sends each response on a connection of its own, which `open` may wrap. Returns the heads of the requests.
+fn serve<S: Read + Write>(
+    listener: TcpListener,
+    responses: Vec<String>,
+    open: impl Fn(TcpStream) -> S + Send + 'static,
+) -> Receiver<String> {
     let (sender, requests) = channel();
     std::thread::spawn(move || {
         for response in responses {
-            let mut socket = BufReader::new(listener.accept().unwrap().0);
+            let mut socket = BufReader::new(open(listener.accept().unwrap().0));
             let mut head = String::new();
             while socket.read_line(&mut head).unwrap() > "\r\n".len() {}
             let length: usize = head
@@ -43,7 +54,7 @@ fn scripted(responses: Vec<String>) -> (S3Store, Receiver<String>) {
             socket.get_mut().write_all(response.as_bytes()).unwrap();
         }
     });
-    (store, requests)
+    requests
 }
 
 fn response(status: u16, headers: &str, body: &str) -> String {
