@@ -195,7 +195,8 @@ pub fn verify_closed_segment(
     if let Some(times) = files.times {
         verifier.check_time_index(times.into());
     }
-    verifier.checks.transactions = Some(TxnCheck::new(base, start, true, None));
+    let transactions = TxnCheck::new(base, start, true, None).accepting_later_starts();
+    verifier.checks.transactions = Some(transactions);
     verifier.load_transactions(&files.transactions.unwrap_or_default(), &[]);
     if let Some(corruption) = verifier.step(log, u64::MAX)? {
         let why = match corruption.flaw {

@@ -87,7 +87,7 @@ impl TxnCheck {
     }
 
     /// Accepts a last stable offset at which a transaction begins after the marker. A follower of Apache Kafka writes that
-    /// if it appends both together. Remote reads refuse such an entry, so a broker replaces it.
+    /// if it appends both together. Local reads would stop at such an entry too early, so a broker replaces it.
     pub(super) fn accepting_later_starts(self) -> TxnCheck {
         TxnCheck {
             later_starts: Some(SortedMap::new()),

@@ -1,7 +1,7 @@
 //! Verification of segments, and what may overwrite a corrupt range.
 
 use super::*;
-use crate::log::offline::{IndexFiles, LogIndexCheck};
+use crate::log::offline::{IndexFiles, LogIndexCheck, verify_closed_segment};
 use crate::log::{Corruption, Flaw};
 
 const BATCHES: usize = 12;
@@ -372,7 +372,7 @@ fn an_abort_in_a_compacted_log_covers_its_records_in_earlier_segments() {
 }
 
 #[test]
-fn log_verify_accepts_the_last_stable_offset_of_a_kafka_follower() {
+fn log_verify_and_tiers_verify_accept_the_last_stable_offset_of_a_kafka_follower() {
     let of = |offset, producer| {
         Builder::new(Offset(offset), EPOCH)
             .producer(ProducerId(producer), ProducerEpoch(0), 0)
@@ -393,18 +393,23 @@ fn log_verify_accepts_the_last_stable_offset_of_a_kafka_follower() {
             marker: Offset(1),
             last_stable: Offset(*last_stable),
         };
-        let files = IndexFiles {
+        let files = || IndexFiles {
             offsets: None,
             times: None,
             transactions: Some(entry.encode().to_vec()),
         };
+        let (segment, epochs) = (batches.concat(), crate::log::Epochs::default());
+        let remote =
+            verify_closed_segment(&Bytes(&segment), Offset(0)..Offset(5), files(), &epochs);
         let (mut check, mut position) = (LogIndexCheck::new(None), 0);
-        check.begin_segment(Offset(0), Some(Offset(5)), files);
+        check.begin_segment(Offset(0), Some(Offset(5)), files());
         for batch in &batches {
             check.pass(position, &header(batch), batch);
             position += batch.len() as u64;
         }
-        check.end_segment(false).is_empty()
+        let is_accepted = check.end_segment(false).is_empty();
+        assert_eq!(remote.unwrap().is_none(), is_accepted, "{last_stable}");
+        is_accepted
     });
     assert_eq!(Vec::from_iter(accepted), [2, 4]);
 }

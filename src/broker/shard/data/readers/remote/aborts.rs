@@ -44,11 +44,21 @@ impl Transactions {
     /// `None` if the transaction index is damaged.
     pub(super) fn parse(offsets: Range<Offset>, indexes: &SegmentIndexes) -> Option<Transactions> {
         let index = indexes.transaction.as_deref().unwrap_or_default();
-        let aborted = parse_aborted(offsets.start, index)?;
+        let mut aborted = parse_aborted(offsets.start, index)?;
         let is_plausible = |it: &Aborted| {
-            it.first <= it.marker && it.marker < offsets.end && it.last_stable <= it.marker.plus(1)
+            it.first <= it.marker && it.marker < offsets.end && it.last_stable <= offsets.end
         };
-        aborted.iter().all(is_plausible).then(|| Transactions {
+        if !aborted.iter().all(is_plausible) {
+            return None;
+        }
+        // A follower of Apache Kafka that appends a marker together with later batches may record where another producer's
+        // next transaction begins. That passes over one of the aborting producer, so it must not end a search.
+        for entry in &mut aborted {
+            if entry.last_stable > entry.marker.plus(1) {
+                entry.last_stable = Offset(0);
+            }
+        }
+        Some(Transactions {
             aborted,
             end: offsets.end,
             last_stable: last_stable_of_snapshot(offsets.end, &indexes.producer_snapshot),
@@ -151,5 +161,32 @@ mod tests {
         };
         assert!(!later.collect(Offset(10)..Offset(20), Offset(10), &mut Vec::new()));
         assert!(later.is_decided(Offset(20), Offset(15)));
+    }
+
+    #[test]
+    fn last_stable_offset_of_a_kafka_follower_is_accepted_and_hides_no_later_abort() {
+        // The markers of those that have records before offset 4.
+        let markers_found = |last_stable| {
+            let entries = [(0, 1, last_stable), (2, 6, 4)].map(|(first, marker, last_stable)| {
+                let entry = Aborted {
+                    producer: crate::types::ProducerId(7),
+                    first: Offset(first),
+                    marker: Offset(marker),
+                    last_stable: Offset(last_stable),
+                };
+                entry.encode()
+            });
+            let indexes = SegmentIndexes {
+                transaction: Some(entries.concat()),
+                ..SegmentIndexes::default()
+            };
+            let mut found = Vec::new();
+            let transactions = Transactions::parse(Offset(0)..Offset(10), &indexes)?;
+            assert!(transactions.collect(Offset(0)..Offset(10), Offset(4), &mut found));
+            Some(Vec::from_iter(found.iter().map(|it| it.marker.0)))
+        };
+        assert_eq!(markers_found(2), Some(vec![1, 6]));
+        assert_eq!(markers_found(4), Some(vec![1, 6]));
+        assert_eq!(markers_found(11), None);
     }
 }
