@@ -36,6 +36,8 @@ const AS_RETENTION: i64 = -2;
 pub(super) struct RemoteTier {
     config: RemoteConfig,
     metadata_topic: MetadataTopic,
+    /// A dedicated controller only knows of the store.
+    is_served: bool,
     /// Opened on first use. The wrapper keeps the auto traits of the released [`BrokerConfig`].
     storage: AssertUnwindSafe<OnceLock<RemoteStorage>>,
 }
@@ -96,11 +98,14 @@ impl RemoteTier {
         is_broker: bool,
         notes: &mut Vec<Note>,
     ) -> Result<Option<Arc<RemoteTier>>, ConfigError> {
-        if !is_broker || !settings.flag(SYSTEM_ENABLE) {
+        if !settings.flag(SYSTEM_ENABLE) {
             return Ok(None);
         }
+        if !is_broker {
+            return Ok(RemoteTier::parse(settings, false).ok().map(Arc::new));
+        }
         let ignored = list_elements(settings.get(IGNORE_UNSUPPORTED).unwrap_or(""));
-        match RemoteTier::parse(settings) {
+        match RemoteTier::parse(settings, true) {
             Ok(tier) => {
                 notes.extend(tier.config.warnings().iter().cloned().map(Note::Warn));
                 notes.push(Note::Info(format!(
@@ -117,7 +122,7 @@ impl RemoteTier {
         }
     }
 
-    fn parse(settings: &Settings) -> Result<RemoteTier, ConfigError> {
+    fn parse(settings: &Settings, is_served: bool) -> Result<RemoteTier, ConfigError> {
         let manager = settings.get(METADATA_MANAGER);
         if manager != broker_property(METADATA_MANAGER).and_then(|property| property.default) {
             let why = format!(
@@ -130,6 +135,7 @@ impl RemoteTier {
             config: RemoteConfig::from_properties(settings.iter())
                 .map_err(|why| settings.refuse(SYSTEM_ENABLE, why))?,
             metadata_topic: MetadataTopic::parse(settings)?,
+            is_served,
             storage: AssertUnwindSafe(OnceLock::new()),
         })
     }
@@ -205,14 +211,20 @@ pub(crate) fn enables_remote_storage(own: &SortedMap<String, String>) -> bool {
 impl BrokerConfig {
     /// Whether this node is a broker with a remote tier.
     pub(crate) fn has_tiered_storage(&self) -> bool {
-        self.remote_tier.is_some()
+        self.remote_config().is_some()
     }
 
     pub(crate) fn remote_config(&self) -> Option<&RemoteConfig> {
-        Some(&self.remote_tier.as_ref()?.config)
+        Some(&self.remote_tier.as_ref().filter(|it| it.is_served)?.config)
     }
 
     pub(crate) fn remote_storage(&self) -> Option<&RemoteStorage> {
+        self.remote_config()?;
+        self.named_remote_storage()
+    }
+
+    /// The store that the properties name, even if they are a dedicated controller's.
+    pub(crate) fn named_remote_storage(&self) -> Option<&RemoteStorage> {
         let RemoteTier {
             config, storage, ..
         } = self.remote_tier.as_deref()?;

@@ -37,7 +37,8 @@ pub struct Options {
     pub now: Timestamp,
     /// The seed of new directory ids and file names.
     pub seed: u64,
-    /// Replaces the controller's metadata even if it is intact, or belongs to another cluster that has brokers.
+    /// Replaces the controller's metadata even if it is intact, or belongs to another cluster that has brokers. Also goes
+    /// ahead if remote storage cannot be listed.
     pub force: bool,
 }
 

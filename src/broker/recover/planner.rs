@@ -119,6 +119,7 @@ pub fn plan(
         disk,
         &mut state.image,
         &sources,
+        options.force,
     )?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;

@@ -260,7 +260,7 @@ pub(super) fn segments(entries: &[Entry]) -> Vec<Offset> {
 }
 
 /// Empty if the file does not exist.
-fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<String> {
+pub(super) fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<String> {
     let bytes = files::read_if_there(disk, path)?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -15,6 +15,14 @@ use millstream_remote::METADATA_TOPIC;
 /// Bounds the partitions that a directory's name can make the recovery create.
 const PARTITIONS_MAX: i32 = 200_000;
 
+/// These are never tiered.
+const INTERNAL_TOPICS: [&str; 4] = [
+    OFFSETS_TOPIC_NAME,
+    txn::TOPIC_NAME,
+    SHARE_STATE_TOPIC_NAME,
+    METADATA_TOPIC,
+];
+
 /// The brokers that hold each partition of a topic.
 type Holders = SortedMap<i32, SortedSet<NodeId>>;
 
@@ -24,6 +32,7 @@ pub(super) fn add_missing(
     disk: &dyn Disk,
     image: &mut Image,
     sources: &[&Source],
+    force: bool,
 ) -> Result<Vec<String>, RecoverError> {
     let mut unknown = Vec::new();
     let mut rebuilt = Vec::new();
@@ -73,36 +82,40 @@ pub(super) fn add_missing(
             rebuilt.join(", ")
         ));
         unknown.push("whether those topics had more partitions or replicas than were found".into());
-        unknown.extend(keep_tiered(
-            config,
-            image,
-            &rebuilt,
-            &tiering::tiered_topics(disk, sources)?,
-        )?);
+        let names = rebuilt
+            .iter()
+            .filter(|name| !INTERNAL_TOPICS.contains(name));
+        let topics = Vec::from_iter(names.filter_map(|name| Some((*name, image.topic(name)?.id))));
+        let tiering = tiering::find(config, disk, sources, &topics, force)?;
+        unknown.extend(keep_tiered(config, image, &tiering.tiered)?);
+        unknown.extend(tiering.unknown);
     }
     Ok(unknown)
 }
 
-/// Enables remote storage for the rebuilt topics that have remote segments. Returns what had to be assumed.
+/// Enables remote storage for these topics, and gives each its partitions up to that one. Returns what had to be assumed.
 fn keep_tiered(
     config: &BrokerConfig,
     image: &mut Image,
-    rebuilt: &[&str],
-    tiered: &SortedSet<TopicId>,
+    tiered: &[(&str, PartitionIndex)],
 ) -> Result<Option<String>, RecoverError> {
-    let mut names = rebuilt.to_vec();
-    names.retain(|name| image.topic(name).is_some_and(|it| tiered.contains(&it.id)));
-    if names.is_empty() || Bug::RecoveredUntiered.is_planted() {
+    if tiered.is_empty() {
         return Ok(None);
     }
-    let list = names.join(", ");
+    let list = Vec::from_iter(tiered.iter().map(|(name, _)| *name)).join(", ");
     if config.is_broker() && !config.has_tiered_storage() {
         return Ok(Some(format!(
             "where the remote segments of {list} are: these properties name no store, so only local records are recovered"
         )));
     }
-    for name in names {
+    for &(name, last) in tiered {
         set(image, name, ("remote.storage.enable", "true"))?;
+        let topic = image.topic(name).expect("it was rebuilt");
+        let placed = topic.partitions.values().last();
+        let nodes = placed.map(|it| SortedSet::from_iter(it.replicas.iter().copied()));
+        let holders: Holders = nodes.map(|nodes| (last.0, nodes)).into_iter().collect();
+        let id = topic.id;
+        add_partitions(config, image, name, id, &holders)?;
     }
     Ok(Some(format!(
         "whether {list} were still tiered: they have remote segments, so remote.storage.enable is set"

@@ -39,7 +39,8 @@ pub(super) struct Recover {
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     without: Vec<i32>,
 
-    /// Replace the controller's metadata even if it is intact, or belongs to another cluster that has brokers.
+    /// Replace the controller's metadata even if it is intact, or belongs to another cluster that has brokers; go ahead
+    /// if remote storage cannot be listed.
     #[arg(long)]
     force: bool,
 

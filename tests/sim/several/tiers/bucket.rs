@@ -24,7 +24,7 @@ const STALLS_MAX: u64 = 40;
 /// See the module.
 pub struct Bucket {
     /// What it holds. The checks read it without faults.
-    pub objects: MemoryStore,
+    pub objects: Arc<MemoryStore>,
     state: Mutex<State>,
 }
 
@@ -63,7 +63,7 @@ impl Bucket {
             random,
         };
         Bucket {
-            objects: MemoryStore::default(),
+            objects: Arc::default(),
             state: Mutex::new(state),
         }
     }
