@@ -127,6 +127,15 @@ groups:
           summary: "{{ $value }} segments of {{ $labels.topic }} wait for their upload on {{ $labels.instance }}"
           description: The backlog is growing. The store or the copy quota is too slow, or an open transaction holds uploads back.
 
+      - alert: MillstreamSegmentsCondemned
+        expr: millstream_remote_condemned_segments > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Remote records of {{ $labels.topic }} are hidden, and no known deletion explains that"
+          description: By default they are deleted after a day. `millstream tiers` lists them, and `millstream tiers reclaim` takes them back.
+
       - alert: MillstreamGroupBehind
         expr: max by (instance, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 300
         for: 5m

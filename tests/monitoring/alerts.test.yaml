@@ -22,6 +22,7 @@ tests:
       - {series: 'millstream_remote_fetch_errors_total{instance="b"}', values: 7x180}
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
       - {series: 'millstream_remote_copy_lag_bytes{instance="a", topic="t"}', values: 9000-10x180}
+      - {series: 'millstream_remote_condemned_segments{instance="a", topic="t"}', values: 0x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 800x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -56,6 +57,7 @@ tests:
       - {series: 'millstream_remote_fetch_errors_total{instance="b"}', values: 0+1x180}
       - {series: 'millstream_remote_copy_lag_segments{instance="a", topic="t"}', values: 50x180}
       - {series: 'millstream_remote_copy_lag_bytes{instance="a", topic="t"}', values: 9000+10x180}
+      - {series: 'millstream_remote_condemned_segments{instance="a", topic="t"}', values: 1x180}
       - {series: 'process_open_fds{job="millstream", instance="a"}', values: 900x180}
       - {series: 'process_max_fds{job="millstream", instance="a"}', values: 1000x180}
     promql_expr_test:
@@ -76,6 +78,7 @@ tests:
           - {labels: '{alertname="MillstreamDiskFullSoon", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamRemoteStorageFailing", alertstate="firing"}', value: 2}
           - {labels: '{alertname="MillstreamUploadsBehind", alertstate="firing"}', value: 1}
+          - {labels: '{alertname="MillstreamSegmentsCondemned", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamGroupBehind", alertstate="firing"}', value: 1}
           - {labels: '{alertname="MillstreamOpenFiles", alertstate="firing"}', value: 1}
     alert_rule_test:

@@ -10,16 +10,18 @@
 //!
 //! ```text
 //! <crc32c of the rest, in hex>
-//! <agreed start> <log start offset> <1 if the remote records in doubt are deleted, 2 if all have expired, else 0>
+//! <agreed start> <log start offset> <1 if the remote records in doubt are deleted, 2 if all have expired, else 0> [<end> <leader epoch>]
 //! <the leader epochs of the offsets in doubt, as in leader-epoch-checkpoint>
 //! ```
+//!
+//! The last two numbers are a DeleteRecords request whose mark the remote store still lacks (`tiers::grace`).
 
 use super::checkpoint::{checksum_line, offset};
 use super::epochs::Epochs;
 use super::machine::Log;
 use crate::mutation::bug::Bug;
 use crate::sorted::SortedMap;
-use crate::types::{NodeId, Offset};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
 /// The longest time for which a leader's followers and retention wait for the running replicas' answers, in microseconds.
@@ -84,6 +86,8 @@ pub(crate) struct AgreedStart {
     confirmed_end: Offset,
     /// The log start offset before this process moved it back.
     restored_end: Offset,
+    /// See [`AgreedStart::unmarked_deletion`].
+    unmarked_deletion: Option<(Offset, LeaderEpoch)>,
 }
 
 #[derive(Clone, Debug)]
@@ -153,6 +157,10 @@ impl AgreedStart {
             false => StartCause::Unknown,
         };
         let (older, log_start) = (Epochs::parse(epochs)?, log.log_start());
+        let unmarked_deletion = match words.next() {
+            Some(end) => Some((offset(end)?, LeaderEpoch(words.next()?.parse().ok()?))),
+            None => None,
+        };
         let doubt = (stored < log_start).then(|| {
             // The checkpoint is not synced, so it may lack epochs.
             let newer = checkpoint
@@ -172,6 +180,8 @@ impl AgreedStart {
             doubt,
             stored: Some(stored),
             is_written: stored_start == log_start,
+            // A crash before the checkpoint has undone the deletion, which was not acknowledged.
+            unmarked_deletion: unmarked_deletion.filter(|(end, _)| *end <= log_start),
             ..AgreedStart::default()
         })
     }
@@ -289,6 +299,10 @@ impl AgreedStart {
         self.offset = before.offset.min(log_start);
         self.is_written &= self.stored == Some(self.offset);
         self.confirmed_end = before.confirmed_end.min(self.offset);
+        let unmarked = before
+            .unmarked_deletion
+            .filter(|(end, _)| *end <= log_start);
+        self.is_written &= std::mem::replace(&mut self.unmarked_deletion, unmarked) == unmarked;
         let restored = before.in_doubt().filter(|it| log_start < it.end);
         self.restored_end = before
             .restored_end
@@ -311,6 +325,26 @@ impl AgreedStart {
         if self.role == ReplicaRole::Sole {
             self.agree(log_start);
         }
+    }
+
+    // -- the remote store
+
+    /// The end and the leader epoch of a user's deletion that this replica has executed, until its mark is in the store.
+    pub(crate) fn unmarked_deletion(&self) -> Option<(Offset, LeaderEpoch)> {
+        self.unmarked_deletion
+    }
+
+    /// Notes a user's deletion in a tiered log. Returns the end of its mark, which includes an earlier unmarked deletion.
+    pub(crate) fn await_mark(&mut self, end: Offset, epoch: LeaderEpoch) -> Offset {
+        let end = self
+            .unmarked_deletion
+            .map_or(end, |(earlier, _)| earlier.max(end));
+        (self.unmarked_deletion, self.is_written) = (Some((end, epoch)), false);
+        end
+    }
+
+    pub(crate) fn mark_written(&mut self) {
+        (self.unmarked_deletion, self.is_written) = (None, false);
     }
 
     // -- the other replicas
@@ -433,10 +467,13 @@ impl AgreedStart {
         self.stored.filter(|stored| *stored < self.offset)
     }
 
-    /// The content of the file, if that is due. A log that has no front to lose needs none, nor does an only replica.
+    /// The content of the file, if that is due. A log that has no front to lose needs none, nor does an only replica,
+    /// except for an unmarked deletion.
     pub(crate) fn begin_write(&mut self, log: &Log) -> Option<Vec<u8>> {
         let has_front = self.doubt.is_some() || log.active_segment().base > Offset(0);
-        let is_needed = self.stored.is_some() || self.role != ReplicaRole::Sole && has_front;
+        let is_needed = self.stored.is_some()
+            || self.unmarked_deletion.is_some()
+            || self.role != ReplicaRole::Sole && has_front;
         if self.is_written || !is_needed {
             return None;
         }
@@ -457,8 +494,10 @@ impl AgreedStart {
             Some(doubt) if doubt.cause == StartCause::TieringEnded => 1,
             _ => 0,
         };
+        let unmarked = self.unmarked_deletion;
+        let unmarked = unmarked.map_or(String::new(), |(end, epoch)| format!(" {end} {}", epoch.0));
         let rest = format!(
-            "{} {} {reason}\n{}",
+            "{} {} {reason}{unmarked}\n{}",
             self.offset,
             log.log_start(),
             epochs.text()

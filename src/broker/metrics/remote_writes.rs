@@ -36,4 +36,6 @@ pub(crate) struct RemoteTopicReport {
     /// Remote segments that are to be deleted.
     pub(crate) delete_lag_segments: u64,
     pub(crate) delete_lag_bytes: u64,
+    /// Those of them, or parts of others, that only the log start offset condemns.
+    pub(crate) condemned_segments: u64,
 }

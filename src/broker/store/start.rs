@@ -124,9 +124,7 @@ impl Store {
     /// Writes the file if it is outdated. A write that is under way is followed by another.
     pub(super) fn write_agreed_start(&mut self, out: &mut Operations) {
         if !self.is_shut()
-            && !self
-                .in_flight
-                .has(|it| matches!(it, Background::AgreedStart(_)))
+            && !self.is_writing_agreed_start()
             && let Some(content) = self.agreed_start.begin_write(&self.log)
         {
             let job = WriteAgreedStart {
@@ -139,6 +137,11 @@ impl Store {
                 out,
             );
         }
+    }
+
+    pub(crate) fn is_writing_agreed_start(&self) -> bool {
+        self.in_flight
+            .has(|it| matches!(it, Background::AgreedStart(_)))
     }
 
     /// A write that has failed is repeated by the next check of retention.

@@ -7,6 +7,7 @@ use super::{History, Located, RemoteSegments, copy};
 use crate::log::{AgeClock, Log, RetentionRules};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use millstream_remote::{SegmentMetadata, SegmentState};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The log start offset after retention has removed remote segments, oldest first. Records from `copied_end` on are only
@@ -65,9 +66,12 @@ fn uncopied_bytes(log: &Log, copied_end: Offset) -> u64 {
 
 /// The share of a segment's size that those offsets have, so that overlapping segments count once.
 fn bytes_of(located: Located<'_>) -> u64 {
-    let segment = located.segment;
+    share_of(located.segment, &(located.start..located.end))
+}
+
+pub(super) fn share_of(segment: &SegmentMetadata, part: &Range<Offset>) -> u64 {
     let offsets = u128::from(segment.end_offset.0.abs_diff(segment.start_offset.0)) + 1;
-    let used = u128::from(located.end.0.abs_diff(located.start.0)).min(offsets);
+    let used = u128::from(part.end.0.abs_diff(part.start.0)).min(offsets);
     (u128::from(segment.size) * used / offsets) as u64
 }
 

@@ -3,10 +3,11 @@
 //! The log start offset is a single number in a checkpoint, and replicas copy it from each other. So it deletes objects at
 //! once only with a second witness: the segment's own age, the topic's size limit, or a user's deletion. Any other segment
 //! before it is *condemned*. That stays for `millstream.remote.condemned.retention.ms`, and can be reclaimed meanwhile.
+//! The same holds for the *hidden part* of the segment in which the log starts: its records before that offset.
 //!
 //! A user's deletion and the start of that period are [`DeletionMark`]s in the store, where every later leader finds them.
 
-use super::{RemoteSegments, expiry};
+use super::{History, RemoteSegments, expiry};
 use crate::log::{Log, RetentionRules};
 use crate::mutation::bug::Bug;
 use crate::types::{Offset, Timestamp};
@@ -25,9 +26,11 @@ pub(crate) struct Grace<'a> {
     is_all_intended: bool,
     /// Only a segment whose last offset is at least the first of these, and less than the second, can be condemned.
     unconfirmed: (Offset, Offset),
+    /// The segment in which the log starts and the first offset of its hidden part, if no known deletion explains that.
+    hidden_part: Option<(&'a SegmentMetadata, Offset)>,
 }
 
-/// A partition's finished segments that are condemned.
+/// A partition's finished segments that are condemned. A hidden part counts as one, with its share of the bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Condemned {
     pub(crate) first: Offset,
@@ -55,12 +58,17 @@ impl<'a> Grace<'a> {
             now,
             is_all_intended: Bug::CondemnedDeletedAtOnce.is_planted(),
             unconfirmed: (Offset(0), log.log_start()),
+            hidden_part: None,
         };
+        if log.is_tiered() && !grace.is_all_intended {
+            grace.hidden_part = grace.find_hidden_part(History::of(log));
+        }
         let bytes_max = rules.and_then(|rules| u64::try_from(rules.bytes).ok());
         if let Some(bytes_max) = bytes_max
-            && grace.unexplained().next().is_some()
+            && grace.has_condemned()
+            && expiry::retained_bytes(log, remote) >= bytes_max
         {
-            grace.is_all_intended = expiry::retained_bytes(log, remote) >= bytes_max;
+            (grace.is_all_intended, grace.hidden_part) = (true, None);
         }
         grace
     }
@@ -76,35 +84,39 @@ impl<'a> Grace<'a> {
 
     /// Whether nothing but the log start offset speaks for the deletion of this segment.
     pub(crate) fn is_condemned(self, segment: &SegmentMetadata) -> bool {
-        let is_too_old = |rules| expiry::is_too_old(segment, &rules, self.now);
         (self.unconfirmed.0..self.unconfirmed.1).contains(&segment.end_offset)
             && segment.state != SegmentState::DeleteStarted
             && !self.is_all_intended
-            && !self.rules.is_some_and(is_too_old)
+            && !self.is_too_old(segment)
             && self.deleted_end(segment) <= segment.end_offset
     }
 
     /// Whether a segment has been condemned for so many milliseconds.
     pub(crate) fn has_waited(self, segment: &SegmentMetadata, ms: i64) -> bool {
-        let since = self.condemned_since(segment);
-        since.is_some_and(|since| self.now.0.saturating_sub(since.0) >= ms)
+        self.has_offset_waited(segment.end_offset, ms)
+    }
+
+    /// The same for the hidden part, if there is one.
+    pub(crate) fn has_hidden_part_waited(self, ms: i64) -> bool {
+        self.hidden_last()
+            .is_some_and(|last| self.has_offset_waited(last, ms))
     }
 
     /// Whether any segment is condemned, finished or not.
     pub(crate) fn has_condemned(self) -> bool {
-        self.unexplained().next().is_some()
+        self.last_offsets().next().is_some()
     }
 
     /// Whether a condemned segment has no mark yet.
     pub(crate) fn lacks_mark(self) -> bool {
-        let mut condemned = self.unexplained();
-        condemned.any(|segment| self.condemned_since(segment).is_none())
+        self.last_offsets()
+            .any(|last| self.condemned_since(last).is_none())
     }
 
     /// The marks that would cut short the period of segments that are condemned later: the log has its records back, or
     /// their segments are gone.
     pub(crate) fn outdated_marks(self) -> Vec<DeletionMark> {
-        let first_end = self.unexplained().map(|it| it.end_offset).min();
+        let first_end = self.last_offsets().min();
         let is_outdated = |mark: &DeletionMark| match *mark {
             DeletionMark::Condemned { end, .. } => {
                 end > self.log_start || first_end.is_none_or(|first_end| first_end >= end)
@@ -115,30 +127,65 @@ impl<'a> Grace<'a> {
     }
 
     pub(crate) fn condemned(self) -> Option<Condemned> {
-        let finished = || self.unexplained().filter(|it| is_finished(it));
-        let last = finished().map(|it| it.end_offset).max()?;
+        let finished = self.unexplained().filter(|it| is_finished(it));
+        let whole = finished.map(|it| (it, it.start_offset..it.end_offset.plus(1)));
+        let hidden = self
+            .hidden_part
+            .map(|(it, first)| (it, first..self.log_start));
+        let parts = Vec::from_iter(whole.chain(hidden));
+        let last_offsets = || parts.iter().map(|(_, offsets)| offsets.end.plus(-1));
+        let last = last_offsets().max()?;
         Some(Condemned {
-            first: finished().next()?.start_offset,
+            first: parts.iter().map(|(_, offsets)| offsets.start).min()?,
             last,
-            segments: finished().count() as u64,
-            bytes: finished().map(|it| u64::from(it.size)).sum(),
-            since: finished().filter_map(|it| self.condemned_since(it)).min(),
+            segments: parts.len() as u64,
+            bytes: parts
+                .iter()
+                .map(|(it, offsets)| expiry::share_of(it, offsets))
+                .sum(),
+            since: last_offsets()
+                .filter_map(|it| self.condemned_since(it))
+                .min(),
             reclaimable_from: Some(self.lowest_start()).filter(|start| *start <= last),
         })
     }
 
     /// How far back finished segments continue the log without a gap, and without a record that was deleted on purpose.
     fn lowest_start(self) -> Offset {
-        let earlier = self.begun_before_start().filter(|it| {
-            is_finished(it) && (it.end_offset >= self.log_start || self.is_condemned(it))
-        });
-        let mut start = self.log_start;
+        let reaches_log =
+            |it: &SegmentMetadata| self.hidden_part.is_none() && it.end_offset >= self.log_start;
+        let earlier = self
+            .begun_before_start()
+            .filter(|it| is_finished(it) && (reaches_log(it) || self.is_condemned(it)));
+        let mut start = self.hidden_part.map_or(self.log_start, |(_, first)| first);
         for segment in Vec::from_iter(earlier).into_iter().rev() {
             if segment.end_offset.plus(1) >= start {
                 start = start.min(segment.start_offset.max(self.deleted_end(segment)));
             }
         }
         start
+    }
+
+    /// Replicas roll at different offsets, so the deletion of a segment may explain the first part of one that overlaps it.
+    fn find_hidden_part(self, history: History<'_>) -> Option<(&'a SegmentMetadata, Offset)> {
+        let finished = || self.begun_before_start().filter(|it| is_finished(it));
+        let deleted =
+            finished().filter(|it| it.end_offset < self.log_start && !self.is_condemned(it));
+        let explained_end = deleted.map(|it| it.end_offset.plus(1)).max();
+        let explained_end = explained_end.max(self.remote.deleted_end());
+        let holders = finished().filter(|it| {
+            it.end_offset >= self.log_start && !self.is_too_old(it) && history.shared(it).is_some()
+        });
+        let parts = holders.filter_map(|segment| {
+            // The epochs begin at what was the log start offset when the segment was uploaded.
+            let (_, uploaded_from) = *segment.leader_epochs.first()?;
+            let first = uploaded_from.max(segment.start_offset);
+            let first = first.max(self.deleted_end(segment));
+            Some((segment, explained_end.map_or(first, |end| end.max(first))))
+        });
+        parts
+            .min_by_key(|(_, first)| *first)
+            .filter(|(_, first)| *first < self.log_start)
     }
 
     fn begun_before_start(self) -> impl Iterator<Item = &'a SegmentMetadata> {
@@ -151,14 +198,34 @@ impl<'a> Grace<'a> {
             .filter(move |it| self.is_condemned(it))
     }
 
+    /// The last offsets of the condemned segments and of the hidden part.
+    fn last_offsets(self) -> impl Iterator<Item = Offset> {
+        let whole = self.unexplained().map(|it| it.end_offset);
+        whole.chain(self.hidden_last())
+    }
+
+    fn hidden_last(self) -> Option<Offset> {
+        self.hidden_part.map(|_| self.log_start.plus(-1))
+    }
+
+    fn is_too_old(self, segment: &SegmentMetadata) -> bool {
+        self.rules
+            .is_some_and(|rules| expiry::is_too_old(segment, &rules, self.now))
+    }
+
     fn deleted_end(self, segment: &SegmentMetadata) -> Offset {
         DeletionMark::deleted_end(self.marks, segment.leader_epochs.iter().copied())
     }
 
-    fn condemned_since(self, segment: &SegmentMetadata) -> Option<Timestamp> {
+    fn has_offset_waited(self, offset: Offset, ms: i64) -> bool {
+        let since = self.condemned_since(offset);
+        since.is_some_and(|since| self.now.0.saturating_sub(since.0) >= ms)
+    }
+
+    fn condemned_since(self, offset: Offset) -> Option<Timestamp> {
         let times = self.marks.iter().filter_map(|mark| match *mark {
             DeletionMark::Condemned { end, at } => {
-                (segment.end_offset < end && end <= self.log_start).then_some(at)
+                (offset < end && end <= self.log_start).then_some(at)
             }
             DeletionMark::Deleted { .. } => None,
         });
@@ -237,6 +304,34 @@ mod tests {
             assert_eq!(grace.lacks_mark(), !is_valid);
             assert_eq!(grace.outdated_marks().is_empty(), is_valid);
         }
+    }
+
+    #[test]
+    fn start_within_a_segment_condemns_the_part_that_no_deletion_explains() {
+        let mut log = log_of(6, &[1; 8]);
+        log.advance_log_start(Offset(3)).unwrap();
+        let whole = (CopyFinished, 0, &[1; 6][..]);
+        let condemned = |segments: &[_], marks: &[DeletionMark]| {
+            let remote = remote_of(segments);
+            let found = Grace::new((&log, &*remote), marks, None, NOW).condemned()?;
+            let from = found.reclaimable_from?;
+            Some((found.first.0, found.last.0, found.bytes, from.0))
+        };
+        assert_eq!(condemned(&[whole], &[]), Some((0, 2, 300, 0)));
+        assert_eq!(condemned(&[whole], &[deleted(1, 1)]), Some((1, 2, 200, 1)));
+        assert_eq!(condemned(&[whole], &[deleted(3, 1)]), None);
+        let overlapping = (SegmentState::DeleteStarted, 0, &[1; 3][..]);
+        assert_eq!(condemned(&[overlapping, whole], &[]), None);
+        assert_eq!(
+            condemned(&[(CopyFinished, 0, &[0; 6][..])], &[]),
+            None,
+            "another history"
+        );
+        let two = [
+            (CopyFinished, 0, &[1; 2][..]),
+            (CopyFinished, 2, &[1; 4][..]),
+        ];
+        assert_eq!(condemned(&two, &[]), Some((0, 2, 300, 0)));
     }
 
     #[test]

@@ -24,7 +24,8 @@ use millstream::types::{LeaderEpoch, NodeId, TopicId, Uuid};
 use millstream_client::admin::NewTopic;
 use millstream_client::internal::{ConfigChange, Visibility};
 use millstream_remote::{
-    METADATA_TOPIC, RemoteStorage, SegmentMetadata, SegmentState, encode_record, metadata_partition,
+    DeletionMark, METADATA_TOPIC, RemoteStorage, SegmentMetadata, SegmentState, encode_record,
+    metadata_partition,
 };
 use serde_json::{Value, json};
 
@@ -326,6 +327,15 @@ impl Restore {
             self.create(client, plan, self.initial_settings(plan), false)?;
         }
         let topic = await_topic(client, plan.name)?;
+        // Without a mark, the new topic would condemn the part of its first segment that it does not restore.
+        for (run, tail) in &plan.partitions {
+            let (end, epoch) = (run.offsets.start, plan.epoch);
+            if run.segments.first().is_some_and(|it| it.start_offset < end) {
+                let mut partition = tail.metadata.partition;
+                partition.topic = topic.id;
+                storage.put_mark(plan.name, partition, DeletionMark::Deleted { end, epoch })?;
+            }
+        }
         let borrowed: Vec<_> = plan
             .partitions
             .iter()

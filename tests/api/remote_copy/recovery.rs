@@ -329,26 +329,117 @@ fn snapshot_from_the_store_needs_no_free_space() {
     await_local_start(&broker, &topic, 4);
 }
 
-#[test]
-fn recovered_topic_stays_tiered() {
-    let (remote, directory) = (Remote::new(), Directory::new());
-    let broker = remote.broker(&directory, &[]);
-    let topic = archived(&broker);
-    broker.topic("plain", 1);
-    broker.stop();
-    fs::remove_dir_all(directory.data().join("__cluster_metadata-0")).unwrap();
+/// Runs `cluster recover` on a stopped single node that has lost these directories besides its metadata.
+fn recover_without(remote: &Remote, directory: &Directory, lost: &[&str], flags: &[&str]) -> Ran {
+    for name in lost.iter().chain(&["__cluster_metadata-0"]) {
+        let _ = fs::remove_dir_all(directory.data().join(name));
+    }
     let properties = directory.path().join("server.properties");
     let log_dirs = format!("log.dirs={}", directory.data().display());
     fs::write(&properties, remote.settings.join("\n") + "\n" + &log_dirs).unwrap();
     let mut recover = Command::new(env!("CARGO_BIN_EXE_millstream"));
-    recover
-        .args(["cluster", "recover", "--execute"])
-        .arg(properties);
-    let plan = Ran::of(recover.output().unwrap()).ok();
-    assert!(plan.contains("whether t were still tiered"), "{plan}");
+    recover.args(["cluster", "recover"]).arg(properties);
+    Ran::of(recover.args(flags).output().unwrap())
+}
 
+#[test]
+fn recovered_topic_stays_tiered_if_the_store_has_records_that_it_lacks() {
+    let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);
-    read_all(&mut broker.client(), &topic, 0..6);
+    let topic = archived(&broker);
+    broker.topic("plain", 1);
+    let wide = broker.topic_with("wide", 2, &[TIERED, SMALL_SEGMENTS]);
+    let mut client = broker.client();
+    for _ in 0..2 {
+        client.append(&wide, 1, crate::records::batch(&[&"w".repeat(300)]));
+    }
+    let last_partition = remote.partition(&wide).with_file_name("1");
+    until(
+        || offsets(&last_partition, ".rsm-manifest"),
+        |it| *it == [0],
+    );
+    let off = broker.topic_with("off", 1, &[TIERED, SMALL_SEGMENTS]);
+    fill(&mut client, &off, 3);
+    remote.await_segments(&off, 0..2);
+    for (name, value) in [
+        ("remote.log.delete.on.disable", "true"),
+        (TIERED.0, "false"),
+    ] {
+        set(&mut client, TOPIC, "off", name, value);
+    }
+    broker.stop();
+
+    remote.set_available(false);
+    let refusal = recover_without(&remote, &directory, &[], &["--execute"]).failed(1);
+    assert!(refusal.contains("cannot be listed"), "{refusal}");
+    let plan = recover_without(&remote, &directory, &[], &["--force"]).ok();
+    assert!(plan.contains("whether t were still tiered"), "{plan}");
+    let lost = ["__remote_log_metadata-0", "wide-1"];
+    let plan = recover_without(&remote, &directory, &lost, &["--force"]).ok();
+    assert!(plan.contains("whether t have older records"), "{plan}");
+
+    remote.set_available(true);
+    let plan = recover_without(&remote, &directory, &lost, &["--execute"]).ok();
+    for line in [
+        "whether t, wide were still tiered",
+        "the tiering of off was turned off",
+    ] {
+        assert!(plan.contains(line), "{plan}");
+    }
+    let broker = remote.broker(&directory, &[]);
+    let mut client = broker.client();
+    read_all(&mut client, &topic, 0..6);
+    read_all(&mut client, &off, 0..3);
+    until(|| client.fetch(&wide, 1, 0), |it| !it.records.is_empty());
+}
+
+#[test]
+fn records_before_a_start_within_a_segment_can_be_reclaimed_until_their_period_ends() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
+    let mut client = broker.client();
+    client.append(&topic, 0, crate::records::batch(&["a", "b", "c"]));
+    fill(&mut client, &topic, 1);
+    await_local_start(&broker, &topic, 3);
+    broker.stop();
+    falsify_log_start(&directory.data(), 2);
+    let broker = remote.broker(&directory, &[]);
+    let condemned = await_condemned(&broker);
+    assert_eq!([&condemned["first"], &condemned["last"]], [0, 1]);
+    await_metric(&broker, "condemned_segments", |count| count == 1);
+    run(&broker, "tiers reclaim --execute").ok();
+    read_all(&mut broker.client(), &topic, 0..4);
+    await_metric(&broker, "condemned_segments", |count| count == 0);
+
+    broker.stop();
+    falsify_log_start(&directory.data(), 2);
+    let broker = remote.broker(&directory, &[NO_GRACE]);
+    let marks = remote.partition(&topic).with_extension("marks");
+    let ends = || [".deleted", ".condemned"].map(|kind| offsets(&marks, kind));
+    until(ends, |ends| *ends == [vec![2], vec![]]);
+    await_metric(&broker, "condemned_segments", |count| count == 0);
+    assert_eq!(remote.segments(&topic), [0]);
+}
+
+#[test]
+fn deletion_during_an_outage_gets_its_mark_after_a_crash_and_an_election() {
+    let remote = Remote::new();
+    let mut three = Three::start(&remote.settings);
+    let topic = tiered_topic_on(&three, &[2, 3]);
+    let mut client = three.client(2);
+    client.append(&topic, 0, crate::records::batch(&["deleted", "kept"]));
+    fill(&mut client, &topic, 1);
+    await_local_start(three.broker(2), &topic, 2);
+    remote.set_available(false);
+    assert_eq!(delete(&mut client, &topic, 1).0, ErrorCode::NONE);
+    three.take(2).kill();
+    three.wait_for_leader(&topic, 3);
+    remote.set_available(true);
+    three.start_broker(2);
+    let marks = remote.partition(&topic).with_extension("marks");
+    let ends = || [".deleted", ".condemned"].map(|kind| offsets(&marks, kind));
+    until(ends, |ends| *ends == [vec![1], vec![]]);
 }
 
 #[test]
@@ -419,7 +510,11 @@ fn restore_does_not_bring_deleted_records_back() {
     client.append(&topic, 0, crate::records::batch(&["deleted", "kept"]));
     fill(&mut client, &topic, 1);
     await_local_start(&broker, &topic, 2);
+    remote.set_available(false);
     assert_eq!(delete(&mut client, &topic, 1).0, ErrorCode::NONE);
+    broker.kill();
+    remote.set_available(true);
+    let broker = remote.broker(&directory, &[]);
     let marks = remote.partition(&topic).with_extension("marks");
     until(|| offsets(&marks, ".deleted"), |ends| *ends == [1]);
     broker.kill();
@@ -431,4 +526,11 @@ fn restore_does_not_bring_deleted_records_back() {
     let restore = format!("tiers restore --execute {}", properties.display());
     run(&broker, &restore).ok();
     assert_eq!(run(&broker, "consume t --exit").ok(), "kept\n");
+    let topics = fs::read_dir(remote.directory.data()).unwrap().flatten();
+    let ends = topics.map(|topic| offsets(&topic.path().join("0.marks"), ".deleted"));
+    assert_eq!(
+        Vec::from_iter(ends),
+        [[1], [1]],
+        "the new topic has the mark too"
+    );
 }

@@ -49,6 +49,10 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
         Gauge millstream_remote_delete_lag_bytes {topic}
             "Bytes of remote segments that are to be deleted." => per_topic(scrape, |it| it.delete_lag_bytes)?;
     }
+    TieredStorage {
+        Gauge millstream_remote_condemned_segments {topic}
+            "Remote segments that await a reclaim." => per_topic(scrape, |it| it.condemned_segments)?;
+    }
 };
 
 fn total(scrape: &Scrape, value: fn(&RemoteWriteReport) -> u64) -> Option<u64> {

@@ -169,6 +169,22 @@ fn a_followers_retention_needs_one_witness() {
 }
 
 #[test]
+fn unmarked_deletion_survives_a_restart_unless_the_crash_has_undone_it() {
+    let mut start = AgreedStart::trusting(Offset(100));
+    start.await_mark(Offset(100), LeaderEpoch(4));
+    assert_eq!(start.await_mark(Offset(50), LeaderEpoch(5)), Offset(100));
+    let file = start.begin_write(&log_at(100)).unwrap();
+    let loaded = |file: &[u8], log_start| {
+        let start = AgreedStart::load(file, None, &log_at(log_start));
+        start.unwrap().unmarked_deletion()
+    };
+    assert_eq!(loaded(&file, 100), Some((Offset(100), LeaderEpoch(5))));
+    assert_eq!(loaded(&file, 99), None);
+    start.mark_written();
+    assert_eq!(loaded(&start.begin_write(&log_at(100)).unwrap(), 100), None);
+}
+
+#[test]
 fn doubt_and_its_epochs_survive_a_restart_unless_the_file_is_damaged() {
     let log = log_at(100);
     let file = moved(ReplicaRole::Follower, StartCause::TieringEnded)

@@ -3,6 +3,9 @@
 //! The log start moves in memory at once. The response waits until it is durable here and the followers that are not
 //! fenced report it, which they do once it is durable there: any of them may lead next. Segments that lie wholly before
 //! the start go at the next check of `retention`.
+//!
+//! In a tiered topic it also waits a few seconds for its mark in the store. If the store fails, it is enough that this
+//! replica durably knows that the mark is due.
 
 use super::checkpoints::checkpoint_log_start;
 use crate::mail::{Answer, DeletePart, Outbox};
@@ -105,6 +108,12 @@ impl Deletions {
                 {
                     return true;
                 }
+                Ok(_)
+                    if now.monotonic_us < deletion.checkpoint_until_us
+                        && is_storing_unmarked_deletion(partitions, part.partition) =>
+                {
+                    return true;
+                }
                 Ok(low) if low >= *wanted => Ok(low),
                 Ok(_) if partitions.env().is_leaving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 Ok(_) if now.monotonic_us < deletion.until_us => return true,
@@ -127,6 +136,14 @@ impl Deletions {
 fn lagging_durable_start(partitions: &Partitions, id: PartitionId) -> Option<Offset> {
     let store = &partitions.by_id(id)?.store;
     Some(store.durably_deleted_end()).filter(|start| *start < store.log().log_start())
+}
+
+/// Whether a crash would leave a deletion without its mark for good.
+fn is_storing_unmarked_deletion(partitions: &Partitions, id: PartitionId) -> bool {
+    partitions.by_id(id).is_some_and(|partition| {
+        let store = &partition.store;
+        store.agreed_start().unmarked_deletion().is_some() && store.is_writing_agreed_start()
+    })
 }
 
 /// Records before this offset are deleted on all replicas that are not fenced.
@@ -163,10 +180,11 @@ fn delete_before(
         .delete_before(offset, &mut out.operations)
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
     if partition.tiering.is_some() && offset > Offset(0) {
-        let mark = DeletionMark::Deleted {
-            end: offset,
-            epoch: partition.epoch,
-        };
+        let epoch = partition.epoch;
+        let end = partition
+            .store
+            .update_agreed_start(&mut out.operations, |start| start.await_mark(offset, epoch));
+        let mark = DeletionMark::Deleted { end, epoch };
         partitions
             .env_mut()
             .mark_deletion(now, part.partition, mark, out);

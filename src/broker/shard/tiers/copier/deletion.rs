@@ -281,7 +281,7 @@ pub(super) fn apply_retention(
 }
 
 /// Followers report their durable log starts, and only to their current leader.
-fn deleted_end(partition: &Partition) -> Offset {
+pub(super) fn deleted_end(partition: &Partition) -> Offset {
     let agreed = partition.store.agreed_start().offset();
     let own = partition.store.durable_log_start().min(agreed);
     match &partition.leadership {

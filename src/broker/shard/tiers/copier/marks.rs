@@ -3,8 +3,9 @@
 //! A leader lists the marks once in each leader epoch, and in each task interval while segments are condemned. A partition
 //! has at most one job on them in flight.
 
-use super::{Copier, Failures};
+use super::{Copier, Failures, deletion};
 use crate::job::jobs;
+use crate::log::AgreedStart;
 use crate::mail::{ControlMessage, Outbox};
 use crate::shard::data::{Partition, Partitions};
 use crate::shard::tiers::Tiers;
@@ -32,7 +33,7 @@ pub(super) struct Marks {
     listed_in: Option<LeaderEpoch>,
     /// No review has used the last listing yet.
     is_fresh: bool,
-    /// A user's deletion. It is written whoever leads by then.
+    /// A user's deletion. It is written whoever leads by then, also after a restart ([`AgreedStart::unmarked_deletion`]).
     pub(super) unwritten: Option<DeletionMark>,
     is_running: bool,
 }
@@ -80,6 +81,15 @@ impl Marks {
         }
     }
 
+    /// Has the mark of a user's deletion written, unless a known one includes it.
+    fn add_deletion(&mut self, mark: DeletionMark) {
+        if !self.known.iter().any(|by| grace::includes(*by, mark)) {
+            self.known.retain(|other| !grace::includes(mark, *other));
+            self.known.push(mark);
+            self.unwritten = Some(mark);
+        }
+    }
+
     /// Whether the marks are those that earlier leaders have left.
     pub(super) fn are_listed_in(&self, epoch: LeaderEpoch) -> bool {
         self.listed_in == Some(epoch)
@@ -96,22 +106,11 @@ impl Copier {
         mark: DeletionMark,
     ) {
         self.on_segments_changed(partitions, now, id);
-        let Some(Marks {
-            known,
-            unwritten,
-            failures,
-            ..
-        }) = self.tasks.get_mut(&id).map(|task| &mut task.marks)
-        else {
+        let Some(marks) = self.tasks.get_mut(&id).map(|task| &mut task.marks) else {
             return partitions.env_mut().end_marking_deletion(id, mark);
         };
-        let is_included = |by: &DeletionMark| grace::includes(*by, mark);
-        if !known.iter().any(is_included) {
-            known.retain(|other| !grace::includes(mark, *other));
-            known.push(mark);
-            *unwritten = Some(mark);
-        }
-        if *unwritten != Some(mark) || failures.last.is_some() {
+        marks.add_deletion(mark);
+        if marks.unwritten != Some(mark) || marks.failures.last.is_some() {
             partitions.env_mut().end_marking_deletion(id, mark);
         }
     }
@@ -125,8 +124,15 @@ impl Copier {
         out: &mut Outbox,
     ) {
         let partition = partitions.slot(slot);
-        let (id, store) = (partition.id, &partition.store);
-        let Some(mark @ DeletionMark::Deleted { end, .. }) = self.task(id).marks.unwritten else {
+        let (id, store) = (partition.id, &mut partition.store);
+        let marks = &mut self.task(id).marks;
+        if let Some((end, epoch)) = store.agreed_start().unmarked_deletion() {
+            marks.add_deletion(DeletionMark::Deleted { end, epoch });
+            if marks.unwritten.is_none() {
+                store.update_agreed_start(&mut out.operations, AgreedStart::mark_written);
+            }
+        }
+        let Some(mark @ DeletionMark::Deleted { end, .. }) = marks.unwritten else {
             return;
         };
         if store.durable_log_start() < end.min(store.log().log_start()) {
@@ -135,7 +141,8 @@ impl Copier {
         self.update_marks(partitions, now, slot, (Some(mark), Vec::new()), out);
     }
 
-    /// A leader starts the period of condemned segments, and ends that of others.
+    /// A leader starts the period of condemned records, and ends that of others. Where the period of a segment's first
+    /// part has passed, a mark deletes that part, since the objects stay.
     pub(super) fn review_condemned(
         &mut self,
         partitions: &mut Partitions,
@@ -144,6 +151,7 @@ impl Copier {
         is_round: bool,
         out: &mut Outbox,
     ) {
+        let retention_ms = self.settings().condemned_retention_ms;
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, marks) = (partition.id, &mut self.task(partition.id).marks);
         let (grace, is_listed) = (
@@ -154,6 +162,19 @@ impl Copier {
             end: partition.store.log().log_start(),
             at: Timestamp(now.wall.0.saturating_add(env.clock.behind_ms(now))),
         });
+        let log_start = partition.store.log().log_start();
+        let is_final = is_listed
+            && grace.has_hidden_part_waited(retention_ms)
+            && partition
+                .tiering
+                .as_ref()
+                .is_some_and(|it| !it.is_reclaiming)
+            && deletion::deleted_end(partition) >= log_start;
+        let deleted = DeletionMark::Deleted {
+            end: log_start,
+            epoch: partition.epoch,
+        };
+        let added = added.or((is_final && !marks.known.contains(&deleted)).then_some(deleted));
         let removed = grace.outdated_marks();
         // An earlier leader's mark of a deletion may arrive late.
         let wants_listing = !is_listed || is_round && grace.has_condemned();

@@ -59,6 +59,11 @@ impl Copier {
                     topic.copy_lag_bytes += segment.size;
                 }
             }
+            let condemned = self
+                .tasks
+                .get(&partition.id)
+                .and_then(|it| it.marks.condemned.as_ref());
+            topic.condemned_segments += condemned.map_or(0, |it| it.segments);
             let expired = remote
                 .iter()
                 .take_while(|it| it.end_offset < log.log_start())
