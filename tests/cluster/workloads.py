@@ -211,18 +211,16 @@ class Group:
         return [f"group {self.name} {what}: {sorted(records)[:3]}" for what, records in kinds.items() if records]
 
 
-class Transactions(Workload):
-    """Each transaction writes its number to every partition; every fifth is aborted.
+class Transactor(Workload):
+    """Runs numbered transactions and remembers their outcomes; every fifth is aborted."""
 
-    It commits no offsets: librdkafka 2.16 never sends TxnOffsetCommit if its cached group coordinator has left the
-    cluster's metadata. tests/transactions/bank.py covers offsets in transactions."""
-
-    def __init__(self, cluster: Cluster):
-        cluster.eventually("topics", "create", LEDGER, "-p", str(LEDGER_PARTITIONS), "-r", "3", "--if-not-exists")
+    def __init__(self, cluster: Cluster, interval: float):
         self.producer: Producer | None = None
         self.outcomes: dict[int, Outcome] = {}
-        self.groups = [Group(cluster, "classic"), Group(cluster, "consumer")]
-        super().__init__(cluster, 0.05)
+        super().__init__(cluster, interval)
+
+    @abstractmethod
+    def write(self, producer: Producer, number: int) -> None: ...
 
     def step(self) -> None:
         number = len(self.outcomes) + 1
@@ -256,8 +254,7 @@ class Transactions(Workload):
 
     def transact(self, producer: Producer, number: int) -> None:
         producer.begin_transaction()
-        for partition in range(LEDGER_PARTITIONS):
-            producer.produce(LEDGER, str(number), partition=partition)
+        self.write(producer, number)
         if number % 5 == 0:
             producer.flush(REQUEST_SECONDS)
             self.call(producer.abort_transaction)
@@ -265,6 +262,22 @@ class Transactions(Workload):
             self.outcomes[number] = Outcome.UNKNOWN
             self.call(producer.commit_transaction)
             self.outcomes[number] = Outcome.COMMITTED
+
+
+class Transactions(Transactor):
+    """Each transaction writes its number to every partition.
+
+    It commits no offsets: librdkafka 2.16 never sends TxnOffsetCommit if its cached group coordinator has left the
+    cluster's metadata. tests/transactions/bank.py covers offsets in transactions."""
+
+    def __init__(self, cluster: Cluster):
+        cluster.eventually("topics", "create", LEDGER, "-p", str(LEDGER_PARTITIONS), "-r", "3", "--if-not-exists")
+        self.groups = [Group(cluster, "classic"), Group(cluster, "consumer")]
+        super().__init__(cluster, 0.05)
+
+    def write(self, producer: Producer, number: int) -> None:
+        for partition in range(LEDGER_PARTITIONS):
+            producer.produce(LEDGER, str(number), partition=partition)
 
     def check(self) -> list[str]:
         def commits() -> bool:

@@ -270,6 +270,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     rounds = size("2 --only freeze", 100)
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")
     yield suite("cluster/balance", CI, HEAVY, "", "tests/cluster/balance")
+    yield suite("cluster/everything", CI, HEAVY, "python minio",
+                f"tests/cluster/everything/run --rounds {size('4 --seed 1731', 100)}")
     yield suite("cluster/shared-name", CI, LIGHT, "python nftables", "tests/cluster/shared-name")
     yield suite("cluster/voter-faults", CI, BUSY, "java python debian",
                 f"tests/cluster/faults --voters 3 --rounds {size(5, 200)}")
