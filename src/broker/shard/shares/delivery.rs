@@ -29,6 +29,9 @@ const READ_TIMEOUT_US: u64 = 30_000_000;
 /// For how long a batch counts as intact once it was appended, or once deliveries from its scan have begun.
 const INTACT_US: u64 = 1_000_000;
 
+/// The fewest offsets that are scanned ahead of the members.
+const READ_AHEAD_MIN: i64 = 128;
+
 /// A fetch that does not wait leaves before its read ends. The result is kept for the next one, about ten minutes at most.
 const UNUSED_READ_SWEEPS: u32 = 120;
 
@@ -46,6 +49,10 @@ pub(super) struct Deliveries {
     sweeps_left: u32,
     /// When `batches` have to be scanned again. It is set by the first delivery, so every scan serves some fetch.
     expires_us: Option<u64>,
+    /// The offsets that were acquired since the batches last expired.
+    acquired: i64,
+    /// The same for the period before; `None` until they have expired once.
+    acquired_before: Option<i64>,
     /// An end of the log, and when it was seen.
     log_end_seen: Option<(Offset, u64)>,
     /// The log's verifier has found nothing wrong at this offset since the last scan.
@@ -101,7 +108,17 @@ impl Deliveries {
             .is_some_and(|due_us| due_us <= now.monotonic_us)
         {
             self.forget_batches();
+            self.acquired_before = Some(std::mem::take(&mut self.acquired));
         }
+    }
+
+    /// How many offsets to scan ahead. Batches that expire undelivered are verified again, so slow members get less than a
+    /// window: twice what they acquire in a period.
+    fn read_ahead(&self, window: i32) -> i64 {
+        let pace = self.acquired_before.unwrap_or(i64::MAX).max(self.acquired);
+        pace.saturating_mul(2)
+            .max(READ_AHEAD_MIN)
+            .min(window.into())
     }
 
     /// Whether a fetch waits for the batches from that offset on, and they have only just been appended.
@@ -244,7 +261,7 @@ impl Entry {
         } else {
             next
         };
-        if from < readable_to.min(next.plus(self.settings.record_locks_max.into()))
+        if from < readable_to.min(next.plus(delivery.read_ahead(self.settings.record_locks_max)))
             && delivery.read.is_none()
             && delivery.retry_us <= now_us
             && delivery.found_nothing != Some((from, readable_to))
@@ -281,6 +298,10 @@ impl Entry {
         if acquired.is_empty() {
             return None;
         }
+        let counts = acquired
+            .iter()
+            .map(|range| range.last.0 - range.first.0 + 1);
+        self.delivery.acquired = counts.fold(self.delivery.acquired, i64::saturating_add);
         self.delivery
             .expires_us
             .get_or_insert(context.now.monotonic_us + INTACT_US);
@@ -364,7 +385,9 @@ impl Entry {
             || read.from < partition.store.log().local_log_start();
         let plan = ScanPlan {
             from: read.from,
-            until: read.from.plus(self.settings.record_locks_max.into()),
+            until: read
+                .from
+                .plus(self.delivery.read_ahead(self.settings.record_locks_max)),
             readable_to,
             aborted: result.aborted,
             expects_gaps: partition.config.is_compacted(),
@@ -528,5 +551,29 @@ impl Entry {
             desk: Desk::Leaders,
             ticket: self.number,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Timestamp;
+
+    #[test]
+    fn read_ahead_follows_the_pace_of_the_members() {
+        let mut delivery = Deliveries::default();
+        assert_eq!(delivery.read_ahead(2000), 2000);
+        for (acquired, expected) in [(3, 128), (500, 1000), (50_000, 2000), (1, 128)] {
+            (delivery.acquired, delivery.expires_us) = (acquired, Some(0));
+            delivery.forget_expired_batches(Now {
+                monotonic_us: 0,
+                wall: Timestamp(0),
+            });
+            assert_eq!(delivery.read_ahead(2000), expected);
+        }
+        // A burst widens it within the period.
+        delivery.acquired = 300;
+        assert_eq!(delivery.read_ahead(2000), 600);
+        assert_eq!(delivery.read_ahead(100), 100);
     }
 }
