@@ -6,6 +6,7 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
 use crate::client::{Fetched, fetch_request};
 use crate::command_line::run_at;
+use crate::findings::{apply, await_cleared, await_finding};
 use crate::members::until;
 use crate::records::{batch, builder, now_ms};
 use crate::three::Three;
@@ -118,12 +119,9 @@ fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
     assert_eq!(before.out.lines().count(), 5);
     assert!(before.err.contains("CORRUPT_MESSAGE"), "{}", before.err);
     assert_eq!(consume("6").out.lines().count(), BATCHES - 6);
-    let doctor = run_at(&broker, &["doctor", "-i", "1"], b"");
-    assert!(
-        doctor.out.contains("offsets 5 to 5 of t-0"),
-        "{}",
-        doctor.out
-    );
+    let remedy = await_finding(&broker, "corrupt_records", "offsets 5 to 5 of t-0");
+    apply(&broker, &remedy, "topics delete-records");
+    await_cleared(&broker, "corrupt_records");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
 use crate::delete_records::delete;
+use crate::findings::{await_cleared, await_finding};
 use crate::members::until;
 use crate::remote_reads::{
     SEGMENT, TIERED, consume, fill, list, list_within, settings, wait_for_local_start,
@@ -128,9 +129,12 @@ fn leader_that_starts_late_does_not_take_a_returning_replica_with_it() {
     three.start_broker(3);
     three.wait_for_leader(&topic, 3);
     wait_for_records(&three, 3, &topic, END - 1);
+    let evidence = format!("offsets 0 to {} of t-0 may be on broker 2", END - 2);
+    await_finding(three.broker(1), "doubted_log_start", &evidence);
 
     three.start_broker(2);
     wait_for_records(&three, 3, &topic, 0);
+    await_cleared(three.broker(1), "doubted_log_start");
     wait_for_isr(&three, &topic, 2);
     wait_for_records(&three, 2, &topic, 0);
 }

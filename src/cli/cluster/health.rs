@@ -293,12 +293,13 @@ impl Verdict {
         }
     }
 
-    /// Judges the remote tiers of partitions. Condemned segments that cannot be taken back are a note.
+    /// Judges the remote tiers of partitions. Segments that cannot be taken back are a note.
     fn judge_archives(&mut self, reports: &Reports) {
         let issues = reports.values().flat_map(|it| it.remote.archives.clone());
         let mut issues = Vec::from_iter(issues);
         let is_note = |it: &ArchiveIssue| {
-            it.kind == ArchiveIssueKind::Condemned && it.reclaimable_from.is_none()
+            it.kind == ArchiveIssueKind::Hidden
+                || it.kind == ArchiveIssueKind::Condemned && it.reclaimable_from.is_none()
         };
         let class = |it: &ArchiveIssue| (it.kind as u8, is_note(it));
         issues.sort_by_key(|it| (class(it), it.range.topic.clone(), it.range.partition));

@@ -1,6 +1,6 @@
 //! The states of a partition's remote tier that an operator should know of, in the words that all tools use.
 
-use super::{AdminClient, OffsetRange, To, resource};
+use super::{AdminClient, OffsetRange};
 use millstream_formats::types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -116,23 +116,7 @@ impl fmt::Display for ArchiveIssue {
 impl AdminClient {
     /// What a broker reports. Nothing if it does not answer, is not Millstream's, or denies Describe on the cluster.
     pub fn archive_issues(&mut self, node: NodeId) -> Vec<ArchiveIssue> {
-        // Apache Kafka logs a request for diagnostics as an error. Only brokers that report issues have this property.
-        let (names, keys) = (
-            [node.to_string()],
-            ["millstream.remote.condemned.retention.ms"],
-        );
-        let Ok(described) = self.config_values(To::Node(node), resource::BROKER, &names, &keys)
-        else {
-            return Vec::new();
-        };
-        if described
-            .iter()
-            .any(|(_, it)| it.code.is_none() && it.value.is_empty())
-        {
-            return Vec::new();
-        }
-        let health = self.extended_diagnostics(To::Node(node)).ok();
-        let health = health.and_then(|it| it.health);
+        let health = self.reported_health(node, true);
         health.map_or_else(Vec::new, |it| it.remote.archives)
     }
 }

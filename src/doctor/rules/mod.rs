@@ -108,6 +108,8 @@ kinds! {
     WrongClock "wrong_clock" UnavailableReplicas Warning "broker";
     /// A broker has [corrupt records](recovery.md#records-are-corrupt)\*
     CorruptRecords "corrupt_records" UnavailableReplicas Critical "broker";
+    /// A segment is lost, and no replica has it\*
+    LostRecords "lost_records" UnavailableReplicas Warning "broker";
     /// A broker has repaired corrupt records within a day\*
     RepairedRecords "repaired_records" UnavailableReplicas Warning "broker";
     /// Only a silent replica may have [the oldest records](recovery.md#a-replica-starts-later-than-the-others)\*
@@ -130,7 +132,7 @@ kinds! {
     MissingRemoteSegments "missing_remote_segments" UnavailableReplicas Critical "broker";
     /// A replica waits for the store [before it leads](tiered-storage.md#a-lost-log)\*
     AwaitedRemoteStorage "awaited_remote_storage" UnavailableReplicas Critical "broker";
-    /// Remote segments are [condemned](tiered-storage.md#condemned-segments)\*
+    /// Remote segments are [condemned](tiered-storage.md#condemned-segments) or hidden\*
     CondemnedRemoteSegments "condemned_remote_segments" UnavailableReplicas Warning "broker";
     /// `doctor` cannot reach an advertised address
     UnreachableBroker "unreachable_broker" AdvertisedAddress Critical "broker";
@@ -163,6 +165,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     quorum::damaged_journals,
     health::sick_brokers,
     replicas::corrupt_records,
+    replicas::lost_records,
     replicas::doubted_starts,
     replicas::offline,
     clients::unreachable_brokers,
@@ -187,6 +190,7 @@ pub(crate) fn reported(seen: &Observation) -> Vec<Finding> {
     let rules = [
         quorum::damaged_journals,
         replicas::corrupt_records,
+        replicas::lost_records,
         replicas::doubted_starts,
         replicas::offline,
         tiers::remote_storage,

@@ -27,11 +27,31 @@ pub(super) fn corrupt_records(seen: &Observation) -> Vec<Finding> {
     findings.collect()
 }
 
+pub(super) fn lost_records(seen: &Observation) -> Vec<Finding> {
+    let brokers = seen.brokers.iter();
+    let findings = brokers.filter(|(_, broker)| !broker.health.lost.is_empty());
+    let findings = findings.map(|(node, broker)| {
+        let ranges = &broker.health.lost;
+        let problem = format!(
+            "Broker {node} lacks {} of records that no other replica has, so consumers skip them.",
+            count(ranges.len(), "range")
+        );
+        let fix = "Unless the topic was once compacted, a segment is lost. Stop the broker and restore its .log file from a \
+                   backup, or produce the records again. Free space with delete-records, never by removing files.";
+        Finding::new(Kind::LostRecords, &node.to_string(), problem)
+            .evidence(ranges.iter().map(ToString::to_string))
+            .fix(fix, &[])
+    });
+    findings.collect()
+}
+
 pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
         let starts = &broker.health.doubted_starts;
         let awaited = BTreeSet::from_iter(starts.iter().flat_map(|start| &start.awaited));
-        let first = awaited.first()?;
+        if awaited.is_empty() {
+            return None;
+        }
         let problem = format!(
             "Broker {node} leads {} whose oldest records may be only on a replica that does not answer.",
             count(starts.len(), "partition")
@@ -39,10 +59,11 @@ pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
         let evidence = starts
             .iter()
             .map(|start| format!("{} may be on broker {}", start.range, list(&start.awaited)));
+        let ids = Vec::from_iter(awaited.iter().map(ToString::to_string)).join(",");
         let fix = format!(
-            "Start broker {}: the leader copies the records from there. Consumers wait for a while and then skip them. If \
-             broker {first} is gone for good, `millstream cluster move --empty {first} --execute` gives up what only it has.",
-            list(&awaited)
+            "Start broker {ids}: the leader copies the records from there. Meanwhile share groups wait, and consumers skip \
+             them after a timeout. If it is gone for good, `millstream cluster move --empty {ids} --execute` gives them \
+             up; add --replication-factor if no other broker can take its replicas."
         );
         let finding = Finding::new(Kind::DoubtedLogStart, &node.to_string(), problem);
         Some(finding.evidence(evidence).fix(fix, &[]))

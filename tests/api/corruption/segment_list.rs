@@ -3,6 +3,7 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::run_at;
 use crate::delete_records::{delete, earliest};
+use crate::findings::{await_cleared, await_finding};
 use crate::members::until;
 use crate::old_formats::{PLAIN, at};
 use crate::records::{builder, now_ms};
@@ -358,9 +359,17 @@ fn a_sole_replica_restores_removed_segments_that_are_open_and_reports_the_others
 
     let broker = Broker::start(&directory, &SETTINGS);
     fill(&broker, &topic, "k");
+    let backup = fs::read(file(&log, 3, "log")).unwrap();
     remove(&log, 3);
     assert_eq!(offsets(&broker, "t"), "0 1 2 6 7 8 9 10");
     assert_eq!(lost_ranges(&broker), ["offsets 3 to 5 of t-0"]);
+
+    await_finding(&broker, "lost_records", "offsets 3 to 5 of t-0");
+    broker.stop();
+    fs::write(file(&log, 3, "log"), backup).unwrap();
+    let broker = Broker::start(&directory, &SETTINGS);
+    assert_eq!(offsets(&broker, "t"), "0 1 2 3 4 5 6 7 8 9 10");
+    await_cleared(&broker, "lost_records");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::shard::Shard;
 use crate::shard::coordinators::group_coordinator;
 use crate::types::Now;
 use millstream_client::diagnostics::{PartitionLoad, Sections, TopicTraffic};
-use millstream_client::internal::{HEALTH_SECTION, Health};
+use millstream_client::internal::{DoubtedStart, HEALTH_SECTION, Health, OffsetRange};
 
 /// The most partitions that a shard lists in one state.
 const PARTITIONS_MAX: usize = 1000;
@@ -15,9 +15,25 @@ impl Shard {
     fn diagnosed_health(&self, now: Now) -> Health {
         Health {
             offline: self.offline_replicas().take(PARTITIONS_MAX).collect(),
+            doubted_starts: self.awaited_starts().take(PARTITIONS_MAX).collect(),
             quorum: self.voter_host().and_then(|host| host.voter().health(now)),
             ..self.health()
         }
+    }
+
+    fn awaited_starts(&self) -> impl Iterator<Item = DoubtedStart> {
+        self.partitions.listed().filter_map(|(_, partition)| {
+            let (offsets, replicas) = partition.store.agreed_start().awaited()?;
+            Some(DoubtedStart {
+                range: OffsetRange {
+                    topic: partition.topic.to_string(),
+                    partition: partition.id.index.0,
+                    first: offsets.start.0,
+                    last: offsets.end.0 - 1,
+                },
+                awaited: replicas.iter().map(|node| node.0).collect(),
+            })
+        })
     }
 
     /// Adds its partitions and the rebalances of its groups. Returns the number of its partitions.
