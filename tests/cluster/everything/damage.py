@@ -79,13 +79,14 @@ def harm(path: Path, how: str, random: Random) -> str:
     return f"has bit {bit} of byte {position} of {len(content)} flipped"
 
 
-def harm_a_file(run: Run, node: Node, kind: str, how: str, random: Random) -> None:
+def harm_a_file(run: Run, node: Node, kind: str, how: str, random: Random) -> Path:
     """The node has ended or is paused."""
     if not (paths := files(node, kind)):
         raise Failed(f"{node} has no file of the kind {kind}")
     path = pick(paths, random)
     with run.oracle.destroying([node]):
         say(f"  {path.relative_to(run.deployment.directory)} {harm(path, how, random)}")
+    return path
 
 
 @contextmanager
@@ -102,28 +103,33 @@ def damage(run: Run, kind: str, random: Random) -> None:
     """Damages a file under a running node, or between its end and its start."""
     deployment = run.deployment
     how, when = random.choice(["flip", "flip", "truncate", "remove"]), random.choice(["running", "killed", "stopped"])
-    deployment.await_none(f"a node has a {kind} file", lambda: not any(files(it, kind) for it in deployment.nodes))
-    node = next(it for it in random.sample(deployment.nodes, 3) if files(it, kind))
+    candidates = random.sample(deployment.nodes, len(deployment.nodes))
+    deployment.await_none(f"a node has a {kind} file", lambda: not any(files(it, kind) for it in candidates))
+    node = next((it for it in candidates if files(it, kind)), candidates[0])
     is_segment = FILE_KINDS[kind].endswith(r"\.log")
     may_be_corrupt = is_segment and how == "flip"
     if when == "running":
         since = len(run.load.acknowledged)
         with paused(node):
-            harm_a_file(run, node, kind, how, random)
-        # Reads of a segment that is removed or truncated under a broker fail until its restart.
+            path = harm_a_file(run, node, kind, how, random)
         if is_segment and how != "flip":
+            # Reads of a segment that is removed or truncated under a broker fail until its restart.
             run.await_records(5, TOPICS.keys() - {SOLE})
+        elif kind == "sole-segment":
+            run.check(may_be_corrupt)
         else:
             run.verify(node, may_be_corrupt)
         deployment.end(node, random.random() < 0.5)
-        if kind == "sole-segment":
-            # The broker may have appended to the file that was removed.
+        if kind == "sole-segment" and how == "remove":
+            # The broker may have appended to the file after its removal.
             run.oracle.give_up({it for it in run.load.acknowledged[since:] if it.topic == SOLE})
     else:
         # A clean shutdown removes the journal.
         deployment.end(node, when == "killed" or kind == "journal")
-        harm_a_file(run, node, kind, how, random)
+        path = harm_a_file(run, node, kind, how, random)
     deployment.start(node)
+    if kind == "sole-segment":
+        resume_uploads(run, node, path, may_be_corrupt)
     try:
         deployment.await_health()
     except Ended as ended:
@@ -131,6 +137,20 @@ def damage(run: Run, kind: str, random: Random) -> None:
             raise
         follow_remedy(run, ended)
     run.verify(node, may_be_corrupt)
+
+
+def resume_uploads(run: Run, node: Node, segment: Path, may_be_corrupt: bool) -> None:
+    """The damaged segment of an only replica is uploaded, or the broker names a `truncate` command that lets it be."""
+    command = re.compile(rf"`truncate -s (\d+) '{re.escape(str(segment))}'`")
+    run.check(may_be_corrupt)
+    run.deployment.await_none("it is uploaded", lambda: segment.exists() and not command.search(node.log))
+    if segment.exists() and (found := command.search(node.log)):
+        run.deployment.end(node, is_killed=False)
+        say(f"  the operator runs {found[0]}")
+        with run.oracle.destroying([node]):
+            os.truncate(segment, int(found[1]))
+        run.deployment.start(node)
+        run.deployment.await_none("it is uploaded", segment.exists)
 
 
 def follow_remedy(run: Run, refusal: Ended) -> None:

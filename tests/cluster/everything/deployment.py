@@ -130,6 +130,11 @@ class Deployment:
         self.await_none("a broker lists the topics", unanswered)
         return found
 
+    def leader(self, topic: str) -> Node:
+        """Any node, if the topic has no leader."""
+        number = self.partitions()[f"{topic}-0"].leader
+        return next((it for it in self.nodes if it.number == number), self.nodes[0])
+
     def lead(self, node: Node) -> None:
         """Makes the node the leader of all its replicas, until `release_leaders`."""
         self.configure("broker", "default", {MAINTENANCE: ",".join(str(it.number) for it in self.others(node))})

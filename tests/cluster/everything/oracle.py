@@ -7,14 +7,16 @@ A record is given up only when an incident destroys its last copy, so what broke
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from itertools import groupby
 
 import copies
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from deployment import Deployment
-from load import CONSUMER_GROUP, Load, eager_settings, key_of, record_of
+from load import CONSUMER_GROUP, Load, eager_settings, key_of
 from nodes import Failed, Node, say
+from reader import Reader
 from scenario import KEYS, SOLE, TOPICS, Record
 from workloads import LEDGER, PATIENCE_SECONDS, Outcome, settled
 
@@ -77,64 +79,42 @@ class Oracle:
         self.idle_groups[group] = offset
 
     def check(self, may_be_corrupt: bool = False) -> None:
-        """`may_be_corrupt`: a segment may have a flipped bit that no broker has found yet. A consumer can meet it
-        first, and the CRC does not cover a batch's offset, so only the reads after the repair must be right."""
+        """`may_be_corrupt`: a segment may have a flipped bit that no broker has found yet. The CRC does not cover
+        a batch's offset, so only the reads after the repair must be right."""
         owed = self.owed()
         until = time.monotonic() + PATIENCE_SECONDS
-        while True:
-            served, error = self.read(owed, until)
-            require(violations(set(), [it for it in served if self.is_aborted(it)], self.load.outcome))
-            wrong = [error] if error else violations(owed, served, self.load.outcome)
-            if not wrong or not (error or may_be_corrupt) or time.monotonic() > until:
-                break
-            time.sleep(0.5)
-        require(wrong)
+        while wrong := violations(owed, self.read_all(owed), self.load.outcome):
+            if not may_be_corrupt or time.monotonic() > until:
+                raise Failed("; ".join(wrong))
+            time.sleep(1)
         self.check_groups({it for it in owed if it.topic == LEDGER})
 
     def is_aborted(self, record: Record) -> bool:
         return self.load.outcome(record) == Outcome.ABORTED
 
-    def read(self, owed: set[Record], until: float) -> tuple[list[Record], str | None]:
-        """Reads every topic to its end. Returns the records, and the error that interrupted it, if any."""
-        settings = {"group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error", "check.crcs": True}
-        settings |= {"enable.partition.eof": True, "fetch.wait.max.ms": 20, "fetch.error.backoff.ms": 100}
-        ends = {it.topic: it.offset + 1 for it in sorted(owed)}
-        served: list[Record] = []
-        positions = dict.fromkeys(TOPICS, 0)
+    def read_all(self, owed: set[Record]) -> list[Record]:
+        with ThreadPoolExecutor(len(TOPICS)) as pool:
+            results = pool.map(lambda topic: self.read(topic, [it.offset for it in owed if it.topic == topic]), TOPICS)
+            return [record for served in results for record in served]
 
-        def skips_destroyed(topic: str) -> bool:
-            if (offset := self.after_destroyed(topic, positions[topic], owed)) is not None:
-                positions[topic] = offset
-                consumer.incremental_unassign([TopicPartition(topic, 0)])
-                consumer.incremental_assign([TopicPartition(topic, 0, offset)])
-            return offset is not None
+    def read(self, topic: str, owed: list[int]) -> list[Record]:
+        """A consumer may have to wait and to fetch again. It skips only destroyed records, as the manual says."""
+        reader, leader = Reader(topic, min(owed), max(owed) + 1), self.deployment.leader(topic)
 
-        with closing(Consumer(eager_settings(self.deployment.cluster) | settings)) as consumer:
-            consumer.incremental_assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in TOPICS])
-            while positions:
-                self.deployment.check_processes()
-                if time.monotonic() > until:
-                    return served, f"a consumer stays at {positions}, and the records end at {ends}"
-                if (message := consumer.poll(0.2)) is None:
-                    for topic in positions:
-                        skips_destroyed(topic)
-                elif (topic := message.topic()) not in positions:
-                    continue
-                elif (error := message.error()) is None:
-                    served.append(record_of(message))
-                    positions[topic] = message.offset() + 1
-                elif error.code() == KafkaError._PARTITION_EOF:
-                    if message.offset() >= ends.get(topic, 0):
-                        del positions[topic]
-                elif not skips_destroyed(topic):
-                    return served, f"a consumer of {topic} fails at {positions[topic]}: {error.str()}"
-        return served, None
+        def obstacle() -> str | None:
+            nonlocal leader
+            if (found := reader.step(leader)) is None:
+                return None
+            following = min((it for it in owed if it >= reader.position), default=reader.position)
+            if any(it.topic == topic and reader.position <= it.offset < following for it in self.destroyed):
+                reader.position = following
+                return None
+            leader = self.deployment.leader(topic)
+            return f"{found}, at offset {reader.position}"
 
-    def after_destroyed(self, topic: str, position: int, owed: set[Record]) -> int | None:
-        """The next owed offset, if destroyed records lie before it. The manual has consumers skip those."""
-        following = min((it.offset for it in owed if it.topic == topic and it.offset >= position), default=position)
-        is_gap = any(it.topic == topic and position <= it.offset < following for it in self.destroyed)
-        return following if is_gap else None
+        while not reader.is_done:
+            self.deployment.await_none(f"a consumer of {topic} advances", obstacle)
+        return reader.served
 
     def check_groups(self, owed: set[Record]) -> None:
         share, member = self.load.share_member, self.load.group_member

@@ -39,13 +39,16 @@ class Run:
 
         self.deployment.await_none("producers make progress", lagging)
 
+    def check(self, may_be_corrupt: bool) -> None:
+        self.await_records(1)
+        with self.load.idle():
+            self.oracle.check(may_be_corrupt)
+
     def verify(self, node: Node, may_be_corrupt: bool = False) -> None:
         """Checks the rule while the node leads."""
         self.deployment.await_health()
         self.deployment.lead(node)
-        self.await_records(1)
-        with self.load.idle():
-            self.oracle.check(may_be_corrupt)
+        self.check(may_be_corrupt)
         self.deployment.release_leaders()
         self.deployment.await_health()
         self.deployment.check_logs()
