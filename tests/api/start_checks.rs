@@ -66,6 +66,8 @@ fn wait_for_record(broker: &Broker, topic: &str) {
 fn a_broker_without_its_identity_does_not_join_another_cluster() {
     let (ours, theirs) = (Cluster::with_topic("t"), Cluster::with_topic("theirs"));
     let data = theirs.home.data();
+    fs::write(data.join(IDENTITY), "").unwrap();
+    ours.assert_refused(&theirs.home, &[], "there is no version; restore that file");
     fs::remove_file(data.join(IDENTITY)).unwrap();
     ours.assert_refused(&theirs.home, &[], "no meta.properties says of which");
     fs::remove_dir_all(data.join(METADATA_LOG)).unwrap();

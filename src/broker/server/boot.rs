@@ -348,8 +348,12 @@ fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>,
     let text = files::read_if_there(disk, &path.join(MetaProperties::NAME))
         .map_err(|error| at(path, &error))?;
     let meta = text.map(|text| {
-        MetaProperties::parse(&String::from_utf8_lossy(&text))
-            .map_err(|fault| StartError(format!("{}: {fault}", path.display())))
+        MetaProperties::parse(&String::from_utf8_lossy(&text)).map_err(|fault| {
+            StartError(format!(
+                "{}: {fault}; restore that file, or replace the disk if other nodes have its data",
+                path.display()
+            ))
+        })
     });
     meta.transpose()
 }

@@ -108,7 +108,7 @@ fn read_quorum_state(disk: &dyn Disk, path: &Path) -> Result<Option<QuorumState>
         .map_err(|error| error.to_string())?;
     text.map(|text| QuorumState::parse(&String::from_utf8_lossy(&text)))
         .transpose()
-        .map_err(|fault| fault.to_string())
+        .map_err(|fault| format!("{fault}; {REJOIN}"))
 }
 
 /// As in Kafka, a static voter is reached at its address in `controller.quorum.voters`.

@@ -135,7 +135,7 @@ def damage(run: Run, kind: str, random: Random) -> None:
     except Ended as ended:
         if ended.node is not node:
             raise
-        follow_remedy(run, ended)
+        follow_remedy(run, ended, path)
     run.verify(node, may_be_corrupt)
 
 
@@ -153,13 +153,17 @@ def resume_uploads(run: Run, node: Node, segment: Path, may_be_corrupt: bool) ->
         run.deployment.await_none("it is uploaded", segment.exists)
 
 
-def follow_remedy(run: Run, refusal: Ended) -> None:
-    """Does what the message of a damaged node that refuses to start asks for."""
+def follow_remedy(run: Run, refusal: Ended, path: Path) -> None:
+    """A node refuses to start because that file is damaged. Does what its message asks for."""
     node = refusal.node
     say(f"  node {node.number} refuses to start: {refusal.message.splitlines()[-1]}")
     node.kill()
     if re.search(rf"{CLUSTER_METADATA}.*remove this directory|remove its {CLUSTER_METADATA}", refusal.message):
         run.remove(node, metadata_directories(node))
+    elif re.search("replace the disk|use another directory|take those of one cluster", refusal.message):
+        run.remove(node, [it for it in node.log_dirs if path.is_relative_to(it)])
+    elif re.search("start with (an )?empty director", refusal.message):
+        run.remove(node, node.log_dirs)
     else:
         raise Failed(f"{node} names no remedy: {refusal.message}")
     run.deployment.start(node)
