@@ -188,6 +188,11 @@ fn remote_segments_are_condemned_if_a_replica_is_reassigned_before_it_has_answer
     let store = Directory::new();
     let (mut three, topic) = with_rebuilt_replica(&store, &[]);
     end_tiering_without_broker_2(&mut three, &topic);
+    let warning = format!("only broker 2 may have offsets 0 to {} of t-0", END - 2);
+    until(
+        || three.run("cluster move --empty 2 -t t", ""),
+        |plan| plan.err.contains(&warning),
+    );
     three.run("cluster move --empty 2 -t t --execute", "").ok();
     let condemned = || {
         let mut shown: Value = serde_json::from_str(&three.run("tiers --json", "").out).ok()?;

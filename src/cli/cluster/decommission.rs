@@ -4,11 +4,13 @@
 
 use super::balance::{PAUSE, Progress, describe, retry, set_defaults, settled};
 use super::health::TWO_VOTERS;
+use super::moving::warn_of_awaited_replicas;
 use super::{quorum, voters};
 use crate::client::{Client, Connect, To, accepted, resource};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, plural};
 use clap::Args;
+use millstream::sorted::SortedSet;
 use millstream::wire::ErrorCode;
 use millstream_client::internal::{BalancerStatus, ConfigChange, DECOMMISSION, MAINTENANCE};
 use serde_json::json;
@@ -143,6 +145,7 @@ fn check(client: &mut Client, status: &BalancerStatus, id: i32) -> Result<(), Fa
     if remaining == 0 {
         return Err(Failure::not_safe(format!("broker {id} is the last broker")));
     }
+    let mut leaders = SortedSet::new();
     for topic in client.topics(None, false)? {
         for partition in topic
             .partitions
@@ -161,6 +164,7 @@ fn check(client: &mut Client, status: &BalancerStatus, id: i32) -> Result<(), Fa
                 ))
                 .advise("add a broker, or lower the replication factor with `millstream cluster move -r`"));
             }
+            leaders.extend(partition.leader.map(|leader| leader.0));
             if partition.leader.is_none() {
                 return Err(
                     Failure::not_safe(format!("{name} has no leader to copy it from")).advise(
@@ -170,6 +174,7 @@ fn check(client: &mut Client, status: &BalancerStatus, id: i32) -> Result<(), Fa
             }
         }
     }
+    warn_of_awaited_replicas(client, leaders, |_, replica| replica == id);
     if quorum.voter(id).is_some() && quorum.voters.len() == 3 {
         warn(format_args!(
             "without node {id} the metadata quorum has {TWO_VOTERS}"

@@ -7,6 +7,7 @@ use crate::failure::{Failure, warn};
 use crate::output::{Out, Table, list, or_none, plural};
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
+use millstream::types::NodeId;
 use millstream::wire::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ErrorCode,
     ReassignablePartition, ReassignableTopic,
@@ -183,7 +184,41 @@ impl MoveReplicas {
                 "'{topic}' partition {index} has no leader: its move cannot finish until it has one"
             ));
         }
+        let mut leaders = SortedSet::new();
+        let removed: SortedMap<Part, Vec<i32>> = moves
+            .iter()
+            .map(|it| {
+                let removed = it.from.iter().filter(|id| !it.to.contains(id));
+                (it.part.clone(), removed.copied().collect())
+            })
+            .collect();
+        for ((topic, index), _) in removed.iter().filter(|(_, ids)| !ids.is_empty()) {
+            leaders.extend(snapshot.leader(topic, *index));
+        }
+        warn_of_awaited_replicas(client, leaders, |part, id| {
+            removed.get(part).is_some_and(|ids| ids.contains(&id))
+        });
         Ok(moves)
+    }
+}
+
+/// Warns of the replicas to be removed that may have records which their leaders start after.
+pub(super) fn warn_of_awaited_replicas(
+    client: &mut Client,
+    leaders: SortedSet<i32>,
+    is_removed: impl Fn(&Part, i32) -> bool,
+) {
+    for leader in leaders {
+        let health = client.reported_health(NodeId(leader), false);
+        for start in health.into_iter().flat_map(|it| it.doubted_starts) {
+            let part = (start.range.topic.clone(), start.range.partition);
+            for id in start.awaited.iter().filter(|id| is_removed(&part, **id)) {
+                warn(format!(
+                    "only broker {id} may have {}: removing its replica gives them up, so start it first if you can",
+                    start.range
+                ));
+            }
+        }
     }
 }
 
