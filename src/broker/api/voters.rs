@@ -112,16 +112,19 @@ pub(super) fn exchange(
     Ok(ask(
         context,
         QuorumAsk::Exchange(status, part),
-        move |_, answer| {
-            let QuorumAnswer::Status(status) = answer else {
-                unreachable!("nobody asked for {answer:?}")
-            };
-            head.reply(&QuorumResponse {
+        move |_, answer| match answer {
+            QuorumAnswer::Status(status) => head.reply(&QuorumResponse {
                 error_code: ErrorCode::NONE,
                 status: status
                     .map_or_else(Vec::new, |status| status.encode())
                     .into(),
-            })
+            }),
+            // The error keeps earlier releases from reading the member id as a status.
+            QuorumAnswer::Damaged(member) => routine(head.reply(&QuorumResponse {
+                error_code: ErrorCode::CORRUPT_MESSAGE,
+                status: member.to_be_bytes().to_vec().into(),
+            })),
+            answer => unreachable!("nobody asked for {answer:?}"),
         },
     ))
 }

@@ -147,7 +147,9 @@ impl Voters {
         let handled = if matches!(question, Question::VoterVersions) {
             check_versions(frame).map(|()| None)
         } else {
-            decode_status(frame)
+            decode_status(frame, |member| {
+                voter.on_damage_reported(context.now, member)
+            })
         };
         match handled {
             Ok(None) if !contact.is_ready => (contact.is_ready, contact.sent_us) = (true, 0),
@@ -323,11 +325,19 @@ fn check_versions(frame: &Pieces) -> Result<(), String> {
     check_voter_apis(&response)
 }
 
-fn decode_status(frame: &Pieces) -> Result<Option<Status>, String> {
+/// A voter with a damaged journal has no status, and names its member id to `on_damage`.
+fn decode_status(
+    frame: &Pieces,
+    on_damage: impl FnOnce(MemberId),
+) -> Result<Option<Status>, String> {
     let (_, response) = decode_response::<QuorumResponse<'_>>(frame.chunks(), 0)
         .map_err(|error| error.to_string())?;
     match response.error_code {
         ErrorCode::NONE if response.status.is_empty() => Ok(None),
+        ErrorCode::CORRUPT_MESSAGE if let Ok(member) = <[u8; 8]>::try_from(&response.status[..]) => {
+            on_damage(MemberId::from_be_bytes(member));
+            Ok(None)
+        }
         ErrorCode::NONE => Status::decode(&response.status).map(Some).ok_or_else(|| "its status is malformed".into()),
         ErrorCode::INCONSISTENT_CLUSTER_ID => Err("it belongs to another cluster: compare cluster.id in the meta.properties of both nodes".into()),
         ErrorCode::NOT_CONTROLLER => Err("it runs as a single controller: restart it with all controllers in its quorum settings".into()),

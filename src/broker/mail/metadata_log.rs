@@ -2,7 +2,7 @@
 
 use crate::controller::admin::AdminAsk;
 use crate::metadata::{LogPosition, Refusal};
-use crate::quorum::{Member, ReplicaView, Status, VoterChange};
+use crate::quorum::{Member, MemberId, ReplicaView, Status, VoterChange};
 use crate::types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use crate::wire::QuorumRequest;
 use bytes::Bytes;
@@ -112,6 +112,8 @@ impl Pulse {
 #[derive(Debug)]
 pub enum QuorumAnswer {
     Status(Option<Status>),
+    /// In place of a status: the journal of that member is damaged.
+    Damaged(MemberId),
     View(QuorumView),
     /// `None` unless a majority has followed this node since the request arrived.
     LeaderView(Option<QuorumView>),

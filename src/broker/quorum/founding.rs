@@ -302,7 +302,6 @@ mod tests {
             has_partitions: false,
             auto_join: false,
             is_disk_full: false,
-            is_damaged: false,
             leader: Vec::new(),
         };
         let found = FoundLog {

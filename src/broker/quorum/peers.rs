@@ -10,12 +10,11 @@ use crate::types::{LeaderEpoch, NodeId, Now, Offset, Timestamp, Uuid};
 use crate::wire::{Message, QuorumStatus, Reader, RegisteredFeature};
 
 /// How long a status counts as current, in microseconds.
-const CURRENT_US: u64 = 2_000_000;
+pub(super) const CURRENT_US: u64 = 2_000_000;
 /// How large a status may be.
 const STATUS_BYTES_MAX: usize = 16 * 1024;
-/// The bits of the optional byte of flags that follows a [`QuorumStatus`]. Releases ignore those that they do not know.
+/// A bit in the optional byte of flags that follows a [`QuorumStatus`]. Releases that do not know it ignore that byte.
 const DISK_FULL: u8 = 1;
-const JOURNAL_DAMAGED: u8 = 2;
 
 /// What a controller says of itself with every request and response.
 #[derive(Clone, PartialEq, Debug)]
@@ -32,7 +31,6 @@ pub struct Status {
     pub(super) has_partitions: bool,
     pub(super) auto_join: bool,
     pub(super) is_disk_full: bool,
-    pub(super) is_damaged: bool,
     pub(super) leader: Vec<Endpoint>,
 }
 
@@ -59,9 +57,7 @@ impl Status {
             auto_join: self.auto_join,
             leader: members::endpoints_to_wire(&self.leader),
         });
-        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
-        let flags = flag(self.is_disk_full, DISK_FULL) | flag(self.is_damaged, JOURNAL_DAMAGED);
-        bytes.extend((flags != 0).then_some(flags));
+        bytes.extend(self.is_disk_full.then_some(DISK_FULL));
         bytes
     }
 
@@ -84,7 +80,6 @@ impl Status {
             has_partitions: status.has_partitions,
             auto_join: status.auto_join,
             is_disk_full: flags.is_some_and(|flags| flags & DISK_FULL != 0),
-            is_damaged: flags.is_some_and(|flags| flags & JOURNAL_DAMAGED != 0),
             leader: registered_endpoints(&status.leader),
         })
     }
@@ -113,6 +108,8 @@ pub(super) enum Probe {
 pub(super) struct Peers {
     by_member: SortedMap<MemberId, Peer>,
     pub(super) servers: Vec<(Address, Probe)>,
+    /// When each member last said that its journal is damaged, in microseconds. Such a member sends no status.
+    pub(super) damaged: SortedMap<MemberId, u64>,
 }
 
 impl Peers {
@@ -124,6 +121,7 @@ impl Peers {
         Peers {
             by_member: SortedMap::new(),
             servers: servers.collect(),
+            damaged: SortedMap::new(),
         }
     }
 

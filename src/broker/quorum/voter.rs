@@ -87,7 +87,7 @@ pub struct Voter {
     /// The leader has shown that this journal lacks entries that it once had.
     is_outdated: bool,
     /// The journal has lost frames that were synced. The voter neither sends nor writes anything under this member id.
-    is_damaged: bool,
+    pub(super) is_damaged: bool,
     /// Raft's state and the applied state disagree after a failure, so neither may reach the files.
     is_inconsistent: bool,
     /// The journal is about to grow into its reserve, or does.
@@ -272,7 +272,6 @@ impl Voter {
             has_partitions: self.found.has_partitions,
             auto_join: self.config.auto_join,
             is_disk_full: self.is_disk_full,
-            is_damaged: self.is_damaged,
             leader: self
                 .leader()
                 .map(|leader| leader.endpoints.clone())

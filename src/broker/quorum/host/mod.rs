@@ -168,7 +168,10 @@ impl VoterHost {
                         self.voter.on_bundle(now, &status, &bundle);
                     }
                 }
-                QuorumAnswer::Status(self.voter.status())
+                match self.voter.damaged_member() {
+                    Some(id) => QuorumAnswer::Damaged(id),
+                    None => QuorumAnswer::Status(self.voter.status()),
+                }
             }
             QuorumAsk::Pulse(_) => return Ok(()),
             QuorumAsk::View(committed_epoch) => QuorumAnswer::View(self.view(now, committed_epoch)),
