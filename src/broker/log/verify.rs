@@ -12,7 +12,7 @@ use super::time_check::TimeCheck;
 use super::txn_check::{OpenTransactions, TxnCheck};
 use super::unconfirmed::Summary;
 use super::{Epochs, FileKind, Log, OffsetIndex, TimeIndex, parse_aborted};
-use crate::batch::Header;
+use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
 use bytes::Bytes;
 use std::io;
@@ -500,12 +500,16 @@ impl Verifier {
         self.cursor = self.cursor.after(header);
     }
 
-    /// Moves from a corrupt batch to the next intact one: that behind it if its length is right, else one of the index.
+    /// Moves from a corrupt batch to the next intact one: that behind it if its length is known, else one of the index.
     fn skip(&mut self, log: &dyn Source, flaw: Flaw) -> io::Result<Corruption> {
         let mut walk = Walk::in_chunks(log, self.size.min(log.length()), RESYNC_CHUNK_BYTES);
         let from = self.cursor;
+        let reframed = match flaw {
+            Flaw::Length | Flaw::Crc => self.reframe(&mut walk, self.size.min(log.length()))?,
+            Flaw::Offsets | Flaw::Epoch | Flaw::Missing => None,
+        };
         let mut resumed = None;
-        let corrupt = walk.header(from.position)?;
+        let corrupt = reframed.or(walk.header(from.position)?);
         if let Some(header) = corrupt {
             let mut behind = from.position + header.size() as u64;
             // Of two batches that overlap behind a gap, either may be the wrong one, unless the second closes the gap.
@@ -549,6 +553,33 @@ impl Verifier {
             offsets: from.next..self.cursor.next,
             flaw,
         })
+    }
+
+    /// The true header of the batch at the cursor, if its format or one bit of its length is all that is wrong. The CRC
+    /// covers neither field, and so proves where the batch ends. `end` is the end of the readable bytes.
+    fn reframe(&self, walk: &mut Walk<'_>, end: u64) -> io::Result<Option<Header>> {
+        let Cursor { position, next, .. } = self.cursor;
+        if position + HEADER_BYTES as u64 > end {
+            return Ok(None);
+        }
+        let Some(stored) = Header::read(walk.window(position, HEADER_BYTES)?) else {
+            return Ok(None);
+        };
+        for mask in (0..i32::BITS).map(|bit| 1 << bit).chain([0]) {
+            let header = Header {
+                length: stored.length ^ mask,
+                magic: MAGIC_V2,
+                ..stored
+            };
+            let after = position + header.size() as u64;
+            if header.is_plausible()
+                && (after == end || self.cursor_at(walk, after, next)?.is_some())
+                && walk.crc_holds(position, &header)?
+            {
+                return Ok(Some(header));
+            }
+        }
+        Ok(None)
     }
 
     /// The cursor before an index entry's batch, if that is intact and agrees with the entry.

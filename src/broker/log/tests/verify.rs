@@ -48,6 +48,11 @@ fn every_flipped_bit_is_found_in_its_batch_and_repaired_by_an_intact_copy() {
             start == bit / 8 / size * size && end <= start + 2 * size,
             "bit {bit}: {corruption:?}"
         );
+        let is_length_or_format = matches!(bit / 8 % size, 8..12 | 16);
+        assert!(
+            !is_length_or_format || end == start + size,
+            "bit {bit}: {corruption:?}"
+        );
         let offset = |position: usize| Offset(2 * (position / size) as i64);
         assert_eq!(corruption.offsets, offset(start)..offset(end), "bit {bit}");
         let usable =
