@@ -4,6 +4,7 @@ use super::kinds::Kind;
 use super::run::Run;
 use super::scenario::SOLE;
 use crate::disk::{Crash, SimDisk};
+use crate::random::Random;
 use crate::several::cluster::{CONTROLLER, LOG_DIRS};
 use crate::several::faults::SECOND_US;
 use millstream::batch::{HEADER_BYTES, Header, scan};
@@ -20,7 +21,7 @@ const BASE_OFFSET_BYTES: usize = 8;
 
 /// What happens to a file.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Harm {
+pub enum Harm {
     /// Any bit flips: in a segment often one of a batch header, and in a text one that changes a digit.
     Flip,
     /// A few bits in its tail are cleared, which makes numbers smaller.
@@ -31,9 +32,79 @@ enum Harm {
     RemoveSegment,
 }
 
+/// When files are damaged.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Timing {
+    /// While their node runs.
+    Running,
+    /// Between a controlled shutdown and the next start.
+    Shutdown,
+    Crash(Crash),
+    /// While all nodes are down.
+    Outage,
+}
+
+/// How many of the files with one name or suffix are damaged.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Extent {
+    One,
+    Third,
+    All,
+}
+
+/// What a seed decides about an incident's damage before the run.
+#[derive(Clone, Copy, Debug)]
+pub struct Damage {
+    pub timing: Timing,
+    pub harm: Harm,
+    pub extent: Extent,
+}
+
+impl Damage {
+    /// `flushes` says that every append is flushed.
+    pub fn draw(kind: Kind, circumstances: &[Kind], flushes: bool, random: &mut Random) -> Damage {
+        // A running node reads segments, but most other files only when it starts.
+        let running_percent = if kind == Kind::Segment { 40 } else { 15 };
+        // After a power failure, a sole replica may have records only in the journal, where the oracle does not look.
+        let may_lose_power = flushes && !circumstances.contains(&Kind::SoleReplica);
+        let timing = if circumstances.contains(&Kind::Outage) && random.one_in(2) {
+            Timing::Outage
+        } else if random.percent(running_percent) {
+            Timing::Running
+        } else if may_lose_power && random.one_in(3) {
+            Timing::Crash(Crash::PowerLoss)
+        } else {
+            *random.pick(&[Timing::Shutdown, Timing::Crash(Crash::Kill)])
+        };
+        let is_segment = matches!(
+            kind,
+            Kind::Segment | Kind::InternalSegment | Kind::SoleSegment
+        );
+        let mut harms = [Harm::Flip, Harm::Decay].repeat(3);
+        // A voter cannot tell a shorter journal from a backup, with which it may elect a stale leader.
+        let only_bits =
+            timing == Timing::Running || timing == Timing::Outage && kind == Kind::ClusterMetadata;
+        if !only_bits {
+            harms.extend([Harm::Truncate, Harm::Remove]);
+            if is_segment {
+                harms.extend([Harm::Truncate, Harm::RemoveSegment, Harm::RemoveSegment]);
+            }
+        }
+        let extents = match is_segment || kind == Kind::RemoteMetadata {
+            true => [Extent::One, Extent::Third, Extent::Third, Extent::All],
+            false => [Extent::Third, Extent::All, Extent::All, Extent::All],
+        };
+        Damage {
+            timing,
+            harm: *random.pick(&harms),
+            extent: *random.pick(&extents),
+        }
+    }
+}
+
 impl Run<'_> {
     /// Damages files of that kind under a running node, or between its end and its next start.
-    pub fn damage(&mut self, kind: Kind) {
+    pub fn damage(&mut self, kind: Kind, damage: Damage) {
         let mut machines = self.machines();
         machines.retain(|machine| {
             let (disk, files) = (self.disk(*machine), self.files(*machine, kind));
@@ -44,38 +115,19 @@ impl Run<'_> {
         }
         let machine = *self.random.pick(&machines);
         self.victim = machine;
-        let is_outage = self.scenario.has(Kind::Outage) && !self.random.one_in(4);
-        // A running node reads segments, but most other files only when it starts.
-        let running_percent = if kind == Kind::Segment { 40 } else { 15 };
-        if !is_outage && self.random.percent(running_percent) {
-            return self.harm_files(machine, kind, &[Harm::Flip, Harm::Decay]);
-        }
-        let mut harms = [Harm::Flip, Harm::Decay].repeat(3);
-        // A voter cannot tell a shorter journal from a backup, with which it may elect a stale leader.
-        if !(is_outage && kind == Kind::ClusterMetadata) {
-            harms.extend([Harm::Truncate, Harm::Remove]);
-        }
-        if matches!(
-            kind,
-            Kind::Segment | Kind::InternalSegment | Kind::SoleSegment
-        ) {
-            harms.extend([Harm::Truncate, Harm::RemoveSegment, Harm::RemoveSegment]);
-        }
-        if is_outage {
-            return self.damage_in_outage(machine, kind, &harms);
-        }
-        // After a power failure, a sole replica may have records only in the journal, where the oracle does not look.
-        let may_lose_power = !self.scenario.has(Kind::SoleReplica);
-        let crash = self
-            .any_end()
-            .map(|how| if may_lose_power { how } else { Crash::Kill });
+        let crash = match damage.timing {
+            Timing::Running => return self.harm_files(machine, kind, damage),
+            Timing::Outage => return self.damage_in_outage(machine, kind, damage),
+            Timing::Shutdown => None,
+            Timing::Crash(how) => Some(how),
+        };
         self.halt(&[machine], crash);
-        self.harm_files(machine, kind, &harms);
+        self.harm_files(machine, kind, damage);
         self.fleet.resume(&[machine]);
     }
 
     /// One node misses records and a change of the metadata. Then all crash, and it returns first, with the damaged one.
-    fn damage_in_outage(&mut self, machine: usize, kind: Kind, harms: &[Harm]) {
+    fn damage_in_outage(&mut self, machine: usize, kind: Kind, damage: Damage) {
         let mut others = self.machines();
         others.retain(|other| *other != machine);
         let first = usize::from(self.is_single_controller(others[0]));
@@ -84,7 +136,7 @@ impl Run<'_> {
         self.fleet.run_for(SECOND_US);
         self.change_retention(None);
         self.halt(&[&others[..], &[machine]].concat(), Some(Crash::Kill));
-        self.harm_files(machine, kind, harms);
+        self.harm_files(machine, kind, damage);
         self.fleet.resume(&[stale, machine]);
         self.fleet.run_for(4 * SECOND_US);
         self.note(format!("machines {others:?} return last"));
@@ -92,7 +144,7 @@ impl Run<'_> {
     }
 
     /// Harms some or all files of one name or suffix.
-    fn harm_files(&mut self, machine: usize, kind: Kind, harms: &[Harm]) {
+    fn harm_files(&mut self, machine: usize, kind: Kind, damage: Damage) {
         let mut files = self.files(machine, kind);
         if files.is_empty() {
             return;
@@ -100,14 +152,13 @@ impl Run<'_> {
         let chosen = self.pick_class(machine, &files);
         files.retain(|path| class(path) == chosen);
         self.random.shuffle(&mut files);
-        let (some, all) = (files.len().div_ceil(3), files.len());
-        let counts = match chosen.ends_with(".log") {
-            true => [1, some, some, all],
-            false => [some, all, all, all],
-        };
-        files.truncate(*self.random.pick(&counts));
+        files.truncate(match damage.extent {
+            Extent::One => 1,
+            Extent::Third => files.len().div_ceil(3),
+            Extent::All => files.len(),
+        });
         files.sort();
-        let harm = *self.random.pick(harms);
+        let harm = damage.harm;
         self.history.borrow_mut().has_damage = true;
         self.fleet.set_damaged(machine, true);
         self.count("damaged files", files.len());
@@ -151,7 +202,13 @@ impl Run<'_> {
         let is_aimed = !starts.is_empty() && self.random.one_in(2);
         let is_text = content.is_ascii() && content.ends_with(b"\n");
         let digits = (0..length).filter(|at| is_text && content[*at].is_ascii_digit());
-        let digits: Vec<usize> = digits.collect();
+        let mut digits: Vec<usize> = digits.collect();
+        // Another version or count is seen at once. The entries follow those two lines, and end with an offset.
+        let line_ends = digits.iter().filter(|at| content[**at + 1] == b'\n');
+        let offsets: Vec<usize> = line_ends.skip(2).copied().collect();
+        if !offsets.is_empty() && !self.random.one_in(4) {
+            digits = offsets;
+        }
         let (position, bit) = match harm {
             Harm::Remove | Harm::RemoveSegment => {
                 let siblings = disk.files(path.parent().expect("it is in a directory"));

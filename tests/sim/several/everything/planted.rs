@@ -1,9 +1,11 @@
 //! Plants losses that the broker once had. No run is made for them: a search plays the ordinary seeds, and only skips those
 //! whose incidents cannot show the loss.
 
+use super::damage::{Extent, Harm, Timing};
 use super::kinds::{self, Kind, Kind::*};
 use super::run;
-use super::scenario::{LEADS_US, Scenario, draw_kinds};
+use super::scenario::{ARCHIVE, LEADS_US, Scenario, draw_kinds};
+use crate::disk::Crash;
 use crate::runs::{mutation_of_the_environment, number, on_all_cores};
 use crate::trace::Detail;
 use millstream::internal::Bug;
@@ -13,6 +15,7 @@ use std::sync::Mutex;
 const SEEDS_MAX: usize = 50;
 /// Circumstances that only make a run longer.
 const COSTLY: [Kind; 2] = [Moves, StoreTrouble];
+const BITS: [Harm; 2] = [Harm::Flip, Harm::Decay];
 
 struct Search {
     bug: Bug,
@@ -38,18 +41,25 @@ const fn search(bug: Bug, incidents: &'static [Kind], first: u64) -> Search {
 const SEARCHES: &[Search] = &[
     search(Bug::OwnLogStartAnnounced, &[Rebuild, Tiering], 0).among(copies_only_local_tail),
     search(Bug::RecoveredUntiered, &[RecoverWithoutCopy], 0),
-    search(Bug::TimeIndexTrusted, &[TimeIndex, TimeIndex], 0),
-    search(Bug::SnapshotLossIgnored, &[Snapshot, Snapshot], 0),
-    search(Bug::EpochsNotChecked, &[Epochs, Epochs], 0),
+    search(Bug::TimeIndexTrusted, &[TimeIndex], 0)
+        .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Decay])),
+    search(Bug::SnapshotLossIgnored, &[Snapshot], 0).among(replays_from_local_start),
+    search(Bug::EpochsNotChecked, &[Epochs], 0).among(flips_epochs_of_archive),
     search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 0).with(&[SoleReplica]),
     search(Bug::LeadershipNotConfirmed, &[Pause], 0).among(has_long_sessions),
-    search(Bug::ShareBatchNotVerified, &[Segment], 0).among(is_read_late),
+    search(Bug::ShareBatchNotVerified, &[Segment], 0).among(is_shared_first),
     search(Bug::MissingStoreEndsNode, &[NoStore], 0),
-    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 0).with(&[SoleRemoteMetadata, Outage]),
+    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 0)
+        .with(&[SoleRemoteMetadata, Outage])
+        .among(|it| hits_all(it, Timing::Outage, &BITS)),
     search(Bug::RemoteMetadataNotRebuilt, &[EmptyRemoteMetadata], 0),
-    search(Bug::TxnIndexTrusted, &[TxnIndex, TxnIndex], 0),
-    search(Bug::DamagedFrameTruncated, &[ClusterMetadata], 0).with(&[Outage]),
-    search(Bug::CheckpointNotChecked, &[Checkpoint, Checkpoint], 0),
+    search(Bug::TxnIndexTrusted, &[TxnIndex], 0)
+        .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Remove])),
+    search(Bug::DamagedFrameTruncated, &[ClusterMetadata], 0)
+        .with(&[Outage])
+        .among(|it| it.plan.voters > 0 && hits_all(it, Timing::Outage, &[Harm::Decay])),
+    search(Bug::CheckpointNotChecked, &[Checkpoint], 0)
+        .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Flip])),
 ];
 
 /// The bug that `SIM_MUTATION` names.
@@ -104,6 +114,29 @@ impl Search {
     }
 }
 
+/// Whether the last incident does one of these harms to all files of a name, at that time.
+fn hits_all(scenario: &Scenario, timing: Timing, harms: &[Harm]) -> bool {
+    let last = scenario.damages.last();
+    last.is_some_and(|it| {
+        it.timing == timing && it.extent == Extent::All && harms.contains(&it.harm)
+    })
+}
+
+/// A crash has the transaction index rebuilt, without the snapshot at the local start.
+fn replays_from_local_start(scenario: &Scenario) -> bool {
+    hits_all(scenario, Timing::Crash(Crash::Kill), &BITS)
+        && scenario
+            .setting("log.flush.offset.checkpoint.interval.ms")
+            .is_none()
+}
+
+/// Most entries of the checkpoint are for records that are only remote.
+fn flips_epochs_of_archive(scenario: &Scenario) -> bool {
+    let mut topics = scenario.topics.iter();
+    hits_all(scenario, Timing::Shutdown, &[Harm::Flip])
+        && topics.any(|it| it.name == ARCHIVE && it.limit("local.retention.bytes") == Some(1))
+}
+
 /// A rebuilt replica skips the records that are in the bucket.
 fn copies_only_local_tail(scenario: &Scenario) -> bool {
     scenario.setting("follower.fetch.last.tiered.offset.enable") == Some("true")
@@ -115,8 +148,8 @@ fn has_long_sessions(scenario: &Scenario) -> bool {
 }
 
 /// The late share group meets the damage before a plain consumer has it repaired.
-fn is_read_late(scenario: &Scenario) -> bool {
-    LEADS_US.iter().all(|us| *us <= scenario.lead_us)
+fn is_shared_first(scenario: &Scenario) -> bool {
+    hits_all(scenario, Timing::Running, &BITS) && LEADS_US.iter().all(|us| *us <= scenario.lead_us)
 }
 
 /// With `SIM_MUTATION` and `SIM_EVERYTHING=20` it tells how many of so many seeds catch that bug.

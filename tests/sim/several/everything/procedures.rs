@@ -1,5 +1,6 @@
 //! What the operator does, as docs/recovery.md, docs/tiered-storage.md and docs/operations.md describe it.
 
+use super::damage::Damage;
 use super::kinds::Kind;
 use super::oracle::Record;
 use super::run::Run;
@@ -23,7 +24,7 @@ const HIGH_WATERMARK: i64 = -1;
 
 impl Run<'_> {
     /// Plays an incident. The nodes have been started again when it returns.
-    pub fn perform(&mut self, kind: Kind) {
+    pub fn perform(&mut self, kind: Kind, damage: Damage) {
         let machine = self.any_machine();
         match kind {
             Kind::Restart => self.restart(machine),
@@ -37,7 +38,7 @@ impl Run<'_> {
             Kind::DeleteRecords => self.delete_old_records(),
             Kind::EmptyRemoteMetadata => self.empty_remote_metadata(machine),
             Kind::NoStore => self.run_without_store(machine),
-            _ => self.damage(kind),
+            _ => self.damage(kind, damage),
         }
     }
 

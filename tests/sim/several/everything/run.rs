@@ -139,9 +139,9 @@ impl<'a> Run<'a> {
         for topic in &self.scenario.topics {
             self.create(topic);
         }
-        for _ in 0..2 {
+        let first = self.any_machine();
+        for machine in [first, (first + 1) % self.machines().len()] {
             self.fleet.run_for(WARM_UP_US);
-            let machine = self.any_machine();
             self.prefer(machine);
         }
         self.fleet.run_for(WARM_UP_US);
@@ -150,7 +150,7 @@ impl<'a> Run<'a> {
             if self.scenario.has(Kind::Moves) {
                 self.begin_moves();
             }
-            self.perform(*kind);
+            self.perform(*kind, self.scenario.damages[index]);
             self.mend();
             self.lead(self.victim);
             if index + 1 == self.scenario.incidents.len() {
@@ -169,7 +169,7 @@ impl<'a> Run<'a> {
         self.fleet.heal();
         self.start_late_group();
         for group in &mut self.deliveries.borrow_mut().groups {
-            group.idle_percent = IDLE_PERCENT;
+            group.idle_percent = 0;
         }
         self.history.borrow_mut().idle_percent = 0;
         self.fleet.audit.ledger.borrow_mut().phase = Phase::Finishing;

@@ -1,5 +1,6 @@
 //! What a seed decides before the run: the cluster, its topics and the order of the incidents.
 
+use super::damage::Damage;
 use super::kinds::Kind;
 use crate::random::Random;
 use crate::several::faults::SECOND_US;
@@ -48,6 +49,8 @@ pub struct Scenario {
     pub plan: Plan,
     pub topics: Vec<Topic>,
     pub incidents: Vec<Kind>,
+    /// One for each incident, which uses it if it damages files.
+    pub damages: Vec<Damage>,
     pub circumstances: Vec<Kind>,
     /// Every append is flushed, through the journal. Otherwise only those of some topics are.
     pub flushes: bool,
@@ -61,7 +64,10 @@ impl Scenario {
         let random = &mut Random::new(seed).fork("everything");
         let flushes = random.one_in(2);
         let all = [&incidents[..], &circumstances[..]].concat();
+        let damage = |kind: &Kind| Damage::draw(*kind, &circumstances, flushes, random);
+        let damages: Vec<Damage> = incidents.iter().map(damage).collect();
         Scenario {
+            damages,
             plan: draw_plan(seed, &all, flushes, random),
             topics: draw_topics(circumstances.contains(&Kind::SoleReplica), random),
             incidents,
