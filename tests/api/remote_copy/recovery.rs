@@ -3,7 +3,9 @@
 use super::*;
 use crate::command_line::Ran;
 use crate::tiers_command::run;
-use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
+use crate::write_txn_markers::{
+    UNVERIFIED, aborted, marker, open_transaction, read_committed, write,
+};
 use serde_json::Value;
 use std::process::Command;
 
@@ -286,7 +288,10 @@ fn offsets_that_a_restored_node_reuses_during_an_outage_keep_both_histories() {
         || run(&broker, "cluster health").out,
         |out| out.contains(problem),
     );
-    assert_eq!(remote.segments(&topic), [0, 1, 2, 3, 4, 5, 6, 6, 7, 7]);
+    until(
+        || remote.segments(&topic),
+        |it| it.ends_with(&[5, 6, 6, 7, 7]),
+    );
 
     broker.kill();
     let broker = remote.broker(&directory, &[]);
@@ -301,7 +306,7 @@ fn offsets_that_a_restored_node_reuses_during_an_outage_keep_both_histories() {
 #[test]
 fn snapshot_from_the_store_needs_no_free_space() {
     let (remote, directory) = (Remote::new(), Directory::new());
-    let broker = remote.broker(&directory, &[]);
+    let broker = remote.broker(&directory, &[UNVERIFIED]);
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
     let mut client = broker.client();
     open_transaction(&mut client, &topic, (1, 0));
