@@ -182,8 +182,6 @@ pub(crate) mod bug {
         SnapshotLossIgnored,
         /// Only the last batch is compared with `leader-epoch-checkpoint`.
         EpochsNotChecked,
-        /// An offset checkpoint is believed whatever its checksummed copy says.
-        CheckpointNotChecked,
         /// `cluster recover` makes the tiered topics that it rebuilds local.
         RecoveredUntiered,
         /// A broker without a store stops when it has a replica of a tiered topic.

@@ -99,7 +99,7 @@ fn keep_tiered(
     image: &mut Image,
     tiered: &[(&str, PartitionIndex)],
 ) -> Result<Option<String>, RecoverError> {
-    if tiered.is_empty() {
+    if tiered.is_empty() || Bug::RecoveredUntiered.is_planted() {
         return Ok(None);
     }
     let list = Vec::from_iter(tiered.iter().map(|(name, _)| *name)).join(", ");

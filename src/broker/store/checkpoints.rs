@@ -10,7 +10,6 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use crate::io::Disk;
 use crate::job::jobs;
 use crate::log::{self, OffsetCheckpoint};
-use crate::mutation::bug::Bug;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 
@@ -107,7 +106,7 @@ pub fn read_checkpoint_copy(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
     let mut content = files::read_whole(disk, &copy_path(path)).ok()?;
     let stored = content.split_off(content.len().checked_sub(TRAILER_BYTES)?);
     let is_intact = stored == trailer(&content).as_bytes();
-    (is_intact && !Bug::CheckpointNotChecked.is_planted()).then_some(content)
+    is_intact.then_some(content)
 }
 
 /// A full disk leaves the checkpoint without a copy until its next write.

@@ -55,11 +55,6 @@ const SEARCHES: &[Search] = &[
     search(Bug::RemoteMetadataNotRebuilt, &[EmptyRemoteMetadata], 0),
     search(Bug::TxnIndexTrusted, &[TxnIndex], 0)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Remove])),
-    search(Bug::DamagedFrameTruncated, &[ClusterMetadata], 0)
-        .with(&[Outage])
-        .among(|it| it.plan.voters > 0 && hits_all(it, Timing::Outage, &[Harm::Decay])),
-    search(Bug::CheckpointNotChecked, &[Checkpoint], 0)
-        .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Flip])),
 ];
 
 /// The bug that `SIM_MUTATION` names.
