@@ -571,17 +571,23 @@ impl Loading<'_> {
         let mut cut = None;
         let at = count - 1;
         let base = self.files.segments[at].base;
-        let damaged = self.damaged_index(at)?;
+        let mut damaged = self.damaged_index(at)?;
+        let mut trusted = match damaged {
+            None => self.trust_last(at)?,
+            Some(_) => None,
+        };
+        // No verification covers an entry beyond the log's end, and it would abort all that its producer commits.
+        if let Some(last) = &trusted
+            && last.aborted.last().is_some_and(|it| it.marker >= last.end)
+        {
+            (damaged, trusted) = (Some(FileKind::TxnIndex), None);
+        }
         if let Some(kind) = damaged {
             self.found.push(Found::Index {
                 segment: base,
                 kind,
             });
         }
-        let trusted = match damaged {
-            None => self.trust_last(at)?,
-            Some(_) => None,
-        };
         let last = match trusted {
             Some(last) => last,
             None => {

@@ -104,6 +104,32 @@ fn a_txnindex_of_markers_beyond_its_segment_is_built_anew() {
     assert_eq!(store.log.aborted.len(), 100);
 }
 
+#[test]
+fn a_txnindex_with_a_marker_beyond_the_log_end_is_rebuilt() {
+    let (config, disk) = left_behind();
+    let loaded = disk.load(config.clone(), 0, false);
+    let intact = disk.open(loaded).close();
+    let (segment, kind) = (Offset(100), FileKind::TxnIndex);
+    for marker in [200_i64, 199 + (1 << 55)] {
+        let mut disk = intact.clone();
+        let index = disk.files.get_mut(&(segment, kind)).unwrap();
+        index[49 * 34..][18..26].copy_from_slice(&marker.to_be_bytes());
+        let loaded = disk.load(config.clone(), 200, true);
+        assert_eq!(loaded.found, [Found::Index { segment, kind }]);
+        let store = disk.open(loaded);
+        assert!(
+            store
+                .log
+                .aborted_between(Offset(200), Offset(201))
+                .is_empty()
+        );
+        assert_eq!(
+            store.disk.files[&(segment, kind)],
+            intact.files[&(segment, kind)]
+        );
+    }
+}
+
 /// Between two entries of the index, too: a reader gets all that lies before it, and not a batch more.
 #[test]
 fn where_the_oldest_open_transaction_begins_is_known_exactly() {
