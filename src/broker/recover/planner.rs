@@ -120,6 +120,7 @@ pub fn plan(
         &mut state.image,
         &sources,
         options.force,
+        &mut random,
     )?);
     let survivors = Survivors::new(config.node_id, &state.image, &sources);
     survivors.skip_ahead(&mut state, options.now)?;

@@ -232,6 +232,41 @@ fn read_replica(
     })
 }
 
+/// The partitions in a log directory that have neither a topic id nor records. A power failure leaves them, because the
+/// id is synced only before the first append.
+pub(super) fn unidentified_partitions(
+    disk: &dyn Disk,
+    root: &Path,
+) -> Result<Vec<(String, PartitionIndex)>, RecoverError> {
+    let mut found = Vec::new();
+    for entry in entries(disk, root).map_err(at(root))? {
+        let path = root.join(&entry.name);
+        if let Some((topic, index)) = partition_of(&entry)
+            && files::topic_of(disk, &path).map_err(at(&path))?.is_none()
+            && is_new_log(disk, &path).map_err(at(&path))?
+        {
+            found.push((topic.to_owned(), index));
+        }
+    }
+    Ok(found)
+}
+
+/// Whether the directory is a log that has never had a record.
+fn is_new_log(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    let entries = entries(disk, path)?;
+    let is_log_file =
+        |entry: &Entry| [files::PARTITION_METADATA, files::LEADER_EPOCHS].contains(&&*entry.name);
+    match segments(&entries)[..] {
+        [] => Ok(entries.is_empty() || entries.iter().any(is_log_file)),
+        [Offset(0)] => {
+            let segment = path.join(log::file_name(Offset(0), FileKind::Log));
+            let file = disk.open(&segment, OpenMode::Read)?;
+            Ok(disk.info(&file)?.length == 0)
+        }
+        _ => Ok(false),
+    }
+}
+
 /// The topic and index of a `<topic>-<partition>` directory other than the metadata log.
 pub(super) fn partition_of(entry: &Entry) -> Option<(&str, PartitionIndex)> {
     let (topic, index) = entry.name.rsplit_once('-')?;

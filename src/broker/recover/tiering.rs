@@ -229,7 +229,9 @@ impl NamedSegments {
 }
 
 /// Running brokers are left out: they have a copy of the metadata, and so of the topics' settings.
-fn directories<'a>(sources: &'a [&'a Source]) -> impl Iterator<Item = (&'a PathBuf, &'a Source)> {
+pub(super) fn directories<'a>(
+    sources: &'a [&'a Source],
+) -> impl Iterator<Item = (&'a PathBuf, &'a Source)> {
     sources.iter().filter_map(|source| match &source.origin {
         Origin::Directory(root, _) => Some((root, *source)),
         Origin::Broker(_) => None,

@@ -1,14 +1,16 @@
 //! Adds the topics and partitions that exist as directories but in no copy of the metadata.
 
 use super::planner::apply;
+use super::source::unidentified_partitions;
 use super::{RecoverError, Source, tiering};
 use crate::config::BrokerConfig;
 use crate::io::Disk;
 use crate::metadata::{Image, NO_LEADER, OFFSETS_TOPIC_NAME, Resource, SHARE_STATE_TOPIC_NAME};
 use crate::mutation::bug::Bug;
+use crate::random::Random;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::txn;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::types::{NodeId, PartitionIndex, TopicId, Uuid};
 use crate::wire::{ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 use millstream_remote::METADATA_TOPIC;
 
@@ -33,10 +35,21 @@ pub(super) fn add_missing(
     image: &mut Image,
     sources: &[&Source],
     force: bool,
+    random: &mut Random,
 ) -> Result<Vec<String>, RecoverError> {
+    let unidentified = find_unidentified(disk, image, sources)?;
+    let mut missing = find_missing(image, sources);
+    // Keys and groups map to partitions by their count, so an empty partition matters too.
+    for (name, index, node) in &unidentified {
+        let name = name.as_str();
+        let known = missing.keys().find(|key| key.0 == name).map(|key| key.1);
+        let id = known.unwrap_or_else(|| Uuid::from_random(random.bytes()));
+        let holders = missing.entry((name, id)).or_default();
+        holders.entry(index.0).or_default().insert(*node);
+    }
     let mut unknown = Vec::new();
     let mut rebuilt = Vec::new();
-    for ((name, id), holders) in find_missing(image, sources) {
+    for ((name, id), holders) in missing {
         match image.topic(name).map(|topic| topic.id) {
             Some(known) if known == id => {}
             Some(known) if rebuilt.contains(&name) => {
@@ -186,6 +199,26 @@ fn find_missing<'a>(
         }
     }
     missing
+}
+
+/// The empty replicas without a topic id. Beside a copy of the metadata there are none: they may be a deleted topic's.
+fn find_unidentified(
+    disk: &dyn Disk,
+    image: &Image,
+    sources: &[&Source],
+) -> Result<Vec<(String, PartitionIndex, NodeId)>, RecoverError> {
+    let mut found = Vec::new();
+    if sources.iter().any(|source| source.metadata.is_some()) {
+        return Ok(found);
+    }
+    for (root, source) in tiering::directories(sources) {
+        for (name, index) in unidentified_partitions(disk, root)? {
+            if image.topic(&name).is_none() {
+                found.push((name, index, source.node));
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The settings override the broker's defaults, which could delete records that the topic used to keep.

@@ -398,6 +398,32 @@ fn a_single_node_is_rebuilt_and_default_retention_spares_its_records() {
 }
 
 #[test]
+fn empty_partitions_whose_topic_id_was_not_synced_are_rebuilt() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let (used, unused) = (broker.topic("used", 3), broker.topic("unused", 1));
+    broker.client().append(&used, 0, batch(&["kept"]));
+    let ids = [(&used, 2), (&unused, 0)]
+        .map(|(topic, index)| broker.partition(topic, index).join("partition.metadata"));
+    until(|| ids.iter().all(|path| path.exists()), |exist| *exist);
+    broker.stop();
+    for path in &ids {
+        std::fs::write(path, "").unwrap();
+    }
+    remove_dir_all(directory.data().join(DIRECTORY)).unwrap();
+    recover(&directory.data(), &[], &["--execute"]).ok();
+
+    let broker = Broker::start(&directory, &[]);
+    let mut client = broker.client();
+    until(
+        || client.produce(&used, 2, batch(&["new"])),
+        |response| response.error_code.is_none(),
+    );
+    until(|| partition(&mut client, &unused), Option::is_some);
+    assert_values(client, &used, &["kept"]);
+}
+
+#[test]
 fn a_replaced_controller_that_starts_again_stops() {
     let mut nodes = Nodes::start();
     let topic = nodes.topic("t", &[1, 2, 3]);
