@@ -386,6 +386,8 @@ struct Survivors<'a> {
     sources: &'a [&'a Source],
     running: Vec<NodeId>,
     unheard: Vec<NodeId>,
+    /// Every partition counts as having reached this leader epoch.
+    epoch_floor: LeaderEpoch,
     logs: SortedMap<PartitionId, Vec<(NodeId, &'a Replica)>>,
 }
 
@@ -406,11 +408,21 @@ impl<'a> Survivors<'a> {
             broker.id != controller && !is_heard
         });
         let running = sources.iter().filter(|source| source.is_running());
+        // Epochs without records are not durable in a log. Without a copy of the metadata, only other partitions show
+        // that an earlier recovery has skipped ahead. No CRC covers an epoch, so one that would exhaust the range is ignored.
+        let has_copy = sources.iter().any(|source| source.metadata.is_some());
+        let epoch_floor = sources
+            .iter()
+            .flat_map(|source| &source.replicas)
+            .map(|replica| replica.highest_epoch)
+            .filter(|epoch| !has_copy && epoch.0 < i32::MAX / 2)
+            .fold(LeaderEpoch::UNKNOWN, LeaderEpoch::max);
         Survivors {
             controller,
             sources,
             running: running.map(|source| source.node).collect(),
             unheard: unheard.map(|broker| broker.id).collect(),
+            epoch_floor,
             logs,
         }
     }
@@ -584,7 +596,8 @@ impl<'a> Survivors<'a> {
             .logs_of(id)
             .iter()
             .map(|(_, replica)| replica.highest_epoch);
-        let mut leader_epoch = in_logs.fold(partition.leader_epoch, LeaderEpoch::max);
+        let known = partition.leader_epoch.max(self.epoch_floor);
+        let mut leader_epoch = in_logs.fold(known, LeaderEpoch::max);
         let mut partition_epoch = partition.partition_epoch;
         for (_, other) in self
             .copies()

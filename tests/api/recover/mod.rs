@@ -424,6 +424,36 @@ fn empty_partitions_whose_topic_id_was_not_synced_are_rebuilt() {
 }
 
 #[test]
+fn a_second_recovery_without_a_copy_does_not_repeat_an_idle_partitions_epochs() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let (busy, idle) = (broker.topic("busy", 1), broker.topic("idle", 1));
+    broker.client().append(&busy, 0, batch(&["first"]));
+    broker.client().append(&idle, 0, batch(&["only"]));
+    let checkpoint = broker.partition(&idle, 0).join("leader-epoch-checkpoint");
+    broker.stop();
+    let synced = std::fs::read(&checkpoint).unwrap();
+    let epochs = [(); 2].map(|()| {
+        std::fs::write(&checkpoint, &synced).unwrap();
+        remove_dir_all(directory.data().join(DIRECTORY)).unwrap();
+        recover(&directory.data(), &[], &["--execute"]).ok();
+        let broker = Broker::start(&directory, &[]);
+        let mut client = broker.client();
+        until(
+            || client.produce(&busy, 0, batch(&["next"])),
+            |response| response.error_code.is_none(),
+        );
+        let led = until(
+            || partition(&mut client, &idle).expect("the topic exists"),
+            |state| state.leader_id >= 0,
+        );
+        broker.stop();
+        led.leader_epoch
+    });
+    assert!(epochs[0] < epochs[1], "{epochs:?}");
+}
+
+#[test]
 fn a_replaced_controller_that_starts_again_stops() {
     let mut nodes = Nodes::start();
     let topic = nodes.topic("t", &[1, 2, 3]);
