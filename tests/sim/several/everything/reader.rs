@@ -28,6 +28,9 @@ pub struct Passes {
     /// The CRC and the base offset of each batch with a flipped bit in that offset, which the CRC does not cover. Such a
     /// batch counts as corrupt.
     pub misplaced: BTreeSet<(u32, i64)>,
+    /// The offsets whose last intact copy an incident has destroyed. A reader that finds one corrupt skips it, as the
+    /// manual prescribes.
+    pub destroyed: BTreeSet<(Target, i64)>,
 }
 
 /// See the module.
@@ -79,6 +82,7 @@ impl Script for Reader {
         let Passes {
             by_target,
             misplaced,
+            destroyed,
         } = &mut *passes;
         let pass = by_target.get_mut(&self.target).expect("it has begun");
         let from = pass.position;
@@ -104,6 +108,12 @@ impl Script for Reader {
                 pass.is_done = pass.position >= pass.end.max(result.last_stable_offset);
             }
             _ => {}
+        }
+        if pass.obstacle == Some(ErrorCode::CORRUPT_MESSAGE)
+            && destroyed.contains(&(self.target, pass.position))
+        {
+            pass.position += 1;
+            pass.is_done = pass.position >= pass.end.max(result.last_stable_offset);
         }
         let has_advanced = pass.position > from;
         drop(passes);

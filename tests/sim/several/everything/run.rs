@@ -312,6 +312,8 @@ impl<'a> Run<'a> {
             let records = describe(lost.iter().copied());
             self.note(format!("that destroys the last copy of {records}"));
             self.count("records destroyed", lost.len());
+            let offsets = lost.iter().map(|record| (record.0, record.1));
+            self.passes.borrow_mut().destroyed.extend(offsets);
             self.oracle.borrow_mut().release(lost);
         }
     }
