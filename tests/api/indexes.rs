@@ -8,6 +8,7 @@ use crate::settings::{TOPIC, set};
 use crate::tiers_command::{Bucket, await_remote, run};
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::types::Timestamp;
+use millstream::wire::ErrorCode;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -362,4 +363,33 @@ fn an_index_entry_that_names_a_later_batch_hides_no_records() {
         |fetched| !fetched.records.is_empty(),
     );
     assert_eq!(values(fetched.records), ["value 2", "value 3"]);
+}
+
+/// Writes the offsets 0 to 4, of which four fill the first segment, and stops the broker. Returns the partition's directory.
+fn stop_after_five_batches(directory: &Directory) -> (Topic, PathBuf) {
+    let broker = Broker::start(directory, &SETTINGS);
+    let topic = broker.topic_with("t", 1, &FOUR_BATCHES);
+    for value in 0..5 {
+        broker
+            .client()
+            .append(&topic, 0, batch(&[&format!("value {value}")]));
+    }
+    let partition = broker.partition(&topic, 0);
+    broker.stop();
+    (topic, partition)
+}
+
+#[test]
+fn a_batch_whose_length_exceeds_its_segment_is_not_sent() {
+    let directory = Directory::new();
+    let (topic, partition) = stop_after_five_batches(&directory);
+    // The highest byte of the first batch's length.
+    let size = batch(&["value 0"]).len();
+    flip(&file(&partition, 0, "log"), 4 * size - 8, 0x10);
+    let broker = Broker::start(&directory, &SETTINGS);
+    // The second fetch would use a size that the first has cached.
+    for _ in 0..2 {
+        let fetched = broker.client().fetch(&topic, 0, 0);
+        assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
+    }
 }

@@ -214,6 +214,7 @@ impl Log {
             size,
             last,
         } = step
+            && self.fits_in_segment(segment, position, size.into())
         {
             if segment == self.active.tail.base {
                 let index = OffsetIndex::new(segment, &self.active.indexes.offsets);
@@ -246,6 +247,11 @@ impl Log {
         } else {
             0
         }
+    }
+
+    /// Whether a batch of that size at that position ends within the segment. No CRC covers a batch's length.
+    pub(crate) fn fits_in_segment(&self, segment: Offset, position: u64, size: u64) -> bool {
+        position + size <= self.segment_size(segment)
     }
 
     /// The place to go on at when `segment` has no batch at or behind an offset: the base of the next

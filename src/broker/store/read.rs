@@ -161,6 +161,11 @@ impl Store {
         {
             ScanStep::Found { last, .. } if last >= self.log.next_offset() => Found::Corrupt,
             ScanStep::Found { last, .. } if last >= self.log.bound(want.isolation) => Found::End,
+            ScanStep::Found { position, size, .. }
+                if !self.log.fits_in_segment(segment, position, size.into()) =>
+            {
+                Found::Corrupt
+            }
             ScanStep::Found { position, size, .. } => {
                 self.slice(segment, position, size, want, out)
             }
