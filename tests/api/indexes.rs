@@ -393,3 +393,31 @@ fn a_batch_whose_length_exceeds_its_segment_is_not_sent() {
         assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
     }
 }
+
+#[test]
+fn an_index_entry_that_its_batch_does_not_confirm_hides_no_records() {
+    let size = batch(&["value 0"]).len() as i32;
+    for entry in [
+        // The offset is too low.
+        [0, 2 * size],
+        // One byte before a batch, its header reads as that of a huge message of format 0.
+        [0, 3 * size - 1],
+        // No header fits there.
+        [0, 4 * size - 5],
+    ] {
+        let directory = Directory::new();
+        let (topic, partition) = stop_after_five_batches(&directory);
+        let index = entry.map(i32::to_be_bytes).concat();
+        fs::write(file(&partition, 0, "index"), index).unwrap();
+        let broker = Broker::start(&directory, &SETTINGS);
+        let fetched = until(
+            || broker.client().fetch(&topic, 0, 0),
+            |fetched| !fetched.records.is_empty(),
+        );
+        assert_eq!(
+            values(fetched.records),
+            ["value 0", "value 1", "value 2", "value 3"],
+            "{entry:?}"
+        );
+    }
+}

@@ -233,6 +233,7 @@ impl Integrity<'_> {
                     .max();
                 Found::ReadHeaders(Scan {
                     from: scan.from.max(passed.unwrap_or(0)),
+                    is_from_index: scan.is_from_index && passed.is_none_or(|end| end < scan.from),
                     ..scan
                 })
             }

@@ -2,7 +2,7 @@
 //! beside the lane.
 
 use super::{Background, Store, jobs};
-use crate::batch::HEADER_BYTES;
+use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{File, FileRange};
 use crate::job::Operations;
 use crate::log::{Isolation, Located, ScanStep};
@@ -51,6 +51,8 @@ pub struct Scan {
     pub(super) from: u64,
     /// Behind the last header that may be meant.
     pub(super) to: u64,
+    /// Only an index entry says so, and the header there has to confirm it.
+    pub(super) is_from_index: bool,
     /// The batch before it was small.
     pub(super) is_dense: bool,
     /// The store's when it was found: after a swap of segments a position means nothing.
@@ -104,6 +106,7 @@ impl Store {
                     segment,
                     from,
                     to,
+                    is_from_index: from > 0,
                     is_dense: false,
                     generation: self.generation,
                 }),
@@ -155,6 +158,16 @@ impl Store {
             return self.locate(want, out);
         }
         let segment = scan.segment;
+        if scan.is_from_index && !self.confirms_entry(scan, bytes, want.offset) {
+            let from_start = Found::ReadHeaders(Scan {
+                from: 0,
+                to: self.log.segment_size(segment),
+                is_from_index: false,
+                is_dense: true,
+                ..*scan
+            });
+            return self.integrity().avoid_corruption(want, from_start);
+        }
         let found = match self
             .log
             .scan_headers(segment, bytes, scan.from, scan.to, want.offset)
@@ -173,6 +186,7 @@ impl Store {
             ScanStep::ReadOn { position } if position == scan.from => Found::Corrupt,
             ScanStep::ReadOn { position } => Found::ReadHeaders(Scan {
                 from: position,
+                is_from_index: false,
                 is_dense: position - scan.from < SCAN_BYTES as u64,
                 ..*scan
             }),
@@ -194,6 +208,22 @@ impl Store {
         } else {
             self.integrity().avoid_corruption(want, found)
         }
+    }
+
+    /// Whether `bytes` begin with a batch of the scan's segment that does not lie after `target`. Otherwise the index
+    /// entry that has led there may be corrupt, and the scan could skip records.
+    fn confirms_entry(&self, scan: &Scan, bytes: &[u8], target: Offset) -> bool {
+        Header::find(bytes).is_some_and(|header| {
+            // The header of an old message names only its last offset, and its entry may name the first.
+            let highest = if header.is_legacy() {
+                self.log.next_offset()
+            } else {
+                target
+            };
+            let size = header.size() as u64;
+            (scan.segment..=highest).contains(&header.base_offset)
+                && self.log.fits_in_segment(scan.segment, scan.from, size)
+        })
     }
 
     fn slice(
