@@ -125,6 +125,23 @@ fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
 }
 
 #[test]
+fn after_a_crash_an_only_replica_serves_the_records_after_a_corrupt_batch() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    for value in ["a", "b", "c"] {
+        broker.client().append(&topic, 0, batch(&[value]));
+    }
+    let segment = first_segment(&broker, &topic);
+    broker.kill();
+    flip(&segment, 2 * batch(&["a"]).len() as u64 - 2, 1);
+    let broker = Broker::start(&directory, &[]);
+    assert_eq!(broker.client().append(&topic, 0, batch(&["d"])), 3);
+    let consumed = run_at(&broker, &["consume", "t", "--from", "2", "--exit"], b"");
+    assert_eq!(consumed.out, "c\nd\n");
+}
+
+#[test]
 fn the_scrubber_rebuilds_an_index_that_would_skip_records() {
     let directory = Directory::new();
     let broker = Broker::start(

@@ -40,7 +40,7 @@ pub enum Found {
         /// Their bytes.
         bytes: u64,
     },
-    /// A sealed segment of a log that was stopped cleanly is damaged. It is kept as it is.
+    /// A sealed segment, or a batch of a log's only replica, is damaged. It is kept as it is.
     Damaged {
         /// The segment.
         segment: Offset,

@@ -6,6 +6,7 @@
 //! An I/O error ends the load. It never cuts: a disk that cannot be read may hold good data.
 
 mod compacted;
+mod corrupt;
 mod snapshots;
 mod start;
 mod undecided;
@@ -163,16 +164,26 @@ pub(super) fn load_replica(
     cleaned: Offset,
     now: Timestamp,
 ) -> Result<Loaded, LoadError> {
-    load_in_tier(config, files, Tier::Local, high_watermark, cleaned, now)
+    load_in_tier(
+        config,
+        files,
+        Tier::Local,
+        high_watermark,
+        cleaned,
+        false,
+        now,
+    )
 }
 
-/// [`load_replica`] for a log that may have records in the remote tier.
+/// [`load_replica`] for a log that may have records in the remote tier. With `keeps_corrupt`, a corrupt batch that
+/// intact ones follow stays in place.
 pub(crate) fn load_in_tier(
     config: LogConfig,
     mut files: Files<'_>,
     tier: Tier,
     high_watermark: Option<Offset>,
     cleaned: Offset,
+    keeps_corrupt: bool,
     now: Timestamp,
 ) -> Result<Loaded, LoadError> {
     if let Some(huge) = files
@@ -198,6 +209,7 @@ pub(crate) fn load_in_tier(
         remote_start: has_remote.then_some(files.log_start),
         now,
         is_sound,
+        keeps_corrupt,
         cleaned,
         committed: high_watermark.unwrap_or(Offset(0)),
         given_up: Vec::new(),
@@ -228,6 +240,8 @@ struct Loading<'a> {
     remote_start: Option<Offset>,
     /// Its batches need not be checked: this process has written them, or has checked them before.
     is_sound: bool,
+    /// See [`corrupt`].
+    keeps_corrupt: bool,
     /// The cleaner's checkpoint.
     cleaned: Offset,
     /// The checkpoint of the high watermark.
@@ -641,7 +655,7 @@ impl Loading<'_> {
     }
 
     /// Reads a segment batch by batch and builds anew what is derived from it. Stops at the first
-    /// batch that is not whole and right.
+    /// batch that is not whole and right, unless that is kept.
     fn recover(
         &mut self,
         at: usize,
@@ -674,12 +688,28 @@ impl Loading<'_> {
         while tail.size < length {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
-            let Some(header) = header else {
+            let Some(mut header) = header else {
                 let format = walk.newer_format(position);
                 let format = format.map_err(failed(base, FileKind::Log))?;
                 read.fault = Some(format.map_or(Fault::NotWhole, Fault::Format));
                 break;
             };
+            let holds = match self.is_sound {
+                true => Ok(true),
+                false => walk.crc_holds(position, &header),
+            };
+            let mut holds = holds.map_err(failed(base, FileKind::Log))?;
+            if !holds {
+                let kept = self.header_of_kept(at, &mut walk, position, &header, read.end);
+                if let Some(kept) = kept.map_err(failed(base, FileKind::Log))? {
+                    self.found.push(Found::Damaged {
+                        segment: base,
+                        position,
+                        fault: Fault::Crc,
+                    });
+                    (header, holds) = (kept, true);
+                }
+            }
             let reaches_over = next.is_some_and(|next| header.last_offset() >= next);
             let fits = follows(&header, base, read.end) && !reaches_over;
             let is_old =
@@ -703,11 +733,6 @@ impl Loading<'_> {
                 read.fault = Some(Fault::GivenUp);
                 break;
             }
-            let holds = match self.is_sound {
-                true => Ok(true),
-                false => walk.crc_holds(position, &header),
-            };
-            let holds = holds.map_err(failed(base, FileKind::Log))?;
             if !holds || !fits {
                 read.fault = Some(match (holds, fits) {
                     (true, _) => Fault::OldOffsets,

@@ -173,12 +173,15 @@ impl LogToLoad {
         }
         let is_compacted = self.config.compact;
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
+        // The broker replays its internal topics, and cannot skip a batch as a consumer can.
+        let name = self.directory.file_name().unwrap_or_default();
+        let keeps_corrupt = !self.is_replicated && !name.as_encoded_bytes().starts_with(b"__");
         let mut opened = open_cut(
             disk,
             &self.directory,
             self.config,
             self.remembered,
-            (self.is_replicated, tier, unwritten),
+            (self.is_replicated, keeps_corrupt, tier, unwritten),
             self.cut,
             self.now,
         )?;
@@ -238,7 +241,7 @@ pub fn open_partition(
         directory,
         config,
         known,
-        (false, Tier::Local, None),
+        (false, false, Tier::Local, None),
         None,
         now,
     )
@@ -251,7 +254,7 @@ fn open_cut(
     directory: &Path,
     config: LogConfig,
     remembered: Remembered,
-    (is_replicated, tier, unwritten): (bool, Tier, Option<&UnwrittenSnapshot>),
+    (is_replicated, keeps_corrupt, tier, unwritten): (bool, bool, Tier, Option<&UnwrittenSnapshot>),
     cut: Option<Cut>,
     now: Timestamp,
 ) -> Result<OpenedLog, LoadFault> {
@@ -322,9 +325,16 @@ fn open_cut(
     let high_watermark = is_replicated.then_some(remembered.high_watermark);
     // The log has just been closed, so its recovery point is its end.
     let is_superseded = matches!(&tier, Tier::Restarted(seed) if seed.supersedes(recovery_point));
-    let mut loaded =
-        log::load_in_tier(config, found, tier, high_watermark, remembered.cleaned, now)
-            .map_err(LoadFault::Log)?;
+    let mut loaded = log::load_in_tier(
+        config,
+        found,
+        tier,
+        high_watermark,
+        remembered.cleaned,
+        keeps_corrupt,
+        now,
+    )
+    .map_err(LoadFault::Log)?;
     let active_base = loaded.log.active_segment().base;
     let active = sources.get(&(active_base, FileKind::Log));
     let active = active.map(LazyFile::open).transpose()?;

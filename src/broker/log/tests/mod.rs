@@ -3,6 +3,7 @@
 
 mod append;
 mod compaction;
+mod corrupt;
 mod derived_files;
 mod fetched;
 mod legacy;
@@ -95,6 +96,7 @@ struct Disk {
     files: SortedMap<(Offset, FileKind), Vec<u8>>,
     epochs: Option<String>,
     is_replicated: bool,
+    keeps_corrupt: bool,
     is_tiered: bool,
     /// As the checkpoint has it, where it lags.
     high_watermark: Option<Offset>,
@@ -306,7 +308,15 @@ impl Disk {
             cut,
         };
         let tier = Tier::of(self.is_tiered);
-        load_in_tier(config, files, tier, self.high_watermark, Offset(0), NOW)
+        load_in_tier(
+            config,
+            files,
+            tier,
+            self.high_watermark,
+            Offset(0),
+            self.keeps_corrupt,
+            NOW,
+        )
     }
 
     /// Does what a load asks for, and goes on from there.
