@@ -685,6 +685,9 @@ impl Loading<'_> {
             .as_ref()
             .and_then(|it| it.epoch_of(Offset(base.0 - 1)));
         let mut epoch = before.unwrap_or(LeaderEpoch::UNKNOWN);
+        // The log's first batch has no predecessor, so its cached epoch is the lower bound.
+        let cached = epochs.as_ref().and_then(|it| it.epoch_of(base));
+        let mut first_epoch = cached.filter(|_| before.is_none());
         while tail.size < length {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
@@ -746,10 +749,12 @@ impl Loading<'_> {
             let marker = marker(&mut walk, position, &header);
             let marker = marker.map_err(failed(base, FileKind::Log))?;
             // A cache that agreed with a corrupt epoch would hide it from the verifier.
-            let is_stray = header.leader_epoch < epoch && {
+            let exceeded = first_epoch.take().filter(|it| *it < header.leader_epoch);
+            let is_stray = (header.leader_epoch < epoch || exceeded.is_some()) && {
+                let lowest = exceeded.unwrap_or(epoch);
                 let following = walk.header(position + header.size() as u64);
                 let following = following.map_err(failed(base, FileKind::Log))?;
-                following.is_some_and(|following| has_stray_epoch(&header, epoch, &following))
+                following.is_some_and(|following| has_stray_epoch(&header, lowest, &following))
             };
             read.lone_batch = (header.leader_epoch != epoch).then_some(header);
             epoch = if is_stray { epoch } else { header.leader_epoch };

@@ -548,3 +548,20 @@ fn a_recovery_does_not_learn_an_epoch_that_its_neighbours_contradict() {
         "0\n1\n2 0\n"
     );
 }
+
+#[test]
+fn a_recovery_keeps_the_cached_epoch_of_a_first_batch_with_a_corrupt_one() {
+    let mut store = Store::new(config());
+    for _ in 0..3 {
+        store
+            .append_as(&batch(1, 10, NOW.0), LeaderEpoch(2))
+            .unwrap();
+    }
+    let mut disk = store.close();
+    disk.log(0)[14] ^= 32;
+    let log = disk.load(config(), 0, false).log;
+    assert_eq!(log.epochs().text(), "0\n1\n2 0\n");
+    let bytes = Bytes(&disk.files[&(Offset(0), FileKind::Log)]);
+    let found = log.verifier(Offset(0)).step(&bytes, 1 << 20).unwrap();
+    assert_eq!(found.map(|it| it.offsets), Some(Offset(0)..Offset(1)));
+}
