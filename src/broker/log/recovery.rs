@@ -691,28 +691,30 @@ impl Loading<'_> {
         while tail.size < length {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
-            let Some(mut header) = header else {
+            let holds = match header {
+                Some(header) if !self.is_sound => walk.crc_holds(position, &header),
+                _ => Ok(header.is_some()),
+            };
+            let mut holds = holds.map_err(failed(base, FileKind::Log))?;
+            let mut kept = None;
+            if !holds {
+                let found = self.header_of_kept(at, &mut walk, position, read.end);
+                kept = found.map_err(failed(base, FileKind::Log))?;
+            }
+            if kept.is_some() {
+                self.found.push(Found::Damaged {
+                    segment: base,
+                    position,
+                    fault: header.map_or(Fault::NotWhole, |_| Fault::Crc),
+                });
+                holds = true;
+            }
+            let Some(header) = kept.or(header) else {
                 let format = walk.newer_format(position);
                 let format = format.map_err(failed(base, FileKind::Log))?;
                 read.fault = Some(format.map_or(Fault::NotWhole, Fault::Format));
                 break;
             };
-            let holds = match self.is_sound {
-                true => Ok(true),
-                false => walk.crc_holds(position, &header),
-            };
-            let mut holds = holds.map_err(failed(base, FileKind::Log))?;
-            if !holds {
-                let kept = self.header_of_kept(at, &mut walk, position, &header, read.end);
-                if let Some(kept) = kept.map_err(failed(base, FileKind::Log))? {
-                    self.found.push(Found::Damaged {
-                        segment: base,
-                        position,
-                        fault: Fault::Crc,
-                    });
-                    (header, holds) = (kept, true);
-                }
-            }
             let reaches_over = next.is_some_and(|next| header.last_offset() >= next);
             let fits = follows(&header, base, read.end) && !reaches_over;
             let is_old =

@@ -4,7 +4,7 @@
 //! write that a power failure has torn still ends the log. It differs from corruption by sectors that were never written.
 
 use super::Loading;
-use crate::batch::Header;
+use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::scan::Walk;
 use crate::types::Offset;
 use std::io;
@@ -15,22 +15,26 @@ const SECTOR_BYTES: u64 = 512;
 const UNWRITTEN_BYTES: u64 = 8;
 
 impl Loading<'_> {
-    /// The header by which recovery passes a batch that fails its CRC, if the batch is kept. The preceding batches end at
-    /// `end`. The next batch, or the name of the next segment, must confirm its length and its offsets.
+    /// The header by which recovery passes a batch with a wrong CRC or format, if the batch is kept. The preceding batches
+    /// end at `end`. The next batch, or the name of the next segment, must confirm its length and its offsets.
     pub(super) fn header_of_kept(
         &self,
         at: usize,
         walk: &mut Walk<'_>,
         position: u64,
-        stored: &Header,
         end: Offset,
     ) -> io::Result<Option<Header>> {
-        // A corrupt producer id or marker could leave a transaction open, or commit an aborted one.
-        let is_plain = !stored.is_legacy() && !stored.is_transactional() && !stored.is_control();
-        if !self.keeps_corrupt || !is_plain || stored.base_offset != end {
+        if !self.keeps_corrupt {
             return Ok(None);
         }
         let length = self.files.segments[at].log.length();
+        let Some(stored) = stored_header(walk, position, length)? else {
+            return Ok(None);
+        };
+        // A corrupt producer id or marker could leave a transaction open, or commit an aborted one.
+        if stored.is_transactional() || stored.is_control() || stored.base_offset != end {
+            return Ok(None);
+        }
         let after = position + stored.size() as u64;
         let next = match walk.header(after)? {
             Some(next) => walk.crc_holds(after, &next)?.then_some(next.base_offset),
@@ -56,9 +60,30 @@ impl Loading<'_> {
             next > self.files.recovery_point && may_be_torn(walk, position, after, length)?;
         Ok((!is_torn).then_some(Header {
             last_offset_delta,
-            ..*stored
+            ..stored
         }))
     }
+}
+
+/// The header of a whole batch of format 2. No CRC covers the format, so one bit of it may be wrong if the CRC holds.
+fn stored_header(walk: &mut Walk<'_>, position: u64, length: u64) -> io::Result<Option<Header>> {
+    if position + HEADER_BYTES as u64 > length {
+        return Ok(None);
+    }
+    let Some(stored) = Header::read(walk.window(position, HEADER_BYTES)?) else {
+        return Ok(None);
+    };
+    let header = Header {
+        magic: MAGIC_V2,
+        ..stored
+    };
+    let is_whole = header.is_plausible() && position + header.size() as u64 <= length;
+    let is_batch = match (stored.magic ^ MAGIC_V2).count_ones() {
+        0 => is_whole,
+        1 => is_whole && walk.crc_holds(position, &header)?,
+        _ => false,
+    };
+    Ok(is_batch.then_some(header))
 }
 
 /// Whether a sector with bytes between `start` and `end` ends with zeros, as after an append that has not reached it.

@@ -16,15 +16,19 @@ fn an_only_replica_keeps_the_batches_after_a_corrupt_one() {
     let mut intact = store.close();
     intact.keeps_corrupt = true;
     for position in [0, size, 2 * size] {
-        // A record, and the last offset delta.
-        for byte in [size - 2, 25] {
+        // A record, the last offset delta, and the format.
+        for (byte, fault) in [
+            (size - 2, Fault::Crc),
+            (25, Fault::Crc),
+            (16, Fault::NotWhole),
+        ] {
             let mut disk = intact.clone();
             disk.log(0)[(position + byte) as usize] ^= 1;
             let loaded = disk.load(config.clone(), 0, false);
             let damaged = Found::Damaged {
                 segment: Offset(0),
                 position,
-                fault: Fault::Crc,
+                fault,
             };
             assert!(loaded.found.contains(&damaged), "{:?}", loaded.found);
             assert_eq!((loaded.cut, loaded.log.log_end()), (None, Offset(12)));
