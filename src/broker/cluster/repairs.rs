@@ -36,6 +36,8 @@ struct Attempt {
     offset: Offset,
     source: NodeId,
     peer: PeerId,
+    /// The batches of a compacted range that the source has sent so far. They end before `offset`.
+    fetched: Vec<u8>,
 }
 
 impl Repairs {
@@ -127,6 +129,7 @@ impl Repairs {
                     offset,
                     source,
                     peer: peers.add(address, context),
+                    fetched: Vec::new(),
                 });
             }
         }
@@ -146,6 +149,7 @@ impl Repairs {
             id,
             corruption,
             offset,
+            fetched,
             ..
         }) = attempt
         else {
@@ -154,7 +158,7 @@ impl Repairs {
         // The header behind the range shows whether the source has more of its offsets.
         let bytes_max = match corruption {
             None => SALVAGE_BYTES_MAX,
-            Some(gap) if gap.flaw == Flaw::Missing => FETCH_BYTES_MAX,
+            Some(gap) if gap.flaw == Flaw::Missing || !fetched.is_empty() => FETCH_BYTES_MAX,
             Some(corruption) => FETCH_BYTES_MAX
                 .min(corruption.bytes.end - corruption.bytes.start + HEADER_BYTES as u64),
         } as i32;
@@ -177,7 +181,7 @@ impl Repairs {
         );
     }
 
-    /// Ends the attempt on that connection, with its response if there is one.
+    /// Ends the attempt on that connection, with its response if there is one, unless more is to be fetched.
     pub(super) fn finish(
         &mut self,
         peer: PeerId,
@@ -189,8 +193,29 @@ impl Repairs {
         let Some(attempt) = self.attempt.take_if(|attempt| attempt.peer == peer) else {
             return;
         };
+        let records = frame.and_then(records_of).map(|records| {
+            if attempt.fetched.is_empty() {
+                records
+            } else {
+                Bytes::from([&attempt.fetched[..], &records[..]].concat())
+            }
+        });
+        if let (Some(corruption), Some(records)) = (&attempt.corruption, &records)
+            && let Some((length, next)) = shard
+                .repairer()
+                .continuation(attempt.id, corruption, records)
+            && next > attempt.offset
+            && peers.is_connected(peer)
+        {
+            self.attempt = Some(Attempt {
+                offset: next,
+                fetched: records[..length].to_vec(),
+                ..attempt
+            });
+            return self.connected(peer, peers, context);
+        }
         peers.remove(peer, context);
-        let Some(records) = frame.and_then(records_of) else {
+        let Some(records) = records else {
             return;
         };
         let Attempt {

@@ -6,6 +6,9 @@ use crate::log::{Corruption, Epochs, Flaw};
 use crate::types::Offset;
 use std::ops::Range;
 
+/// The most bytes that a splice removes or inserts. Both are held in memory.
+const SPLICE_BYTES_MAX: u64 = 16 << 20;
+
 /// The next step of a repair. `length` bytes at the start of the records are used, and they end before `next`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Patch {
@@ -59,6 +62,58 @@ impl Integrity<'_> {
             .filter(is_torn)
             .map(fill)
     }
+
+    /// Whether a corrupt range may be replaced with batches of another size (`store::splice`).
+    fn may_splice(self, range: &Corruption) -> bool {
+        let mut in_segment = self.corruptions().filter(|it| it.segment == range.segment);
+        self.log.config().compact
+            && in_segment.next() == Some(range)
+            && in_segment.next().is_none()
+            && range.segment < self.log.active_segment().base
+            && !range.offsets.is_empty()
+            && range.offsets.end <= self.log.high_watermark()
+            && range.bytes.end - range.bytes.start <= SPLICE_BYTES_MAX
+            // Finishing a swap discards the evidence of gaps.
+            && self.known_gaps().next().is_none()
+            && !self.has_pending_file_check()
+    }
+
+    /// If another replica's `records` end before they show all that it has of a compacted range: the length of their
+    /// whole batches, and the offset from which to fetch more.
+    pub(crate) fn continuation(
+        self,
+        range: &Corruption,
+        records: &[u8],
+    ) -> Option<(usize, Offset)> {
+        let epochs = self.log.epochs();
+        if !self.may_splice(range) || covering(range.offsets.clone(), records, epochs).is_some() {
+            return None;
+        }
+        filling(range.offsets.clone(), records, epochs, true)
+            .filter(|(length, _)| (*length as u64) < SPLICE_BYTES_MAX / 2)
+    }
+
+    /// The length of the batches at the start of `records` that replace a range which the other replica has compacted
+    /// differently. It is 0 if compaction has left nothing of the range there.
+    pub(crate) fn splice(self, range: &Corruption, records: &[u8]) -> Option<usize> {
+        covering(range.offsets.clone(), records, self.log.epochs())
+            .filter(|_| self.may_splice(range))
+    }
+}
+
+/// The length of the batches that another replica has of these offsets, if its records prove that it has no further ones.
+fn covering(offsets: Range<Offset>, records: &[u8], epochs: &Epochs) -> Option<usize> {
+    let (length, next) =
+        filling(offsets.clone(), records, epochs, true).unwrap_or((0, offsets.start));
+    // With the same epoch at a later offset, the two logs have not diverged before it.
+    let is_passed = Header::find(&records[length..]).is_some_and(|following| {
+        !following.is_legacy()
+            && following.base_offset >= offsets.end
+            && epochs
+                .epoch_of(following.base_offset)
+                .is_none_or(|epoch| epoch == following.leader_epoch)
+    });
+    (next == offsets.end || is_passed).then_some(length)
 }
 
 /// The intact batches with which another replica's records begin to fill these offsets: their bytes, and the offset

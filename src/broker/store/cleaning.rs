@@ -99,7 +99,9 @@ impl Store {
         let has_gap = self.integrity().known_gaps().next().is_some();
         // A pass covers what is flushed, and a late seal would overwrite the indexes that it writes.
         let is_sealed = self.log.flushed() < self.durability.first_unsealed_end();
-        if has_gap || !is_sealed || !self.cleaning.is_idle() || self.is_offline() {
+        // A repaired copy of a segment may be waiting for the log to be reopened.
+        let is_changing = has_gap || self.integrity().has_pending_file_check();
+        if is_changing || !is_sealed || !self.cleaning.is_idle() || self.is_offline() {
             return None;
         }
         self.log.compaction_due(rules, now.wall)

@@ -59,6 +59,7 @@ mod replica;
 pub(crate) mod reserve;
 pub(crate) mod segment_list;
 mod shard_moves;
+pub(crate) mod splice;
 mod start;
 mod syncs;
 mod topic_id;

@@ -153,6 +153,38 @@ fn lost_and_short_segments_of_a_compacted_topic_are_copied() {
     losses_are_copied("log.cleanup.policy=compact", &LOSSES);
 }
 
+#[test]
+fn a_corrupt_batch_is_repaired_from_a_replica_that_has_compacted_it_away() {
+    let mut three = Three::start(&[
+        SETTINGS[0],
+        SETTINGS[1],
+        "log.cleanup.policy=compact",
+        "millstream.scrub.interval.ms=100",
+        NO_CLEANING,
+    ]);
+    let topic = three.topic_on("t", &[2, 3]);
+    fill(three.broker(2), &topic, "abcdcefghi");
+    let [own, other] = [2, 3].map(|id| three.broker(id).partition(&topic, 0));
+    list_of(&own, 3);
+    list_of(&other, 3);
+    three.take(3).stop();
+    three.take(2).stop();
+    // Broker 3 no longer has offset 2. Offsets 1 and 2 are unreadable on broker 2, so that takes two fetches.
+    let mut segment = fs::read(file(&own, 0, "log")).unwrap();
+    let size = segment.len() / 3;
+    fs::write(file(&other, 0, "log"), &segment[..2 * size]).unwrap();
+    for extension in ["index", "timeindex"] {
+        fs::remove_file(file(&other, 0, extension)).unwrap();
+    }
+    without_list(&other);
+    segment[size..].fill(0);
+    fs::write(file(&own, 0, "log"), &segment).unwrap();
+    three.start_broker(2);
+    three.start_broker(3);
+    until(|| records(&own) == records(&other), |is_equal| *is_equal);
+    assert_eq!(offsets(three.broker(2), "t"), "0 1 3 4 5 6 7 8 9");
+}
+
 /// Leader 2 loses segments 3 and 6, and its follower loses segment 3.
 fn rest_of_a_gap_is_copied(policy: &'static str) -> Three {
     let mut three = Three::start(&[SETTINGS[0], SETTINGS[1], policy, NO_CLEANING]);

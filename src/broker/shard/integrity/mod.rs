@@ -97,6 +97,17 @@ impl Repairer<'_> {
         )
     }
 
+    /// See [`crate::integrity::Integrity::continuation`].
+    pub(crate) fn continuation(
+        &self,
+        id: PartitionId,
+        range: &Corruption,
+        records: &[u8],
+    ) -> Option<(usize, Offset)> {
+        let partition = self.partitions.by_id(id)?;
+        partition.store.integrity().continuation(range, records)
+    }
+
     pub(crate) fn has_pending_file_check(&self, id: PartitionId) -> bool {
         let partition = self.partitions.by_id(id);
         partition.is_some_and(|it| it.store.integrity().has_pending_file_check())

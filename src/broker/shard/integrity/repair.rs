@@ -9,6 +9,7 @@ use crate::shard::data::{Activity, Partitions, REMOTE_TIER};
 use crate::store::gaps::{AddSegment, ForgetGap};
 use crate::store::integrity::Overwrite;
 use crate::store::removed_segments::FindRemovedSegments;
+use crate::store::splice::Splice;
 use crate::types::{NodeId, Now, Offset, PartitionId};
 use bytes::Bytes;
 use millstream_client::internal::{OffsetRange, Repair};
@@ -148,7 +149,7 @@ pub(super) fn repair(
     let store = &mut partition.store;
     let (is_gap, length, next) = match store.integrity().patch(&corruption, &records, is_compacted)
     {
-        None => return,
+        None => return splice(partitions, now, (slot, corruption), source, records, out),
         Some(Patch::Lacking { first }) => {
             return store
                 .repairs()
@@ -244,4 +245,80 @@ pub(super) fn repair(
         };
         env.submit_in(log_dir, job, out, then);
     }
+}
+
+/// Begins to replace a corrupt range with what another replica has of it, if that replica has compacted it differently.
+fn splice(
+    partitions: &mut Partitions,
+    now: Now,
+    (slot, corruption): (u32, Corruption),
+    source: NodeId,
+    records: Bytes,
+    out: &mut Outbox,
+) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    let (id, log_dir) = (partition.id, partition.log_dir);
+    let store = &mut partition.store;
+    let (Some(length), Some((segment, end))) = (
+        store.integrity().splice(&corruption, &records),
+        store.replaceable_segment(corruption.segment),
+    ) else {
+        return;
+    };
+    // The source may have removed tombstones or markers that this log has not applied yet.
+    let age_ms = now.wall.0.saturating_sub(segment.modified.0);
+    if age_ms >= partition.config.delete_retention_ms
+        && corruption.offsets.end > store.log().cleaned()
+    {
+        return;
+    }
+    partition.state.begin(Activity::Repair);
+    // The source may still have values that later records here have replaced or deleted.
+    if length > 0 && store.mark_dirty_from(corruption.offsets.start) {
+        out.send_control(ControlMessage::Cleaned {
+            log_dir,
+            topic: partition.topic.clone(),
+            partition: id,
+            cleaned: corruption.offsets.start,
+        });
+    }
+    let range = OffsetRange {
+        topic: partition.topic.to_string(),
+        partition: id.index.0,
+        first: corruption.offsets.start.0,
+        last: corruption.offsets.end.0 - 1,
+    };
+    let job = Splice {
+        directory: store.directory().to_owned(),
+        segment,
+        end,
+        corruption,
+        batches: records.slice(..length),
+        now: now.wall,
+    };
+    let then = move |service: &mut IntegrityService,
+                     partitions: &mut Partitions,
+                     now: Now,
+                     result: io::Result<()>,
+                     out: &mut Outbox| {
+        partitions.end(slot, Activity::Repair);
+        QuarantineEvent::Admitted.send(out);
+        if let Err(error) = result {
+            tracing::error!("failed to repair {range}: {error}");
+            return;
+        }
+        let partition = partitions.slot(slot);
+        partition.repairs += 1;
+        partition.store.repairs().request_reopen();
+        partitions.want_repair(id);
+        tracing::warn!(
+            "repaired {range} from broker {source}, which has compacted them differently"
+        );
+        service.history.push(Repair {
+            range,
+            source: source.0,
+            at_ms: now.wall.0,
+        });
+    };
+    env.submit_in(log_dir, job, out, then);
 }
