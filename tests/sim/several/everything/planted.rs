@@ -39,21 +39,21 @@ const fn search(bug: Bug, incidents: &'static [Kind], first: u64) -> Search {
 }
 
 const SEARCHES: &[Search] = &[
-    search(Bug::OwnLogStartAnnounced, &[Rebuild, Tiering], 0).among(copies_only_local_tail),
-    search(Bug::RecoveredUntiered, &[RecoverWithoutCopy], 0),
-    search(Bug::TimeIndexTrusted, &[TimeIndex], 0)
+    search(Bug::OwnLogStartAnnounced, &[Rebuild, Tiering], 26).among(copies_only_local_tail),
+    search(Bug::RecoveredUntiered, &[RecoverWithoutCopy], 34),
+    search(Bug::TimeIndexTrusted, &[TimeIndex], 4928)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Decay])),
-    search(Bug::SnapshotLossIgnored, &[Snapshot], 0).among(replays_from_local_start),
-    search(Bug::EpochsNotChecked, &[Epochs], 0).among(flips_epochs_of_archive),
-    search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 0).with(&[SoleReplica]),
-    search(Bug::LeadershipNotConfirmed, &[Pause], 0).among(has_long_sessions),
-    search(Bug::ShareBatchNotVerified, &[Segment], 0).among(is_shared_first),
-    search(Bug::MissingStoreEndsNode, &[NoStore], 0),
-    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 0)
+    search(Bug::SnapshotLossIgnored, &[Snapshot], 1568).among(replays_from_local_start),
+    search(Bug::EpochsNotChecked, &[Epochs], 9754).among(flips_epochs_of_archive),
+    search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 829).with(&[SoleReplica]),
+    search(Bug::LeadershipNotConfirmed, &[Pause], 153).among(has_long_sessions),
+    search(Bug::ShareBatchNotVerified, &[Segment], 8326).among(is_shared_first),
+    search(Bug::MissingStoreEndsNode, &[NoStore], 65),
+    search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 7830)
         .with(&[SoleRemoteMetadata, Outage])
         .among(|it| hits_all(it, Timing::Outage, &BITS)),
-    search(Bug::RemoteMetadataNotRebuilt, &[EmptyRemoteMetadata], 0),
-    search(Bug::TxnIndexTrusted, &[TxnIndex], 0)
+    search(Bug::RemoteMetadataNotRebuilt, &[EmptyRemoteMetadata], 182),
+    search(Bug::TxnIndexTrusted, &[TxnIndex], 123)
         .among(|it| hits_all(it, Timing::Shutdown, &[Harm::Remove])),
 ];
 
