@@ -102,6 +102,14 @@ impl<'a> OffsetIndex<'a> {
         self.get(at).map(|entry| entry.offset)
     }
 
+    /// Like [`OffsetIndex::above`], but right even if one entry is corrupt: the higher offset of two entries.
+    pub(super) fn safely_above(&self, position: u64) -> Option<Offset> {
+        let at = first_where(self.len(), |at| {
+            self.get(at).is_none_or(|entry| entry.position >= position)
+        });
+        Some(self.get(at)?.offset.max(self.get(at + 1)?.offset))
+    }
+
     /// Whether every entry ascends and lies within a segment of `size` bytes. An index that does not
     /// is worth nothing.
     pub fn fits(&self, size: u64) -> bool {

@@ -293,8 +293,8 @@ impl Log {
     /// may begin behind the end.
     pub fn aborted_in(&self, from: Offset, segment: Offset, end: u64) -> Vec<Aborted> {
         let next = self.first_of_next(segment).unwrap_or(self.log_end);
-        let bound = self.known_index(segment).above(end).unwrap_or(next);
-        self.aborted_between(from, bound.min(self.last_stable()))
+        let bound = self.known_index(segment).safely_above(end);
+        self.aborted_between(from, bound.unwrap_or(next).min(self.last_stable()))
     }
 
     /// The aborted transactions with a local marker at or after `from` that begin before `bound`.

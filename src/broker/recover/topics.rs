@@ -124,7 +124,7 @@ fn keep_tiered(
     for &(name, last) in tiered {
         set(image, name, ("remote.storage.enable", "true"))?;
         let topic = image.topic(name).expect("it was rebuilt");
-        let placed = topic.partitions.values().last();
+        let placed = topic.partitions.values().next_back();
         let nodes = placed.map(|it| SortedSet::from_iter(it.replicas.iter().copied()));
         let holders: Holders = nodes.map(|nodes| (last.0, nodes)).into_iter().collect();
         let id = topic.id;
