@@ -509,7 +509,7 @@ impl Loading<'_> {
                 }
                 let next = self.files.segments[at + 1].base;
                 if next > log_start {
-                    self.snapshot(next, &mut producers);
+                    self.snapshot_after(read.end, next, &mut producers);
                 }
                 aborted.extend(read.aborted);
                 continue;

@@ -77,6 +77,24 @@ impl Loading<'_> {
         Err(failed(local_start, FileKind::Snapshot)(error))
     }
 
+    /// Takes the snapshot at `next`, after a recovered segment whose records end at `end`. If a replica has lost the
+    /// records in between, only the stored snapshot knows the transactions that began there.
+    pub(super) fn snapshot_after(&mut self, end: Offset, next: Offset, producers: &mut Producers) {
+        let is_gap = end < next && self.files.is_replicated && !self.config.compact;
+        let mut snapshots = self.files.snapshots.iter();
+        let stored = snapshots
+            .find(|(offset, _)| is_gap && *offset == next)
+            .and_then(|(_, source)| read_all(*source).ok())
+            .and_then(|file| Producers::parse(next, &file, self.now));
+        match stored {
+            Some(stored) => {
+                self.snapshots.push((next, stored.encode()));
+                *producers = stored;
+            }
+            None => self.snapshot(next, producers),
+        }
+    }
+
     /// Rebuilds the damaged snapshots at these ascending segment bases, while the segments before them are still local.
     pub(super) fn repair_snapshots(
         &mut self,

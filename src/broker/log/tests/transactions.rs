@@ -105,6 +105,39 @@ fn a_txnindex_of_markers_beyond_its_segment_is_built_anew() {
 }
 
 #[test]
+fn recovery_keeps_the_abort_of_a_transaction_that_began_in_lost_records() {
+    let mut batches = aborted(0, 2);
+    let (position, _) = crate::batch::scan(&batches).last().unwrap();
+    let mut disk = Disk::default();
+    let marker = batches.split_off(position);
+    disk.files.insert((Offset(0), FileKind::Log), batches);
+    disk.files.insert((Offset(3), FileKind::Log), marker);
+    let loaded = disk.load(config(), 0, false);
+    let mut disk = disk.open(loaded).close();
+    disk.is_replicated = true;
+    disk.files.insert((Offset(0), FileKind::Log), Vec::new());
+    // The second recovery depends on the snapshot that the first has left.
+    for _ in 0..2 {
+        let loaded = disk.load(config(), 0, false);
+        let found = loaded.log.aborted_between(Offset(2), Offset(4));
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.first.0)), [2]);
+        disk = disk.open(loaded).close();
+    }
+}
+
+#[test]
+fn an_index_entry_with_a_lowered_offset_omits_no_aborted_transaction() {
+    let (config, disk) = left_behind();
+    let loaded = disk.load(config, 0, false);
+    let mut store = disk.open(loaded);
+    let entries = &mut store.log.active.indexes.offsets;
+    let second = OffsetIndex::new(Offset(100), entries).get(1).unwrap();
+    entries[OFFSET_ENTRY_BYTES..][..4].fill(0);
+    let before: Vec<i64> = (100..second.offset.0).step_by(2).collect();
+    assert!(told(&store.log, 100, 100, second.position).starts_with(&before));
+}
+
+#[test]
 fn a_txnindex_with_a_marker_beyond_the_log_end_is_rebuilt() {
     let (config, disk) = left_behind();
     let loaded = disk.load(config.clone(), 0, false);
