@@ -338,8 +338,10 @@ mod tests {
     fn segments_before_a_gap_cannot_be_reclaimed() {
         let mut log = log_of(4, &[0; 5]);
         log.advance_log_start(Offset(4)).unwrap();
-        let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, 3, &[0, 0])]);
-        let found = Grace::new((&log, &*remote), &[], None, NOW).condemned();
-        assert_eq!(found.unwrap().reclaimable_from, None);
+        for (second, expected) in [(4, None), (3, Some(Offset(3)))] {
+            let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, second, &[0, 0])]);
+            let found = Grace::new((&log, &*remote), &[], None, NOW).condemned();
+            assert_eq!(found.unwrap().reclaimable_from, expected);
+        }
     }
 }
