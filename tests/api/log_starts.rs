@@ -178,7 +178,11 @@ fn readers_wait_for_the_stopped_replica_that_has_the_oldest_records() {
     let first = || {
         let delivered = member.fetch(1, &[]);
         let is_served = delivered.partitions().all(|it| it.error_code.is_none());
-        is_served.then(|| delivered.acquired()).unwrap_or_default()
+        if is_served {
+            delivered.acquired()
+        } else {
+            Vec::new()
+        }
     };
     assert_eq!(until(first, |taken| !taken.is_empty()), [(0, 0, 1)]);
 }
