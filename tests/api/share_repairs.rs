@@ -3,7 +3,9 @@
 use crate::broker::{Broker, Directory, Topic};
 use crate::members::until;
 use crate::records::batch;
-use crate::share_sessions::{ACCEPT, Acquired, SETTINGS, ShareMember, initialize, queue, start};
+use crate::share_sessions::{
+    ACCEPT, Acquired, REJECT, RELEASE, SETTINGS, ShareMember, initialize, queue, start,
+};
 use crate::share_states::{GROUP, SharePartition};
 use crate::three::Three;
 use millstream::wire::ErrorCode;
@@ -79,6 +81,49 @@ fn corrupt_batches_are_repaired_before_their_first_delivery() {
         assert_eq!(take_eventually(&mut member, 3), expected);
         let sent = ..size * (first as usize / 3 + 1);
         assert!(three.log(2, &topic)[sent] == three.log(3, &topic)[sent]);
+    }
+}
+
+#[test]
+fn records_are_given_up_only_if_their_delivery_was_intact() {
+    const GAP: i8 = 0;
+    let three = Three::start(&[&SETTINGS[..], &["group.share.delivery.count.limit=2"]].concat());
+    let topic = three.topic_on("q", &[2, 3]);
+    initialize(three.broker(2), "q", &topic, 0, 1, 0);
+    let (size, path) = (batch(&["a"]).len(), segment(three.broker(2), &topic, 0));
+    (0..4).for_each(|_| _ = three.client(2).append(&topic, 0, batch(&["a"])));
+    let mut member = ShareMember::new(three.broker(2), &topic, 1, "m");
+    // The verdict, the attempt that it ends, the byte that flips, and whether the repair comes first.
+    let cases = [
+        (REJECT, 1, size - 2, false),
+        (GAP, 1, 3, false),
+        (RELEASE, 2, size - 2, false),
+        (REJECT, 1, size - 2, true),
+    ];
+    for (offset, (verdict, attempt, position, is_repaired)) in (0..).zip(cases) {
+        if attempt == 2 {
+            take_eventually(&mut member, 1);
+            member.acknowledge(&[(offset, offset, &[RELEASE])]);
+        }
+        let expected = (vec![(offset, offset, attempt)], vec![offset]);
+        assert_eq!(take_eventually(&mut member, 1), expected);
+        flip(&path, offset as usize * size + position);
+        let is_intact = || three.log(2, &topic) == three.log(3, &topic);
+        if is_repaired {
+            initialize(three.broker(2), "other", &topic, 0, 1, offset);
+            let mut other = ShareMember::new(three.broker(2), &topic, 1, "n");
+            other.template.group_id = Some("other".into());
+            take_eventually(&mut other, 1);
+            assert!(is_intact());
+        }
+        assert_eq!(
+            member.try_acknowledge(&[(offset, offset, &[verdict])]),
+            ErrorCode::INVALID_RECORD_STATE
+        );
+        assert_eq!(take_eventually(&mut member, 1), expected);
+        assert!(is_intact());
+        member.acknowledge(&[(offset, offset, &[verdict])]);
+        assert_eq!(describe(three.broker(2), "q", &topic).0, offset + 1);
     }
 }
 

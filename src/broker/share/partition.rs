@@ -11,6 +11,8 @@
 //! - The runs cover the window without holes, and the first one is not finished.
 //! - Nothing is delivered before the start offset is stored.
 //! - A record is delivered again, or sent to the dead-letter topic, only after its previous attempt is stored.
+//! - A record of a numbered delivery is given up only after the owner has verified that delivery. Until then its stored
+//!   state is the one before the attempt.
 //! - A record leaves `Archiving` only when its dead letter is committed, or the group has no dead-letter topic any more.
 
 use super::{
@@ -21,6 +23,7 @@ use crate::metadata::Refusal;
 use crate::metrics::ShareCounters;
 use crate::mutation::bug::Bug;
 use crate::share_state::StateBatch;
+use crate::sorted::SortedSet;
 use crate::types::{Few, Offset};
 use crate::wire::ErrorCode;
 use millstream_client::internal::{OldestShareRecord, SharePartitionWindow};
@@ -77,6 +80,12 @@ enum State {
     Acquired {
         holder: Arc<Member>,
         until_us: u64,
+        delivery: Option<u64>,
+    },
+    /// Given up, unless its delivery turns out to be corrupt. A gap has no cause.
+    Unverified {
+        delivery: u64,
+        cause: Option<Cause>,
     },
     Archiving(Cause),
     Acknowledged,
@@ -209,7 +218,7 @@ impl SharePartition {
     /// that stay for less than a pause would never get those records.
     pub(crate) fn is_idle(&self) -> bool {
         let is_pending = |run: &Run| match run.state {
-            State::Archiving(_) => true,
+            State::Unverified { .. } | State::Archiving(_) => true,
             State::Available => {
                 awaiting_redelivery(&self.settings, run.delivery_count, 0) != State::Available
             }
@@ -259,9 +268,12 @@ impl SharePartition {
     ///
     /// From half of the delivery limit on, records are delivered apart from others and in halves, and the last attempt is
     /// of one record alone. So a record that crashes its consumer does not take its neighbours to the limit.
+    ///
+    /// With a number for the `delivery`, giving one of them up waits for [`SharePartition::on_verified`].
     pub(crate) fn acquire(
         &mut self,
         member: &Arc<Member>,
+        delivery: Option<u64>,
         budget: &mut Budget,
         extent_at: impl Fn(Offset) -> Option<Extent>,
         now_us: u64,
@@ -324,7 +336,7 @@ impl SharePartition {
         if is_isolating {
             budget.records = 0;
         }
-        self.lock(member, &acquired, now_us);
+        self.lock(member, delivery, &acquired, now_us);
         if !absent.is_empty() {
             self.archive_absent(&absent, now_us);
         }
@@ -351,9 +363,8 @@ impl SharePartition {
             .map(|it| (it.first, it.last, it.kind));
         self.update(ranges, |run, kind, settings| {
             let records = length(run.first, run.last) as u64;
-            has_changed |= kind != AcknowledgeType::Renew;
             match kind {
-                AcknowledgeType::Gap => run.change_to(State::Archived),
+                AcknowledgeType::Gap => run.give_up(settings, None),
                 AcknowledgeType::Accept => {
                     counters.accepted += records;
                     run.change_to(State::Acknowledged);
@@ -364,7 +375,7 @@ impl SharePartition {
                 }
                 AcknowledgeType::Reject => {
                     counters.rejected += records;
-                    run.give_up(settings, Cause::Rejected);
+                    run.give_up(settings, Some(Cause::Rejected));
                 }
                 AcknowledgeType::Renew => {
                     counters.renewed += records;
@@ -376,6 +387,7 @@ impl SharePartition {
                     }
                 }
             }
+            has_changed |= !matches!(run.state, State::Acquired { .. } | State::Unverified { .. });
         });
         self.counters = counters;
         self.version += u64::from(has_changed);
@@ -385,6 +397,50 @@ impl SharePartition {
             .iter()
             .all(|it| it.kind == AcknowledgeType::Renew);
         Ok(if only_renews { 0 } else { self.version })
+    }
+
+    /// The numbered deliveries that have acquired or unverified records.
+    pub(crate) fn pending_deliveries(&self) -> SortedSet<u64> {
+        let numbers = self.runs.iter().filter_map(|run| match run.state {
+            State::Acquired { delivery, .. } => delivery,
+            State::Unverified { delivery, .. } => Some(delivery),
+            _ => None,
+        });
+        numbers.collect()
+    }
+
+    /// The deliveries that have to be verified for the selected offsets to be given up, each once.
+    pub(crate) fn unverified_deliveries(&self, is_selected: impl Fn(Offset) -> bool) -> Vec<u64> {
+        let numbers = self.runs.iter().filter_map(|run| match run.state {
+            State::Unverified { delivery, .. } => (run.first.0..=run.last.0)
+                .any(|offset| is_selected(Offset(offset)))
+                .then_some(delivery),
+            _ => None,
+        });
+        let mut numbers: Vec<u64> = numbers.collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        numbers
+    }
+
+    /// Gives up the unverified records of an intact delivery. Those of a corrupt one become available, and the attempt does
+    /// not count. Returns the version that has the change.
+    pub(crate) fn on_verified(&mut self, number: u64, is_intact: bool, now_us: u64) -> u64 {
+        for run in &mut self.runs {
+            match run.state {
+                State::Unverified { delivery, cause } if delivery == number && is_intact => {
+                    run.give_up(&self.settings, cause);
+                }
+                State::Unverified { delivery, .. } if delivery == number => {
+                    run.state = State::Available;
+                    run.delivery_count -= 1;
+                }
+                _ => {}
+            }
+        }
+        self.version += u64::from(is_intact);
+        self.normalize(now_us);
+        self.version
     }
 
     /// Releases the records of a session that has ended.
@@ -437,7 +493,10 @@ impl SharePartition {
                 first: run.first,
                 last: run.last,
                 state: match run.state {
-                    State::Available | State::Delayed { .. } | State::Acquired { .. } => AVAILABLE,
+                    State::Available
+                    | State::Delayed { .. }
+                    | State::Acquired { .. }
+                    | State::Unverified { .. } => AVAILABLE,
                     State::Acknowledged => ACKNOWLEDGED,
                     State::Archiving(_) => ARCHIVING,
                     State::Archived => ARCHIVED,
@@ -513,7 +572,7 @@ impl SharePartition {
                 let (state, holder) = match &run.state {
                     State::Acquired { holder, .. } => ("acquired", Some(holder.id.to_string())),
                     State::Delayed { .. } => ("delayed", None),
-                    State::Archiving(_) => ("archiving", None),
+                    State::Unverified { .. } | State::Archiving(_) => ("archiving", None),
                     _ => ("available", None),
                 };
                 OldestShareRecord {
@@ -582,7 +641,13 @@ impl SharePartition {
         }
     }
 
-    fn lock(&mut self, member: &Arc<Member>, acquired: &[AcquiredRange], now_us: u64) {
+    fn lock(
+        &mut self,
+        member: &Arc<Member>,
+        delivery: Option<u64>,
+        acquired: &[AcquiredRange],
+        now_us: u64,
+    ) {
         let Some(highest) = acquired.last() else {
             return;
         };
@@ -598,6 +663,7 @@ impl SharePartition {
                 run.state = State::Acquired {
                     holder: member.clone(),
                     until_us,
+                    delivery,
                 };
             },
         );
@@ -756,17 +822,24 @@ impl Run {
     /// An attempt has ended without a result.
     fn release(&mut self, settings: &ShareDelivery, now_us: u64) {
         if self.delivery_count >= settings.delivery_count_limit {
-            self.give_up(settings, Cause::DeliveryLimit);
+            self.give_up(settings, Some(Cause::DeliveryLimit));
         } else {
             self.change_to(awaiting_redelivery(settings, self.delivery_count, now_us));
         }
     }
 
-    fn give_up(&mut self, settings: &ShareDelivery, cause: Cause) {
-        self.change_to(match settings.dead_letter_topic {
-            Some(_) => State::Archiving(cause),
-            None => State::Archived,
-        });
+    /// A gap has no cause, and gets no dead letter.
+    fn give_up(&mut self, settings: &ShareDelivery, cause: Option<Cause>) {
+        if let State::Acquired {
+            delivery: Some(delivery),
+            ..
+        } = self.state
+        {
+            self.state = State::Unverified { delivery, cause };
+            return;
+        }
+        let cause = cause.filter(|_| settings.dead_letter_topic.is_some());
+        self.change_to(cause.map_or(State::Archived, State::Archiving));
     }
 }
 

@@ -100,7 +100,7 @@ impl World {
             .next_offset(Offset(self.log.start), extent_at, self.now_us);
         let acquired =
             self.partition
-                .acquire(&member(session), &mut budget, extent_at, self.now_us);
+                .acquire(&member(session), None, &mut budget, extent_at, self.now_us);
         acquired
             .iter()
             .map(|it| (it.first.0, it.last.0, it.delivery_count))

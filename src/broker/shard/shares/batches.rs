@@ -5,7 +5,7 @@
 //! while a fetch waited are taken from the log's memory.
 
 use crate::batch::Header;
-use crate::io::FileRange;
+use crate::io::{Disk, FileRange};
 use crate::job::jobs;
 use crate::log::{Aborted, Log, Source, Verifier, Walk};
 use crate::mutation::bug::Bug;
@@ -59,6 +59,43 @@ jobs! {
         let end = source.length().min(range.position + range.length);
         plan.scan(&mut Walk::in_chunks(&source, end, CHUNK_BYTES), &range)
     }
+
+    /// Whether the batches of a delivery are intact, and span all offsets that it has acquired.
+    VerifyDelivery(disk, batches: Few<FileRange>, acquired: Vec<AcquiredRange>) in Disk -> io::Result<bool> {
+        is_delivery_intact(disk, &batches, &acquired)
+    }
+}
+
+fn is_delivery_intact(
+    disk: &dyn Disk,
+    batches: &[FileRange],
+    acquired: &[AcquiredRange],
+) -> io::Result<bool> {
+    let acquired_from = |offset: Offset| {
+        let range = acquired.get(acquired.partition_point(|it| it.last < offset));
+        range.map(|it| it.first.max(offset))
+    };
+    let (verifier, mut next) = (Verifier::unbounded(), Offset(0));
+    for range in batches {
+        let source = FileSource::new(disk, range.file.clone())?;
+        let (mut position, end) = (range.position, range.position + range.length);
+        let mut walk = Walk::in_chunks(&source, source.length().min(end), CHUNK_BYTES);
+        while position < end {
+            let Ok(header) = verifier.check_batch(&mut walk, position, next)? else {
+                return Ok(false);
+            };
+            // The header of an old message names only its last offset.
+            let is_in_place = acquired_from(next).is_some_and(|offset| {
+                (header.base_offset <= offset || header.is_legacy())
+                    && offset <= header.last_offset()
+            });
+            if !is_in_place {
+                return Ok(false);
+            }
+            (next, position) = (header.next_offset(), position + header.size() as u64);
+        }
+    }
+    Ok(acquired_from(next).is_none())
 }
 
 impl ScanPlan {

@@ -289,8 +289,12 @@ impl Entry {
         budget: &mut Budget,
     ) -> Option<Delivery> {
         let (window, batches) = (self.window.as_mut()?, &self.delivery.batches);
+        let number = self
+            .verifications
+            .next_number(context.partitions, self.key.partition);
         let acquired = window.acquire(
             member,
+            number,
             budget,
             |offset| batches.extent_at(offset),
             context.now.monotonic_us,
@@ -305,13 +309,19 @@ impl Entry {
         self.delivery
             .expires_us
             .get_or_insert(context.now.monotonic_us + INTACT_US);
+        let mut repairs = 0;
         if let Some((_, partition)) = context.partitions.find(self.key.partition) {
             partition.traffic.fetches += 1;
+            repairs = partition.repairs;
         }
-        Some(Delivery {
+        let delivery = Delivery {
             batches: batches.batches_of(&acquired),
             acquired,
-        })
+        };
+        if number.is_some() {
+            self.verifications.add(window, &delivery, repairs);
+        }
+        Some(delivery)
     }
 
     fn read(

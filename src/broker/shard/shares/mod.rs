@@ -9,12 +9,14 @@
 //! | `delivery` | Waiting fetches, reads of the log, acquisition |
 //! | `batches` | The index from offsets to verified file ranges |
 //! | `state` | Loading and storing with the share coordinator, acknowledgements |
+//! | `verification` | Verifying a delivery again before its records are given up |
 //! | `dead_letters` | Writing dead letters |
 
 mod batches;
 mod dead_letters;
 mod delivery;
 mod state;
+mod verification;
 
 use crate::config::ShareDelivery;
 use crate::log::{Flaw, Isolation};
@@ -79,6 +81,7 @@ struct Entry {
     used_us: u64,
     state: state::StateLink,
     delivery: delivery::Deliveries,
+    verifications: verification::Verifications,
     dead_letters: dead_letters::Sender,
     counters: ShareCounters,
     timer_us: Option<u64>,
@@ -185,6 +188,9 @@ impl Shares {
         for number in numbers {
             if let Some(entry) = self.entries.get_mut(number) {
                 entry.delivery.sweep(context.now);
+                if let Some(window) = &entry.window {
+                    entry.verifications.prune(window);
+                }
                 if entry.sessions.is_empty() {
                     entry.state.revalidate_if_old(context.now);
                 }
@@ -422,6 +428,7 @@ impl Shares {
             used_us: context.now.monotonic_us,
             state: Default::default(),
             delivery: Default::default(),
+            verifications: Default::default(),
             dead_letters: Default::default(),
             counters: ShareCounters::default(),
             timer_us: None,
@@ -453,6 +460,7 @@ impl Shares {
         self.counters += entry.all_counters();
         entry.unwatch(context);
         entry.fail_acknowledgements(&not_leader(), context.out);
+        entry.fail_deferred_acknowledgements(&not_leader(), context.out);
         entry
     }
 
@@ -502,6 +510,7 @@ impl Shares {
             self.refused.remove(&number);
         }
         entry.load_state(context);
+        entry.verify_deliveries(context);
         entry.serve_waiters(context);
         entry.keep_waiting(context);
         entry.send_dead_letters(context);

@@ -70,6 +70,11 @@ impl StateLink {
         }
     }
 
+    /// Has a request answered once the window's current version is stored.
+    pub(super) fn await_write(&mut self, version: u64, from: ReturnTo) {
+        self.acknowledgements.push_back((version, from));
+    }
+
     pub(super) fn load_not_before(&mut self, retry_us: u64) {
         self.retry_us = retry_us;
     }
@@ -247,11 +252,12 @@ impl Entry {
         let result = match &mut self.window {
             Some(window) => {
                 match window.acknowledge(&member.id, acknowledgements, context.now.monotonic_us) {
+                    Ok(_) if self.verifications.defers(window, from, acknowledgements) => return,
                     Ok(version)
                         if version > window.stored_version()
                             && !Bug::ShareAckBeforeWrite.is_planted() =>
                     {
-                        return self.state.acknowledgements.push_back((version, from));
+                        return self.state.await_write(version, from);
                     }
                     result => result.map(drop),
                 }
@@ -267,7 +273,12 @@ impl Entry {
         }
     }
 
-    fn answer_acknowledgement(&self, to: ReturnTo, result: Result<(), Refusal>, out: &mut Outbox) {
+    pub(super) fn answer_acknowledgement(
+        &self,
+        to: ReturnTo,
+        result: Result<(), Refusal>,
+        out: &mut Outbox,
+    ) {
         answer(
             out,
             to,

@@ -54,6 +54,8 @@ struct Record {
     /// A member has processed it, and has said so.
     is_accepted: bool,
     is_dead_letter: bool,
+    /// Its last delivery was corrupt, so it must not be given up.
+    is_unreadable: bool,
     /// When its acceptance or rejection was first answered.
     finished_us: Option<u64>,
     /// When a release was answered, and the earliest end of the pause that follows.
@@ -110,6 +112,7 @@ impl Deliveries {
         let record = self.records.entry(key).or_default();
         if let Some(id) = id {
             assert_eq!(*record.id.get_or_insert(id), id, "{key:?} has changed");
+            record.is_unreadable = false;
         }
         let Some(lock) = lock else {
             return;
@@ -139,6 +142,22 @@ impl Deliveries {
             }
         }
         record.locks.push(lock);
+    }
+
+    /// A member has acquired a record, and cannot read it.
+    pub fn on_unreadable(&mut self, key: RecordKey) {
+        let record = self.record(key);
+        record.is_unreadable = record.finished_us.is_none() && !record.is_dead_letter;
+    }
+
+    /// A verdict has succeeded, from a member that could read the record or not.
+    pub fn check_readable(&mut self, key: RecordKey, was_readable: bool) {
+        let record = self.record(key);
+        record.is_unreadable &= !was_readable;
+        assert!(
+            !record.is_unreadable || record.is_accepted,
+            "{key:?} is given up because it was delivered corrupt: {record:?}"
+        );
     }
 
     /// A session has taken a request that was sent at `sent_us`, so it was open until then.
@@ -232,7 +251,8 @@ impl Deliveries {
                             .next()
                             .is_some()
                     };
-                    if !record.is_some_and(|it| it.is_accepted || it.is_dead_letter)
+                    if !record
+                        .is_some_and(|it| it.is_accepted || it.is_dead_letter && !it.is_unreadable)
                         && (group.is_earliest || has_begun())
                     {
                         return Some(format!(

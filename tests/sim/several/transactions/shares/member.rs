@@ -57,6 +57,7 @@ struct Session {
 struct Held {
     delivery_count: i16,
     verdict: Verdict,
+    is_readable: bool,
     due_us: u64,
 }
 
@@ -275,8 +276,12 @@ impl Member {
         }
         let session = self.sessions[&request.node].number;
         for (offset, held) in &request.verdicts {
+            let key = self.key(request.target, *offset);
+            self.shared
+                .borrow_mut()
+                .check_readable(key, held.is_readable);
             self.shared.borrow_mut().on_answer(
-                self.key(request.target, *offset),
+                key,
                 session,
                 (held.verdict, held.delivery_count),
                 (sent_us, context.stage.now_us),
@@ -301,7 +306,13 @@ impl Member {
         let Records::Range { start, length } = result.records else {
             panic!("no records in {result:?}")
         };
-        let ids = record_ids(&response.frame[start..start + length]);
+        let (ids, is_corrupt) = record_ids(&response.frame[start..start + length]);
+        let has_damage = context.history.has_damage;
+        assert!(
+            has_damage || !is_corrupt,
+            "a share consumer is sent a corrupt batch of {target:?}"
+        );
+        let may_be_gap = target.0 == TOPIC && context.history.is_compacted && !is_corrupt;
         let group = self.shared.borrow().groups[self.group].clone();
         let (sent_us, now_us) = (response.asked.sent_us, context.stage.now_us);
         let session = self.sessions.get_mut(&request.node).expect("it is open");
@@ -340,16 +351,22 @@ impl Member {
                     }
                     Some(_) => {}
                     None => assert!(
-                        target.0 == TOPIC && context.history.is_compacted,
+                        may_be_gap || has_damage,
                         "{key:?} is acquired without a record"
                     ),
                 }
                 let mut shared = self.shared.borrow_mut();
                 shared.on_delivery(key, id, lock, (sent_us, now_us));
+                let is_readable = id.is_some() || may_be_gap;
+                if !is_readable {
+                    shared.on_unreadable(key);
+                }
                 if delivery_count > 1 {
                     context.count("records redelivered");
                 }
                 let verdict = match context.stage.random.below(20) {
+                    // As Kafka's consumer does.
+                    _ if id.is_none() && is_corrupt => Verdict::Reject,
                     _ if id.is_none() => Verdict::Gap,
                     0..=3 if is_faulty => Verdict::Release,
                     4..=5 if is_faulty => Verdict::Reject,
@@ -359,6 +376,7 @@ impl Member {
                 let held = Held {
                     delivery_count,
                     verdict,
+                    is_readable,
                     due_us: now_us + work_us,
                 };
                 session.held.insert((target, offset), held);
@@ -467,20 +485,22 @@ fn topic_id(context: &Context<'_, '_>, (topic, _): Target) -> Uuid {
     context.ledger.image.topic(topic).expect("it is set up").id
 }
 
-/// The records of data batches, by offset.
-fn record_ids(bytes: &[u8]) -> BTreeMap<i64, RecordId> {
-    let mut ids = BTreeMap::new();
-    for (position, header) in scan(bytes).filter(|(_, header)| !header.is_control()) {
-        // Kafka's consumer rejects such a batch for good.
-        assert!(
-            verify(&bytes[position..position + header.size()]).is_ok(),
-            "a share consumer is sent a corrupt batch: {header:?}"
-        );
+/// The records of intact data batches by offset, and whether there are bytes outside intact batches.
+fn record_ids(bytes: &[u8]) -> (BTreeMap<i64, RecordId>, bool) {
+    let (mut ids, mut intact_bytes) = (BTreeMap::new(), 0);
+    for (position, header) in scan(bytes) {
+        if verify(&bytes[position..position + header.size()]).is_err() {
+            continue;
+        }
+        intact_bytes += header.size();
+        if header.is_control() {
+            continue;
+        }
         for record in records(&bytes[position + HEADER_BYTES..position + header.size()]) {
             let record = record.expect("a valid record");
             let id = identify(record.value.expect("a value"));
             ids.insert(header.offset_of(&record).0, id);
         }
     }
-    ids
+    (ids, intact_bytes < bytes.len())
 }
