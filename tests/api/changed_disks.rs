@@ -210,7 +210,8 @@ fn synced_records_after_a_damaged_batch_length_are_quarantined() {
     Broker::start(&directory, &[]).kill();
     let mut bytes = fs::read(&segment).unwrap();
     let second = bytes.len() / 3;
-    bytes[second + 9] ^= 0x40;
+    // One flipped bit would be restored.
+    bytes[second + 9] ^= 0x60;
     fs::write(&segment, &bytes).unwrap();
     Broker::start(&directory, &[]).stop();
     let entries = ending_with(&directory.data(), "-damaged-stray");

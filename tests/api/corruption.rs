@@ -134,11 +134,65 @@ fn after_a_crash_an_only_replica_serves_the_records_after_a_corrupt_batch() {
     }
     let segment = first_segment(&broker, &topic);
     broker.kill();
-    flip(&segment, 2 * batch(&["a"]).len() as u64 - 2, 1);
+    for batches in [1, 2] {
+        flip(&segment, batches * batch(&["a"]).len() as u64 - 2, 1);
+    }
     let broker = Broker::start(&directory, &[]);
     assert_eq!(broker.client().append(&topic, 0, batch(&["d"])), 3);
     let consumed = run_at(&broker, &["consume", "t", "--from", "2", "--exit"], b"");
     assert_eq!(consumed.out, "c\nd\n");
+}
+
+#[test]
+fn an_only_replica_restores_a_flipped_base_offset_length_or_format() {
+    let directory = Directory::new();
+    let mut broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    for value in ["a", "b", "c"] {
+        broker.client().append(&topic, 0, batch(&[value]));
+    }
+    let (segment, size) = (first_segment(&broker, &topic), batch(&["a"]).len() as u64);
+    let intact = fs::read(&segment).unwrap();
+    type Fault<'a> = (fn(Broker), &'a [(u64, u8)]);
+    let faults: [Fault<'_>; 5] = [
+        (Broker::kill, &[(3, 8), (size + 11, 16)]),
+        (Broker::kill, &[(2 * size + 16, 4)]),
+        (Broker::kill, &[(size + 7, 1), (2 * size + 9, 16)]),
+        (Broker::kill, &[(16, 2), (2 * size + 7, 2)]),
+        (Broker::stop, &[(2 * size + 7, 128)]),
+    ];
+    for (stop, flips) in faults {
+        stop(broker);
+        for (position, mask) in flips {
+            flip(&segment, *position, *mask);
+        }
+        broker = Broker::start(&directory, &[]);
+        let consumed = run_at(&broker, &["consume", "t", "--from", "0", "--exit"], b"");
+        assert_eq!(consumed.out, "a\nb\nc\n", "{flips:?}");
+        assert_eq!(fs::read(&segment).unwrap(), intact, "{flips:?}");
+    }
+    assert_eq!(broker.client().append(&topic, 0, batch(&["d"])), 3);
+}
+
+#[test]
+fn after_a_crash_an_only_replica_keeps_the_segments_after_a_shortened_one() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    let topic = broker.topic("t", 1);
+    let size = fill(&broker, &topic);
+    let segment = first_segment(&broker, &topic);
+    let closed = fs::metadata(&segment).unwrap().len() / size;
+    let snapshot = segment.with_file_name(format!("{closed:020}.snapshot"));
+    until(
+        || fs::read(&snapshot).unwrap_or_default(),
+        |it| !it.is_empty(),
+    );
+    broker.kill();
+    let file = OpenOptions::new().write(true).open(&segment).unwrap();
+    file.set_len(5 * size + 100).unwrap();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    let appended = broker.client().append(&topic, 0, batch(&["next"]));
+    assert_eq!(appended, BATCHES as i64);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What opening a log can find wrong with its files, in words for the operator.
 
 use super::names::FileKind;
+use crate::batch::Header;
 use crate::types::Offset;
 use std::fmt;
 use std::ops::Range;
@@ -15,6 +16,16 @@ pub(crate) struct Damage {
     pub(crate) gaps: Vec<super::Corruption>,
     /// The same for a sole replica, which has nowhere to copy them from.
     pub(crate) lost: Vec<Range<Offset>>,
+    /// The log was opened as if the files had these.
+    pub(crate) headers: Vec<RestoredHeader>,
+}
+
+/// The true header of a batch in which a bit outside the CRC has flipped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestoredHeader {
+    pub(crate) segment: Offset,
+    pub(crate) position: u64,
+    pub(crate) header: Header,
 }
 
 /// Something that was not as it should be.

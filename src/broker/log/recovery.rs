@@ -14,7 +14,7 @@ mod undecided;
 pub(crate) use snapshots::LostSnapshot;
 
 use super::aborted::{Aborted, parse_aborted};
-use super::damage::{Fault, Found};
+use super::damage::{Fault, Found, RestoredHeader};
 use super::derive::Derived;
 use super::epochs::Epochs;
 use super::index::{Indexes, OFFSET_ENTRY_BYTES, OffsetIndex, TIME_ENTRY_BYTES, TimeIndex};
@@ -214,6 +214,7 @@ pub(crate) fn load_in_tier(
         committed: high_watermark.unwrap_or(Offset(0)),
         given_up: Vec::new(),
         found: Vec::new(),
+        restored: Vec::new(),
         rebuilt: Vec::new(),
         snapshots: Vec::new(),
         bad_snapshots: Vec::new(),
@@ -227,6 +228,9 @@ pub(crate) fn load_in_tier(
         Tier::Local | Tier::Tiered => loading.run()?,
     };
     loaded.log.is_tiered = is_tiered;
+    if !loading.restored.is_empty() {
+        loaded.log.damage.get_or_insert_default().headers = std::mem::take(&mut loading.restored);
+    }
     if let Some(high_watermark) = high_watermark {
         loading.restore_undecided(&mut loaded.log, high_watermark)?;
     }
@@ -250,6 +254,7 @@ struct Loading<'a> {
     given_up: Vec<Offset>,
     now: Timestamp,
     found: Vec<Found>,
+    restored: Vec<RestoredHeader>,
     rebuilt: Vec<Rebuilt>,
     snapshots: Vec<(Offset, Vec<u8>)>,
     bad_snapshots: Vec<Offset>,
@@ -490,6 +495,11 @@ impl Loading<'_> {
         }
         for at in from..count {
             let read = self.recover(at, &mut producers, Some(epochs))?;
+            if let Some(after) = self.pass_damaged_closed(at, &read)? {
+                segments.push(self.read_sealed(at, log_start, &mut aborted)?);
+                producers = after;
+                continue;
+            }
             segments.push(read.segment);
             let segment = &self.files.segments[at];
             let length = segment.log.length();
@@ -696,6 +706,12 @@ impl Loading<'_> {
                 _ => Ok(header.is_some()),
             };
             let mut holds = holds.map_err(failed(base, FileKind::Log))?;
+            let intact = header.filter(|_| holds);
+            let restored = self.restored_header(at, &mut walk, position, read.end, intact);
+            let restored = restored.map_err(failed(base, FileKind::Log))?;
+            self.restored.extend(restored);
+            let header = restored.map(|it| it.header).or(header);
+            holds |= restored.is_some();
             let mut kept = None;
             if !holds {
                 let found = self.header_of_kept(at, &mut walk, position, read.end);
@@ -727,7 +743,11 @@ impl Loading<'_> {
                 let following = walk.header(position + header.size() as u64);
                 let is_wrong = match following.map_err(failed(base, FileKind::Log))? {
                     Some(following) => is_displaced(&header, read.end, &following),
-                    None => next.is_none() && self.is_doubtful_end(&header, read.end),
+                    None => {
+                        next.is_none()
+                            && self.files.is_replicated
+                            && self.is_doubtful_end(&header, read.end)
+                    }
                 };
                 if is_wrong {
                     read.fault = Some(Fault::Offsets);
@@ -792,17 +812,6 @@ impl Loading<'_> {
             txnindex: (!txnindex.is_empty()).then(|| txnindex.into()),
         });
         Ok(read)
-    }
-
-    /// Whether a replica gives up its last batch, which lies behind a gap that begins at `end`. With a corrupt base offset
-    /// it would pass for the most complete log. A real gap was copied from a leader that has the batch in a closed segment,
-    /// and the next checkpoint confirms it.
-    fn is_doubtful_end(&self, header: &Header, end: Offset) -> bool {
-        let is_confirmed = self.is_sound
-            || header.is_legacy()
-            || header.next_offset() <= self.files.recovery_point.max(self.committed);
-        let is_one_bit_off = (header.base_offset.0 ^ end.0).count_ones() == 1;
-        self.files.is_replicated && !is_confirmed && is_one_bit_off
     }
 
     /// What is wrong where a segment is to be cut, if it is.

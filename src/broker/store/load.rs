@@ -343,6 +343,7 @@ fn open_cut(
     for found in &loaded.found {
         tracing::warn!(directory = %directory.display(), "{found}");
     }
+    write_restored_headers(disk, directory, &loaded.log)?;
     // Without checkpoints, recovery may have taken a gap left by compaction for a segment's lost end.
     let is_uncertain = cut.is_none()
         && remembered.high_watermark <= Offset(0)
@@ -398,6 +399,25 @@ fn open_cut(
         active,
         scanned: loaded.scanned,
     })
+}
+
+/// Only the flipped bit of each header changes, so a crash cannot tear the write.
+fn write_restored_headers(disk: &dyn Disk, directory: &Path, log: &Log) -> io::Result<()> {
+    for restored in log.damage.iter().flat_map(|damage| &damage.headers) {
+        let name = log::file_name(restored.segment, FileKind::Log);
+        let file = disk.open(&directory.join(&name), OpenMode::Write)?;
+        let modified_ms = disk.info(&file)?.modified_ms;
+        files::write_all_at(disk, &file, restored.position, &restored.header.encode())?;
+        // Retention goes by this time. Only the file's owner may set it.
+        let _ = disk.set_modified(&file, modified_ms);
+        disk.sync(&file)?;
+        tracing::warn!(
+            directory = %directory.display(),
+            "restored the corrupt batch header at byte {} of {name}",
+            restored.position
+        );
+    }
+    Ok(())
 }
 
 /// Why a log that is about to end at `log_end` loses committed records, if it may. Records before its start offset

@@ -2,12 +2,23 @@
 //!
 //! Truncating there would give up the intact batches that follow, which no other broker has, and reuse their offsets. A
 //! write that a power failure has torn still ends the log. It differs from corruption by sectors that were never written.
+//!
+//! | Damage | Outcome |
+//! |---|---|
+//! | One bit of a base offset, a length or a format | The header is restored, because the CRC still proves the records |
+//! | A batch fails its CRC | It is kept if what follows confirms its extent |
+//! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
 
-use super::Loading;
+use super::{LoadError, Loading, Read, failed};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
-use crate::log::scan::Walk;
+use crate::log::damage::{Fault, Found, RestoredHeader};
+use crate::log::names::FileKind;
+use crate::log::producers::Producers;
+use crate::log::salvage::has_intact_batch;
+use crate::log::scan::{Walk, read_all};
 use crate::types::Offset;
 use std::io;
+use std::ops::Range;
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -15,7 +26,122 @@ const SECTOR_BYTES: u64 = 512;
 const UNWRITTEN_BYTES: u64 = 8;
 
 impl Loading<'_> {
-    /// The header by which recovery passes a batch with a wrong CRC or format, if the batch is kept. The preceding batches
+    /// Whether the log's last batch, which lies behind a gap that begins at `end`, is taken to have a corrupt base offset.
+    /// A replica gives it up, because it would pass for the most complete log, and an only replica restores the offset. A
+    /// real gap was copied from a leader that has the batch in a closed segment, and the next checkpoint confirms it.
+    pub(super) fn is_doubtful_end(&self, header: &Header, end: Offset) -> bool {
+        let is_confirmed = self.is_sound
+            || header.is_legacy()
+            || header.next_offset() <= self.files.recovery_point.max(self.committed);
+        let is_dense = !self.config.compact && self.cleaned <= Offset(0);
+        (self.files.is_replicated || self.keeps_corrupt && is_dense)
+            && !is_confirmed
+            && differ_in_one_bit(header.base_offset, end)
+    }
+
+    /// The true header of the batch at that position, if one bit outside its CRC has flipped. The preceding batches end at
+    /// `end`. `intact` is the header of a whole batch there whose CRC is right, or was not checked.
+    pub(super) fn restored_header(
+        &self,
+        at: usize,
+        walk: &mut Walk<'_>,
+        position: u64,
+        end: Offset,
+        intact: Option<Header>,
+    ) -> io::Result<Option<RestoredHeader>> {
+        let files = &self.files.segments[at];
+        let length = files.log.length();
+        if !self.keeps_corrupt {
+            return Ok(None);
+        }
+        let after = position + intact.map_or(0, |it| it.size() as u64);
+        let header = match intact {
+            // Without a check of the CRC, a wrong length shows only by what follows.
+            Some(stored) if !self.is_sound || after == length || walk.header(after)?.is_some() => {
+                self.with_true_offset(at, walk, after, stored, end)?
+            }
+            _ => with_true_frame(walk, position..length)?,
+        };
+        Ok(header.map(|header| RestoredHeader {
+            segment: files.base,
+            position,
+            header,
+        }))
+    }
+
+    /// For a batch that ends at the position `after`, and belongs at `end` if it fits there exactly.
+    fn with_true_offset(
+        &self,
+        at: usize,
+        walk: &mut Walk<'_>,
+        after: u64,
+        stored: Header,
+        end: Offset,
+    ) -> io::Result<Option<Header>> {
+        if !stored.is_plausible() || !differ_in_one_bit(stored.base_offset, end) {
+            return Ok(None);
+        }
+        let header = Header {
+            base_offset: end,
+            ..stored
+        };
+        let is_confirmed = match self.offset_after(at, walk, after)? {
+            Some(next) => next == header.next_offset(),
+            None => {
+                at + 1 == self.files.segments.len()
+                    && (stored.base_offset < end || self.is_doubtful_end(&stored, end))
+            }
+        };
+        Ok(is_confirmed.then_some(header))
+    }
+
+    /// The base offset of the batch at that position, or of the next segment if this one ends there.
+    fn offset_after(
+        &self,
+        at: usize,
+        walk: &mut Walk<'_>,
+        after: u64,
+    ) -> io::Result<Option<Offset>> {
+        let segments = &self.files.segments;
+        if after == segments[at].log.length() {
+            return Ok(segments.get(at + 1).map(|next| next.base));
+        }
+        Ok(walk.header(after)?.map(|next| next.base_offset))
+    }
+
+    /// The producers after a segment whose recovery has met a fault, if the segment is kept with the indexes that it has.
+    /// Closing a segment syncs it and ends with the snapshot after it, so with that snapshot no write of it was torn.
+    pub(super) fn pass_damaged_closed(
+        &mut self,
+        at: usize,
+        read: &Read,
+    ) -> Result<Option<Producers>, LoadError> {
+        let fault = read
+            .fault
+            .filter(|it| self.keeps_corrupt && *it != Fault::GivenUp && !it.may_be_valid());
+        let (Some(fault), Some(next)) = (fault, self.files.segments.get(at + 1)) else {
+            return Ok(None);
+        };
+        let next = next.base;
+        let Some((_, snapshot)) = self.files.snapshots.iter().find(|it| it.0 == next) else {
+            return Ok(None);
+        };
+        let snapshot = read_all(*snapshot).map_err(failed(next, FileKind::Snapshot))?;
+        let Some(producers) = Producers::parse(next, &snapshot, self.now) else {
+            return Ok(None);
+        };
+        // These indexes end at the fault.
+        self.rebuilt.pop();
+        self.snapshots.push((next, snapshot));
+        self.found.push(Found::Damaged {
+            segment: read.segment.base,
+            position: read.segment.size,
+            fault,
+        });
+        Ok(Some(producers))
+    }
+
+    /// The header by which recovery passes a batch with a wrong CRC, if the batch is kept. The preceding batches
     /// end at `end`. The next batch, or the name of the next segment, must confirm its length and its offsets.
     pub(super) fn header_of_kept(
         &self,
@@ -27,8 +153,9 @@ impl Loading<'_> {
         if !self.keeps_corrupt {
             return Ok(None);
         }
-        let length = self.files.segments[at].log.length();
-        let Some(stored) = stored_header(walk, position, length)? else {
+        let files = &self.files.segments[at];
+        let length = files.log.length();
+        let Some(stored) = walk.header(position)?.filter(Header::is_plausible) else {
             return Ok(None);
         };
         // A corrupt producer id or marker could leave a transaction open, or commit an aborted one.
@@ -37,7 +164,10 @@ impl Loading<'_> {
         }
         let after = position + stored.size() as u64;
         let next = match walk.header(after)? {
-            Some(next) => walk.crc_holds(after, &next)?.then_some(next.base_offset),
+            // That batch may be corrupt too, but nothing intact follows a torn tail.
+            Some(next) => {
+                has_intact_batch(files.log, files.base, after)?.then_some(next.base_offset)
+            }
             None => {
                 let next = self.files.segments.get(at + 1);
                 next.filter(|it| after == length && it.log.length() > 0)
@@ -65,25 +195,35 @@ impl Loading<'_> {
     }
 }
 
-/// The header of a whole batch of format 2. No CRC covers the format, so one bit of it may be wrong if the CRC holds.
-fn stored_header(walk: &mut Walk<'_>, position: u64, length: u64) -> io::Result<Option<Header>> {
-    if position + HEADER_BYTES as u64 > length {
+/// The header with which the CRC holds, if one bit of the stored length or format is wrong. `bytes` are the rest of the file.
+fn with_true_frame(walk: &mut Walk<'_>, bytes: Range<u64>) -> io::Result<Option<Header>> {
+    if bytes.start + HEADER_BYTES as u64 > bytes.end {
         return Ok(None);
     }
-    let Some(stored) = Header::read(walk.window(position, HEADER_BYTES)?) else {
+    let Some(stored) = Header::read(walk.window(bytes.start, HEADER_BYTES)?) else {
         return Ok(None);
     };
-    let header = Header {
-        magic: MAGIC_V2,
-        ..stored
-    };
-    let is_whole = header.is_plausible() && position + header.size() as u64 <= length;
-    let is_batch = match (stored.magic ^ MAGIC_V2).count_ones() {
-        0 => is_whole,
-        1 => is_whole && walk.crc_holds(position, &header)?,
-        _ => false,
-    };
-    Ok(is_batch.then_some(header))
+    let wrong_bits = (stored.magic ^ MAGIC_V2).count_ones();
+    let masks = (0..i32::BITS).map(|bit| 1i32 << bit).chain([0]);
+    for mask in masks.filter(|mask| mask.count_ones() + wrong_bits == 1) {
+        let header = Header {
+            length: stored.length ^ mask,
+            magic: MAGIC_V2,
+            ..stored
+        };
+        let after = bytes.start + header.size() as u64;
+        if header.is_plausible()
+            && (after == bytes.end || walk.header(after)?.is_some())
+            && walk.crc_holds(bytes.start, &header)?
+        {
+            return Ok(Some(header));
+        }
+    }
+    Ok(None)
+}
+
+fn differ_in_one_bit(a: Offset, b: Offset) -> bool {
+    (a.0 ^ b.0).count_ones() == 1
 }
 
 /// Whether a sector with bytes between `start` and `end` ends with zeros, as after an append that has not reached it.

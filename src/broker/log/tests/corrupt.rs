@@ -16,19 +16,15 @@ fn an_only_replica_keeps_the_batches_after_a_corrupt_one() {
     let mut intact = store.close();
     intact.keeps_corrupt = true;
     for position in [0, size, 2 * size] {
-        // A record, the last offset delta, and the format.
-        for (byte, fault) in [
-            (size - 2, Fault::Crc),
-            (25, Fault::Crc),
-            (16, Fault::NotWhole),
-        ] {
+        // A record, and the last offset delta.
+        for byte in [size - 2, 25] {
             let mut disk = intact.clone();
             disk.log(0)[(position + byte) as usize] ^= 1;
             let loaded = disk.load(config.clone(), 0, false);
             let damaged = Found::Damaged {
                 segment: Offset(0),
                 position,
-                fault,
+                fault: Fault::Crc,
             };
             assert!(loaded.found.contains(&damaged), "{:?}", loaded.found);
             assert_eq!((loaded.cut, loaded.log.log_end()), (None, Offset(12)));
