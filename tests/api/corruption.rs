@@ -100,6 +100,25 @@ fn a_new_replica_gets_every_record_although_the_leaders_offsets_are_corrupt() {
 }
 
 #[test]
+fn a_new_replica_passes_corrupt_records_that_no_replica_has() {
+    let three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2]);
+    for value in ["a", "b", "c"] {
+        three.client(2).append(&topic, 0, batch(&[value]));
+    }
+    let (intact, size) = (three.log(2, &topic), batch(&["a"]).len());
+    flip(
+        &first_segment(three.broker(2), &topic),
+        2 * size as u64 - 2,
+        1,
+    );
+    three.move_to(&topic, &[2, 3]);
+    let remains = [&intact[..size], &intact[2 * size..]].concat();
+    assert_eq!(three.log(3, &topic), remains);
+    await_finding(three.broker(2), "lost_records", "offsets 1 to 1 of t-0");
+}
+
+#[test]
 fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
     let directory = Directory::new();
     let broker = Broker::start(

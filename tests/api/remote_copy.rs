@@ -22,7 +22,6 @@ use millstream::types::Timestamp;
 use millstream::wire::*;
 use millstream_client::internal::BalancerStatus;
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const HOUR: i64 = 3_600_000;
@@ -422,8 +421,7 @@ fn older_segments_are_verified_and_completed_before_they_are_uploaded() {
         || broker.said(),
         |said| said.contains("offsets 3 to 3 of t-0 are corrupt"),
     );
-    await_metric(&broker, "failing_partitions", |count| count == 1);
-    remote.await_segments(&topic, 0..3);
+    remote.await_segments(&topic, 0..5);
     let objects = fs::read_dir(remote.partition(&topic))
         .unwrap()
         .flatten()
@@ -444,34 +442,64 @@ fn older_segments_are_verified_and_completed_before_they_are_uploaded() {
 }
 
 #[test]
-fn uploads_pass_corruption_once_its_segment_is_truncated_as_advised() {
-    for intact_batches in [0, 1] {
-        let (remote, directory) = (Remote::new(), Directory::new());
-        let broker = remote.broker(&directory, &[]);
-        let topic = broker.topic_with("t", 1, &[(SMALL_SEGMENTS.0, "800"), NOTHING_LOCAL]);
-        fill(&mut broker.client(), &topic, 7);
-        let path = broker.partition(&topic, 0).join("00000000000000000002.log");
-        let size = intact_batches * 370;
-        // In place, so that the running broker never sees a shorter file.
-        let file = fs::File::options().write(true).open(&path).unwrap();
-        file.write_all_at(b"w", size + 200).unwrap();
-        set(&mut broker.client(), TOPIC, "t", TIERED.0, "true");
-        let remedy = format!("`truncate -s {size} '{}'`", path.display());
-        until(|| broker.said(), |said| said.contains(&remedy));
-
-        broker.stop();
-        file.set_len(size).unwrap();
-        let broker = remote.broker(&directory, &[]);
-        await_local_start(&broker, &topic, 6);
-        until(
-            || broker.said(),
-            |said| said.contains("no other replica has sent them"),
-        );
-        let mut client = broker.client();
-        read_all(&mut client, &topic, 0..2 + intact_batches as i64);
-        let next = until(|| client.fetch(&topic, 0, 3), |it| !it.records.is_empty());
-        assert_eq!(seen(next.records)[0].offset, 4);
+fn an_only_replica_uploads_what_is_intact_in_a_corrupt_segment() {
+    // Bytes of the segment with the offsets 3 to 5, and the offsets that remain of it.
+    let cases: [(&[u64], &[i64]); 5] = [
+        (&[200], &[4, 5]),
+        (&[200, 740 + 200], &[4]),
+        (&[200, 370 + 200], &[5]),
+        (&[200, 370 + 200, 740 + 200], &[]),
+        // A base offset and a leader epoch, which no CRC covers.
+        (&[7, 740 + 15], &[3, 4, 5]),
+    ];
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let mut client = broker.client();
+    let topics = (0..cases.len()).map(|case| {
+        let name = format!("t{case}");
+        let topic = broker.topic_with(&name, 1, &[(SMALL_SEGMENTS.0, "1200"), NOTHING_LOCAL]);
+        fill(&mut client, &topic, 10);
+        let path = broker.partition(&topic, 0).join("00000000000000000003.log");
+        for position in cases[case].0 {
+            crate::remote_reads::flip(&path, *position);
+        }
+        set(&mut client, TOPIC, &name, TIERED.0, "true");
+        topic
+    });
+    let topics = Vec::from_iter(topics);
+    for (topic, (flips, kept)) in topics.iter().zip(cases) {
+        await_local_start(&broker, topic, 9);
+        let mut offsets: Vec<i64> = Vec::new();
+        while offsets.last() != Some(&9) {
+            let next = offsets.last().map_or(0, |last| last + 1);
+            let fetched = until(|| client.fetch(topic, 0, next), |it| !it.records.is_empty());
+            offsets.extend(seen(fetched.records).iter().map(|it| it.offset));
+        }
+        let expected = [&[0, 1, 2][..], kept, &[6, 7, 8, 9][..]].concat();
+        assert_eq!(offsets, expected, "{flips:?}");
     }
+    assert!(broker.said().contains("gave up offsets 3 to 3 of t0-0"));
+}
+
+#[test]
+fn a_corrupt_marker_holds_uploads_back() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = broker.topic_with("t", 1, &[(SMALL_SEGMENTS.0, "800"), NOTHING_LOCAL]);
+    let mut client = broker.client();
+    let mut transactor = Transactor::new(&broker, "aborted");
+    assert_eq!(transactor.produce(12, &topic, 0), ErrorCode::NONE);
+    let path = broker.partition(&topic, 0).join("00000000000000000000.log");
+    let marker = fs::metadata(&path).unwrap().len();
+    assert_eq!(transactor.end(5, false), ErrorCode::NONE);
+    until(|| fs::metadata(&path).unwrap().len(), |size| *size > marker);
+    fill(&mut client, &topic, 4);
+    crate::remote_reads::flip(&path, marker + 70);
+    set(&mut client, TOPIC, "t", TIERED.0, "true");
+    let remedy = format!("`truncate -s {marker} '{}'`", path.display());
+    let said = until(|| broker.said(), |said| said.contains(&remedy));
+    assert!(!said.contains("gave up"), "{said}");
+    await_metric(&broker, "failing_partitions", |count| count == 1);
 }
 
 #[test]

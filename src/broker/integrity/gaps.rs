@@ -22,6 +22,8 @@ pub(super) struct Gaps {
     /// The files of the log have changed.
     pub(super) is_to_reopen: bool,
     pub(super) file_check: FileCheck,
+    /// No corrupt range is given up before this time, in microseconds.
+    pub(super) excision_due_us: u64,
     /// Offsets whose segment is gone, and that no other replica has.
     lost: Vec<Range<Offset>>,
 }

@@ -5,6 +5,7 @@
 //! | `ranges` | Which ranges are corrupt or missing |
 //! | `gaps` | When the other replicas have been asked enough about missing offsets |
 //! | `patch` | What another replica's records repair |
+//! | `excision` | When corrupt ranges without another copy may be given up |
 //! | `reads` | Whether a read is served, verified first or refused |
 //! | `removed` | When the directory of an open log is searched for removed segments |
 //! | `segment_list` | Which segments a log has lost while it was closed |
@@ -12,6 +13,7 @@
 //!
 //! A store holds its log's [`DamagedRanges`], so that they end with the files that they describe.
 
+mod excision;
 mod gaps;
 mod patch;
 mod ranges;

@@ -41,6 +41,7 @@ mod producers;
 mod proven;
 mod recent;
 mod recovery;
+mod remains;
 mod retention;
 mod salvage;
 mod scan;

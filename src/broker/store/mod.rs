@@ -38,6 +38,7 @@ mod compaction;
 mod disk_errors;
 mod durability;
 pub(crate) mod epochs;
+mod excision;
 pub(crate) mod exhaustion;
 mod fetched;
 pub mod files;
@@ -304,6 +305,15 @@ impl Store {
     /// Has the next batch begin a segment.
     pub fn end_segment(&mut self) {
         self.log.end_segment();
+    }
+
+    /// Closes the active segment, which has records: at once if no append is under way, and otherwise with the next one.
+    pub(crate) fn roll_soon(&mut self, now: Now, out: &mut Operations) {
+        if matches!(self.lane, Lane::Idle) && self.log.staged() == 0 {
+            self.roll(self.log.log_end(), now, out);
+        } else {
+            self.log.end_segment();
+        }
     }
 
     /// Everything before `offset` is committed: every replica that counts has it. The watermark does not go back.

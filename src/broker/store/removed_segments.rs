@@ -4,7 +4,7 @@
 //! reopened. That is unsafe while the active segment has no file, because the log would come back shorter, so the active
 //! segment is rolled and restored first.
 
-use super::{Lane, Store, files};
+use super::{Store, files};
 use crate::integrity::FileCheck;
 use crate::io::{Disk, File, FileRange, OpenMode};
 use crate::job::{Operations, jobs};
@@ -68,11 +68,7 @@ impl Store {
             }
             Some(_) if self.is_shut() || active.size == 0 => {}
             Some(_) => {
-                if matches!(self.lane, Lane::Idle) && self.log.staged() == 0 {
-                    self.roll(self.log.log_end(), now, out);
-                } else {
-                    self.log.end_segment();
-                }
+                self.roll_soon(now, out);
                 self.repairs().set_file_check(FileCheck::Requested);
             }
         }

@@ -76,7 +76,7 @@ fn write_copy(
     read(&PastBadSectors::new(&old), bytes.clone())
 }
 
-fn copy(
+pub(super) fn copy(
     disk: &dyn Disk,
     source: &dyn Source,
     bytes: Range<u64>,
@@ -95,7 +95,7 @@ fn copy(
 }
 
 /// Returns fewer bytes if the file ends first.
-fn read(source: &dyn Source, bytes: Range<u64>) -> io::Result<Vec<u8>> {
+pub(super) fn read(source: &dyn Source, bytes: Range<u64>) -> io::Result<Vec<u8>> {
     let (mut buffer, mut count) = (vec![0; (bytes.end - bytes.start) as usize], 0);
     while count < buffer.len() {
         match source.read_at(bytes.start + count as u64, &mut buffer[count..])? {
@@ -108,7 +108,7 @@ fn read(source: &dyn Source, bytes: Range<u64>) -> io::Result<Vec<u8>> {
 }
 
 /// Whether a file consists of intact batches, in order and within these offsets.
-fn is_intact(file: &dyn Source, offsets: Range<Offset>) -> io::Result<bool> {
+pub(super) fn is_intact(file: &dyn Source, offsets: Range<Offset>) -> io::Result<bool> {
     let mut walk = Walk::whole(file, file.length());
     let (mut position, mut next) = (0, offsets.start);
     while let Some(header) = walk.header(position)? {

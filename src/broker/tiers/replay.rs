@@ -5,7 +5,7 @@
 //!
 //! An unclean election or an operator can cut the topic. A pass therefore first checks that the last batch that was replayed
 //! is still there. If it is not, the replay starts over, and the finished segments that the topic has lost are written again
-//! from memory. Records that are deleted or corrupt leave a *gap*, after which replicas consult the store (`rebuild`).
+//! from memory. Records that are deleted, missing or corrupt leave a *gap*, after which replicas consult the store (`rebuild`).
 
 use super::{RemoteSegments, SegmentIndexer};
 use crate::batch::{self, Header};
@@ -146,6 +146,10 @@ impl MetadataReplay {
         for (header, records) in batches {
             if header.next_offset() <= self.position {
                 continue;
+            }
+            if header.base_offset > self.position {
+                let first = std::mem::replace(&mut self.position, header.base_offset);
+                self.skip(format!("offset {first} is missing"));
             }
             self.position = header.next_offset();
             if self

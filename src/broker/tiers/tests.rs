@@ -286,6 +286,17 @@ fn counts(result: &PassResult) -> Vec<(i32, usize)> {
 }
 
 #[test]
+fn offsets_that_are_missing_between_batches_are_a_gap() {
+    let (mut topic, mut replay) = (Topic::default(), MetadataReplay::default());
+    (0..2).for_each(|id| topic.copy(id, 0));
+    topic.batches.remove(1);
+    replay.follow(partition(0), LeaderEpoch(0));
+    let result = topic.pass_until(&mut replay, 4, 100).unwrap();
+    assert_eq!(result.skipped, Some(("offset 1 is missing".into(), 1)));
+    assert!(result.changed[0].1.has_gaps());
+}
+
+#[test]
 fn partition_that_is_followed_later_gets_its_earlier_records() {
     for batches_max in [1, 3, 100] {
         let (mut topic, mut replay) = (Topic::default(), MetadataReplay::default());

@@ -2,6 +2,7 @@
 
 mod activities;
 mod commit;
+mod excision;
 mod flush;
 mod group_commit;
 mod markers;

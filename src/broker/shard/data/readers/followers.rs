@@ -39,6 +39,7 @@ impl Readers {
                 Ok((slot, is_repeated)) => {
                     if is_repeated {
                         resign_if_unreplicable(partitions, now, slot, want.offset);
+                        give_up_if_last_copy(partitions, now, slot, want.offset, out);
                     }
                     lookup.is_repeated = is_repeated;
                     self.look_up(partitions, slot, lookup, out);
@@ -162,6 +163,33 @@ fn resign_if_unreplicable(partitions: &mut Partitions, now: Now, slot: u32, offs
         return;
     }
     env.note_directory(id, None, &image);
+}
+
+/// A committed batch that is corrupt here, and before which every follower's log ends, would keep them out of sync for ever.
+#[cold]
+fn give_up_if_last_copy(
+    partitions: &mut Partitions,
+    now: Now,
+    slot: u32,
+    offset: Offset,
+    out: &mut Outbox,
+) {
+    let (partition, env) = partitions.slot_with_env(slot);
+    let (id, store) = (partition.id, &partition.store);
+    let (Leadership::Leading(leadership), Some((_, assigned))) = (
+        &partition.leadership,
+        env.image.partition(id.topic, id.index),
+    ) else {
+        return;
+    };
+    let stuck = leadership.followers_stuck_at(offset, now.monotonic_us.saturating_sub(REPAIR_US));
+    let is_corrupt = store
+        .integrity()
+        .obstacles(Isolation::Replica)
+        .any(|it| it.offsets.contains(&offset));
+    if is_corrupt && stuck + 1 == assigned.replicas.len() && offset < store.log().high_watermark() {
+        partitions.give_up_corrupt(now, slot, offset, out);
+    }
 }
 
 /// The answer to a broker that is no replica. One that names the right epoch may be one in metadata that is still on

@@ -6,7 +6,7 @@ use crate::config::TopicTiering;
 use crate::job::jobs;
 use crate::log::{Corruption, FileKind, Flaw, Segment, Summary, file_name};
 use crate::mail::Outbox;
-use crate::shard::data::Partitions;
+use crate::shard::data::{Leadership, Partitions};
 use crate::shard::integrity::rewrite_indexes;
 use crate::shard::tiers::Tiers;
 use crate::store::upload::{Defect, SegmentUpload};
@@ -121,11 +121,8 @@ impl Copier {
         let (settings, now_us) = (self.settings(), now.monotonic_us);
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, store, log) = (partition.id, &partition.store, partition.store.log());
-        let uploads = &mut self
-            .tasks
-            .get_mut(&id)
-            .expect("it is being reviewed")
-            .uploads;
+        let task = self.tasks.get_mut(&id).expect("it is being reviewed");
+        let uploads = &mut task.uploads;
         if uploads.current.is_some() {
             return;
         }
@@ -155,9 +152,16 @@ impl Copier {
                 "failed to copy segment {} of {topic}-{index}: {obstacle}",
                 segment.base
             );
+            let is_only_copy = matches!(partition.leadership, Leadership::Alone)
+                && task.survey.is_complete_in(partition.epoch);
+            if is_only_copy && partitions.give_up_corrupt(now, slot, copied_end, out) {
+                return self.schedule(id, now_us + RETRY_US);
+            }
             // It is logged even if it follows another failure, because it names the remedy.
             uploads.failures.last.take_if(|last| *last != message);
-            uploads.failures.note(env, now, &settings, message);
+            uploads
+                .failures
+                .note(partitions.env_mut(), now, &settings, message);
             return self.schedule(id, now_us);
         }
         if !self.upload_slots.is_free_for(id) {
