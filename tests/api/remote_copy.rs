@@ -482,6 +482,31 @@ fn an_only_replica_uploads_what_is_intact_in_a_corrupt_segment() {
 }
 
 #[test]
+fn readers_pass_the_first_local_segment_of_an_only_replica_that_was_lost_before_its_upload() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
+    fill(&mut broker.client(), &topic, 3);
+    await_local_start(&broker, &topic, 2);
+    let hold = "remote.log.copy.disable";
+    set(&mut broker.client(), TOPIC, "t", NOTHING_LOCAL.0, "-2");
+    set(&mut broker.client(), TOPIC, "t", hold, "true");
+    fill(&mut broker.client(), &topic, 3);
+    let log = broker.partition(&topic, 0);
+    broker.stop();
+    fs::remove_file(log.join("00000000000000000002.log")).unwrap();
+
+    let broker = remote.broker(&directory, &[]);
+    let mut client = broker.client();
+    set(&mut client, TOPIC, "t", hold, "false");
+    set(&mut client, TOPIC, "t", NOTHING_LOCAL.0, NOTHING_LOCAL.1);
+    await_local_start(&broker, &topic, 5);
+    read_all(&mut client, &topic, 0..2);
+    let next = until(|| client.fetch(&topic, 0, 2), |it| !it.records.is_empty());
+    assert_eq!(seen(next.records)[0].offset, 3);
+}
+
+#[test]
 fn a_corrupt_marker_holds_uploads_back() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);

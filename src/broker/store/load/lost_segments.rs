@@ -33,14 +33,17 @@ pub(super) enum Evidence<'a> {
 pub(super) struct LostSegments<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
-    /// A sole replica has nowhere to copy from. It only logs what the list proves, and serves what it has.
+    /// A sole replica believes only the list.
     is_replicated: bool,
+    /// Another replica or the remote tier may have what is lost. Otherwise the loss is only logged. A tiered log needs its
+    /// gaps even if nothing fills them, because no reader passes offsets that are in neither a local nor a remote segment.
+    has_sources: bool,
     has_list_file: bool,
     /// `None` if the file is missing, unreadable or corrupt, or a swap of segments was interrupted.
     list: Option<SegmentList>,
     /// The base offsets of the segments that seem lost, in order.
     bases: Vec<Offset>,
-    /// The offsets before the first segment of a sole replica, if they are lost.
+    /// The offsets before the first segment of a log without sources, if they are lost.
     lost_start: Option<Range<Offset>>,
     /// A swap of segments was interrupted, so indexes may belong to other files.
     has_swap: bool,
@@ -92,6 +95,7 @@ impl<'a> LostSegments<'a> {
             disk,
             directory,
             is_replicated,
+            has_sources: is_replicated || matches!(evidence, Evidence::Indexes),
             has_list_file: names.iter().any(|name| name == segment_list::FILE_NAME),
             list: None,
             bases: Vec::new(),
@@ -158,7 +162,9 @@ impl<'a> LostSegments<'a> {
         let has_witness = epochs_start.is_some_and(|start| start <= first);
         let list = self.list.as_ref();
         let mut listed = list.map_or_else(Vec::new, |list| {
-            list.missing_before(first, last, has_witness)
+            // A sole tiered replica has no other evidence, and a mistake only costs it a download.
+            let is_believed = self.has_sources && !self.is_replicated && !list.is_outdated;
+            list.missing_before(first, last, has_witness || is_believed)
         });
         // Segments are deleted oldest first.
         let last_deleted = deleted.iter().copied().rfind(|base| *base < first);
@@ -185,14 +191,14 @@ impl<'a> LostSegments<'a> {
         let is_unexplained = self.is_replicated && is_clean_start && deleted.is_empty();
         let base = indexed.or(is_unexplained.then_some(start));
         match base.filter(|_| start < first) {
-            Some(base) if self.is_replicated => self.stand_in(base, first, names)?,
+            Some(base) if self.has_sources => self.stand_in(base, first, names)?,
             Some(_) => {
                 self.report(start..first);
                 self.lost_start = Some(start..first);
             }
             None => {}
         }
-        if !self.is_replicated {
+        if !self.has_sources {
             self.bases.clear();
         }
         Ok(())
@@ -272,7 +278,7 @@ impl<'a> LostSegments<'a> {
                 files::unlink_if_there(self.disk, &self.path(base, FileKind::Index))?;
             }
         }
-        if !self.is_replicated {
+        if !self.has_sources {
             gaps.clear();
             if !lost.is_empty() {
                 log.damage.get_or_insert_default().lost = lost;
@@ -379,6 +385,8 @@ impl<'a> LostSegments<'a> {
     fn report(&self, offsets: Range<Offset>) {
         let outcome = if self.is_replicated {
             "is copied from another replica if one has it"
+        } else if self.has_sources {
+            "is copied from tiered storage if it was uploaded"
         } else {
             "the partition has no other replica"
         };
