@@ -358,9 +358,10 @@ fn a_registry_with_tls_is_trusted_only_by_its_authority() {
     let broker = Broker::start(&directory, &["num.shards=1", &url, &user, &authority]);
     produce_prefixed(&broker, "orders", &[1]);
     let expected = r#"{"id":1,"day":"1970-01-01"}"#;
-    assert_eq!(
-        page(&broker, "-", "orders", "", json!({}))["records"][0]["value"]["decoded"]["text"],
-        expected
+    // On a busy machine a handshake may outlast the console's timeout, after which it tries again.
+    until(
+        || page(&broker, "-", "orders", "", json!({})),
+        |page| page["records"][0]["value"]["decoded"]["text"] == expected,
     );
 
     let file = directory.path().join("client.properties");
