@@ -119,6 +119,23 @@ fn a_new_replica_passes_corrupt_records_that_no_replica_has() {
 }
 
 #[test]
+fn reopening_a_repaired_log_does_not_truncate_its_corrupt_active_segment() {
+    let three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2]);
+    let size = fill(three.broker(2), &topic);
+    let first = first_segment(three.broker(2), &topic);
+    let closed = fs::metadata(&first).unwrap().len() / size;
+    flip(&first, 5 * size + 500, 1);
+    // A length, and a last offset delta.
+    let active = first.with_file_name(format!("{closed:020}.log"));
+    flip(&active, 3 * size + 10, 1);
+    flip(&active, 9 * size + 26, 4);
+    three.move_to(&topic, &[2, 3]);
+    let appended = three.client(2).append(&topic, 0, batch(&["next"]));
+    assert_eq!(appended, BATCHES as i64);
+}
+
+#[test]
 fn without_an_intact_copy_only_the_corrupt_offsets_are_refused() {
     let directory = Directory::new();
     let broker = Broker::start(

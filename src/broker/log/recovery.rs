@@ -198,6 +198,9 @@ pub(crate) fn load_in_tier(
     files.snapshots.sort_by_key(|(offset, _)| *offset);
     // Its derived files speak of batches that go: only the batches themselves are believed.
     let is_sound = files.clean && files.cut.is_some();
+    // A repair reopens a log with a cut beyond its end. Corruption that it has not found yet must not shorten it.
+    let is_reopened = matches!(files.cut, Some(Cut::From(at)) if at > files.recovery_point);
+    let keeps_corrupt = keeps_corrupt || is_sound && is_reopened;
     if let Some(cut) = files.cut {
         files.clean = false;
         files.recovery_point = files.recovery_point.min(cut.at());
@@ -702,7 +705,9 @@ impl Loading<'_> {
             let position = tail.size;
             let header = walk.header(position).map_err(failed(base, FileKind::Log))?;
             let holds = match header {
-                Some(header) if !self.is_sound => walk.crc_holds(position, &header),
+                Some(header) if !self.is_sound || self.keeps_corrupt => {
+                    walk.crc_holds(position, &header)
+                }
                 _ => Ok(header.is_some()),
             };
             let mut holds = holds.map_err(failed(base, FileKind::Log))?;
@@ -725,6 +730,7 @@ impl Loading<'_> {
                 });
                 holds = true;
             }
+            holds |= self.is_sound;
             let Some(header) = kept.or(header) else {
                 let format = walk.newer_format(position);
                 let format = format.map_err(failed(base, FileKind::Log))?;

@@ -1,4 +1,4 @@
-//! Corrupt batches that the only replica of a log keeps in place.
+//! Corrupt batches that the only replica of a log keeps in place, and so does a log that a repair reopens.
 //!
 //! Truncating there would give up the intact batches that follow, which no other broker has, and reuse their offsets. A
 //! write that a power failure has torn still ends the log. It differs from corruption by sectors that were never written.
@@ -40,7 +40,7 @@ impl Loading<'_> {
     }
 
     /// The true header of the batch at that position, if one bit outside its CRC has flipped. The preceding batches end at
-    /// `end`. `intact` is the header of a whole batch there whose CRC is right, or was not checked.
+    /// `end`. `intact` is the header of a whole batch there whose CRC is right.
     pub(super) fn restored_header(
         &self,
         at: usize,
@@ -50,17 +50,14 @@ impl Loading<'_> {
         intact: Option<Header>,
     ) -> io::Result<Option<RestoredHeader>> {
         let files = &self.files.segments[at];
-        let length = files.log.length();
         if !self.keeps_corrupt {
             return Ok(None);
         }
-        let after = position + intact.map_or(0, |it| it.size() as u64);
         let header = match intact {
-            // Without a check of the CRC, a wrong length shows only by what follows.
-            Some(stored) if !self.is_sound || after == length || walk.header(after)?.is_some() => {
-                self.with_true_offset(at, walk, after, stored, end)?
+            Some(stored) => {
+                self.with_true_offset(at, walk, position + stored.size() as u64, stored, end)?
             }
-            _ => with_true_frame(walk, position..length)?,
+            None => with_true_frame(walk, position..files.log.length())?,
         };
         Ok(header.map(|header| RestoredHeader {
             segment: files.base,
