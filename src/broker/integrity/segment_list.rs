@@ -154,8 +154,11 @@ impl SegmentList {
 
     /// Whether the list has that segment with its present size.
     pub(crate) fn describes(&self, segment: &Segment) -> bool {
-        self.entry(segment.base)
-            .is_some_and(|(_, entry)| entry.size == segment.size)
+        self.size_of(segment.base) == Some(segment.size)
+    }
+
+    pub(crate) fn size_of(&self, base: Offset) -> Option<u64> {
+        self.entry(base).map(|(_, entry)| entry.size)
     }
 
     /// The listed segments before the `first` one on disk, unless the list is known to be stale.

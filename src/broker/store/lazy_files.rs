@@ -73,6 +73,16 @@ impl LazyFile<'_> {
     pub(super) fn open(&self) -> io::Result<File> {
         self.files.open(&self.name, self.mode)
     }
+
+    /// Shortens the file durably.
+    pub(super) fn truncate(&mut self, length: u64) -> io::Result<()> {
+        let (disk, file) = (self.files.disk, self.open()?);
+        disk.truncate(&file, length)?;
+        self.info.length = length;
+        // Retention goes by this time. Only the file's owner may set it.
+        let _ = disk.set_modified(&file, self.info.modified_ms);
+        disk.sync(&file)
+    }
 }
 
 impl Source for LazyFile<'_> {

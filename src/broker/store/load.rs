@@ -2,6 +2,7 @@
 //! with what it decided. Runs at start, off the shards.
 
 mod lost_segments;
+mod padding;
 
 use super::files::{self, FileSource, LEADER_EPOCHS};
 use super::full_disk::{replace_checkpoint, written_or_removed};
@@ -295,6 +296,7 @@ fn open_cut(
             sources.insert((base, kind), lazy_files.add(name, mode)?);
         }
     }
+    let has_quarantined = padding::trim(disk, directory, &mut sources, &lost, now)?;
     let source = |base, kind| sources.get(&(base, kind)).map(|it| it as &dyn log::Source);
     let segments = sources
         .iter()
@@ -335,6 +337,7 @@ fn open_cut(
         now,
     )
     .map_err(LoadFault::Log)?;
+    loaded.log.has_quarantined |= has_quarantined;
     let active_base = loaded.log.active_segment().base;
     let active = sources.get(&(active_base, FileKind::Log));
     let active = active.map(LazyFile::open).transpose()?;

@@ -1,4 +1,4 @@
-//! Segments are lost or shortened, and the list of segments is missing, stale or corrupt.
+//! Segments are lost, shortened or extended, and the list of segments is missing, stale or corrupt.
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::run_at;
@@ -13,6 +13,7 @@ use millstream::types::Timestamp;
 use millstream::wire::{DescribeDiagnosticsRequest, DescribeDiagnosticsResponse, ErrorCode};
 use millstream_client::internal::{ExtendedDiagnostics, HEALTH_SECTION};
 use std::fs::{self, OpenOptions};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 const LIST: &str = "millstream.segments";
@@ -67,6 +68,15 @@ fn shorten(directory: &Path, base: i64, sixths: u64) {
     let before = segment.metadata().unwrap();
     segment.set_len(before.len() * sixths / 6).unwrap();
     segment.set_modified(before.modified().unwrap()).unwrap();
+}
+
+/// Appends 2 MiB of that byte to a segment.
+fn pad(directory: &Path, base: i64, byte: u8) {
+    let mut segment = OpenOptions::new()
+        .append(true)
+        .open(file(directory, base, "log"))
+        .unwrap();
+    segment.write_all(&vec![byte; 2 << 20]).unwrap();
 }
 
 /// All segments of a log, concatenated.
@@ -324,6 +334,109 @@ fn a_sole_replica_names_its_losses_and_serves_the_rest_whatever_the_list_says() 
         lost_ranges(&broker),
         ["offsets 0 to 2 of lost-0", "offsets 6 to 8 of lost-0"]
     );
+}
+
+#[test]
+fn padding_is_trimmed_and_does_not_count_towards_retention() {
+    let settings = [
+        SETTINGS[0],
+        "log.retention.bytes=3200000",
+        "log.retention.check.interval.ms=20",
+        "log.initial.task.delay.ms=0",
+    ];
+    let faults: [fn(&Path); 3] = [
+        |log| pad(log, 6, 0),
+        |log| pad(without_list(log), 3, 0),
+        |log| pad(log, 6, 0xa5),
+    ];
+    for stop in [Broker::stop, Broker::kill] {
+        let directory = Directory::new();
+        let broker = Broker::start(&directory, &settings);
+        let logs = [0, 1, 2].map(|number| {
+            let topic = broker.topic(&format!("t{number}"), 1);
+            fill(&broker, &topic, DISTINCT);
+            let log = broker.partition(&topic, 0);
+            list_of(&log, 3);
+            (records(&log), log)
+        });
+        stop(broker);
+        for (fault, (_, log)) in faults.iter().zip(&logs) {
+            fault(log);
+        }
+        let broker = Broker::start(&directory, &settings);
+        // Retention has run once this topic has lost its first segment.
+        let expiring = broker.topic_with("expiring", 1, &[("retention.bytes", "1")]);
+        fill(&broker, &expiring, "abcd");
+        until(
+            || earliest(&mut broker.client(), &expiring).0,
+            |start| *start > 0,
+        );
+        for (number, (intact, log)) in logs.iter().enumerate() {
+            let topic = format!("t{number}");
+            assert!(records(log) == *intact, "{topic}");
+            assert_eq!(offsets(&broker, &topic), "0 1 2 3 4 5 6 7 8 9");
+        }
+        let entries = fs::read_dir(directory.data()).unwrap();
+        let quarantined: Vec<_> = entries
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.to_string_lossy().ends_with("-stray"))
+            .map(|path| records(&path))
+            .collect();
+        assert!(quarantined == [vec![0xa5_u8; 2 << 20]]);
+    }
+}
+
+#[test]
+fn padding_is_told_from_corrupt_batches_and_from_the_gaps_of_compaction() {
+    let directory = Directory::new();
+    let settings = [
+        SETTINGS[0],
+        "log.cleaner.backoff.ms=20",
+        "log.cleaner.min.cleanable.ratio=0",
+    ];
+    let broker = Broker::start(&directory, &settings);
+    let logs = ["compacted", "zeroed", "both", "length"].map(|name| {
+        let topic = broker.topic(name, 1);
+        // Compaction removes the end of the first segment.
+        fill(&broker, &topic, "abcdcefghi");
+        let log = broker.partition(&topic, 0);
+        list_of(&log, 3);
+        log
+    });
+    let [compacted, zeroed, both, length] = &logs;
+    let compact = [
+        "configs",
+        "alter",
+        "topic",
+        "compacted",
+        "--set",
+        "cleanup.policy=compact",
+    ];
+    run_at(&broker, &compact, b"").ok();
+    let size = || fs::metadata(file(compacted, 0, "log")).map_or(u64::MAX, |it| it.len());
+    until(size, |size| *size < 700_000);
+    broker.stop();
+    Broker::start(&directory, &SETTINGS).stop();
+
+    let mut segment = fs::read(file(zeroed, 0, "log")).unwrap();
+    let last = segment.len() / 3 * 2;
+    // The last batch seems to end early.
+    let stated = u32::from_be_bytes(segment[last + 8..last + 12].try_into().unwrap());
+    segment[last + 8..last + 12].copy_from_slice(&(stated - 64).to_be_bytes());
+    fs::write(file(without_list(length), 0, "log"), &segment).unwrap();
+    segment[last..].fill(0);
+    fs::write(file(without_list(zeroed), 0, "log"), &segment).unwrap();
+    fs::write(file(both, 0, "log"), &segment).unwrap();
+    let sizes = || {
+        logs.each_ref()
+            .map(|log| fs::metadata(file(log, 0, "log")).unwrap().len())
+    };
+    let unpadded = sizes();
+    pad(compacted, 0, 0);
+    pad(both, 0, 0);
+    let broker = Broker::start(&directory, &SETTINGS);
+    assert_eq!(offsets(&broker, "compacted"), "0 1 3 4 5 6 7 8 9");
+    assert_eq!(sizes(), unpadded);
 }
 
 /// What the broker's diagnostics list as lost.

@@ -4,6 +4,7 @@
 //! is the list of segments, an index without its segment, or leader epochs that begin before the log. An offset index
 //! stays until its gap is filled. A segment that the list does not describe is compared with its own indexes.
 
+use crate::batch::Header;
 use crate::integrity::{Difference, SegmentList};
 use crate::io::{Disk, OpenMode};
 use crate::log::{
@@ -50,22 +51,24 @@ pub(super) struct LostSegments<'a> {
 }
 
 /// What the batch headers of a segment say, from some position on.
-struct Extent {
+pub(super) struct Extent {
     /// The position and the offset after the last whole batch.
-    position: u64,
-    end: Offset,
+    pub(super) position: u64,
+    pub(super) end: Offset,
+    pub(super) last: Option<Header>,
     /// No batch begins before its predecessor ends.
-    is_ordered: bool,
+    pub(super) is_ordered: bool,
     /// Every offset has a record, as in a segment that was never compacted.
     is_dense: bool,
 }
 
 impl Extent {
-    fn of(file: &dyn Source, base: Offset, position: u64) -> Result<Extent> {
+    pub(super) fn of(file: &dyn Source, base: Offset, position: u64) -> Result<Extent> {
         let mut walk = Walk::headers(file, file.length());
         let mut extent = Extent {
             position,
             end: base,
+            last: None,
             is_ordered: true,
             is_dense: true,
         };
@@ -76,6 +79,7 @@ impl Extent {
                 && i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
             extent.position += header.size() as u64;
             extent.end = header.next_offset();
+            extent.last = Some(header);
         }
         Ok(extent)
     }
@@ -301,6 +305,18 @@ impl<'a> LostSegments<'a> {
         FileSource::new(self.disk, self.disk.open(&path, OpenMode::Read)?)
     }
 
+    /// The size that the list has for a segment.
+    pub(super) fn listed_size(&self, base: Offset) -> Option<u64> {
+        self.list.as_ref()?.size_of(base)
+    }
+
+    /// The batches of a segment from the last entry of its offset index on.
+    pub(super) fn tail(&self, file: &dyn Source, base: Offset) -> Result<Extent> {
+        let indexed = self.last_offset_entry(base)?.map(|it| it.position);
+        let from = indexed.filter(|it| *it < file.length()).unwrap_or(0);
+        Extent::of(file, base, from)
+    }
+
     /// How a segment may end early that the list does not describe. Of most segments only the last batches are read.
     fn examine_unlisted(
         &self,
@@ -309,9 +325,7 @@ impl<'a> LostSegments<'a> {
         may_be_compacted: bool,
     ) -> Result<Option<Difference>> {
         let file = self.open_segment(segment.base)?;
-        let indexed = self.last_offset_entry(segment.base)?.map(|it| it.position);
-        let from = indexed.filter(|it| *it < segment.size).unwrap_or(0);
-        let tail = Extent::of(&file, segment.base, from)?;
+        let tail = self.tail(&file, segment.base)?;
         let is_whole = tail.position == segment.size;
         if is_whole && tail.end >= next {
             return Ok(None);
@@ -361,7 +375,7 @@ impl<'a> LostSegments<'a> {
     }
 
     /// Whether the last entry of a segment's offset index or time index has one of these offsets.
-    fn is_indexed(&self, base: Offset, offsets: Range<Offset>) -> Result<bool> {
+    pub(super) fn is_indexed(&self, base: Offset, offsets: Range<Offset>) -> Result<bool> {
         let by_offset = self.last_offset_entry(base)?.map(|entry| entry.offset);
         let times = self.last_entry(base, FileKind::TimeIndex, TIME_ENTRY_BYTES)?;
         let by_time = TimeIndex::new(base, &times).last().map(|it| it.offset);
