@@ -738,12 +738,13 @@ fn surviving_voter_keeps_its_records_after_the_other_disks_are_lost() {
     voters.take(1).kill();
     voters.erase(2);
     voters.erase(3);
-    recover(
-        &voters.directories[0].data(),
-        &voters.settings_of(1),
-        &["--without", "2", "--without", "3", "--execute"],
-    )
-    .ok();
+    // The cluster's usual bootstrap servers are named, and none answers.
+    let servers = format!("127.0.0.1:{}", voters.ports[1].0);
+    let (data, settings) = (voters.directories[0].data(), voters.settings_of(1));
+    let survive = |without| recover(&data, &settings, &["-b", &servers, without, "--execute"]);
+    let refusal = survive("--without=2").failed(1);
+    assert!(refusal.contains("all others with --without"), "{refusal}");
+    survive("--without=2,3").ok();
     // Broker 2 has an empty log and serves by the time that 3 reports its own loss.
     (1..=3).for_each(|id| voters.start(&[id]));
     voters.expect_records(1, &topic, 3, &["kept"]);

@@ -50,13 +50,19 @@ impl Gathered {
             }
         }
         gathered.prefer_running_brokers();
-        if gathered.sources.is_empty() {
-            let failures = gathered.failures.join(", ");
-            return Err(Failure::new(format!("no broker has sent its metadata: {failures}"))
-                .advise("name a running broker, or the log directories of stopped ones with --directory"));
-        }
         gathered.check_controllers(connect)?;
         Ok(gathered)
+    }
+
+    /// The failure if brokers were asked, and there is no source.
+    pub(super) fn unanswered(&self) -> Option<Failure> {
+        (self.sources.is_empty() && !self.tried.is_empty()).then(|| {
+            let failures = self.failures.join(", ");
+            Failure::new(format!("no broker has sent its metadata: {failures}")).advise(
+                "name a running broker, or the log directories of other, stopped ones with --directory; if only this \
+                 node is left, name all others with --without, or omit -b and unset MILLSTREAM_BOOTSTRAP_SERVER",
+            )
+        })
     }
 
     fn newest_image(&self) -> Option<&Image> {

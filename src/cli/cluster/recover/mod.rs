@@ -9,7 +9,7 @@ use crate::output::{Out, list};
 use crate::{key_value, serve};
 use clap::Args;
 use gather::Gathered;
-use millstream::recover::{self, Options, RecoverError};
+use millstream::recover::{self, Options, Plan, RecoverError};
 use millstream::sys::{self, Files};
 use std::path::PathBuf;
 
@@ -62,10 +62,17 @@ impl Recover {
             seed: u64::from_ne_bytes(sys::random_bytes()),
             force: self.force,
         };
-        let plan = recover::plan(&config, &Files, &gathered.sources, options)?;
+        let plan = recover::plan(&config, &Files, &gathered.sources, options);
+        // A sole survivor has its own copy of the metadata, and expects no answer.
+        let is_sole_survivor = plan.as_ref().is_ok_and(|plan| {
+            plan.base.is_some() && !plan.unheard.is_empty() && self.gives_up_unheard(plan)
+        });
+        if !is_sole_survivor && let Some(failure) = gathered.unanswered() {
+            return Err(failure);
+        }
+        let plan = plan?;
         if self.execute {
-            let mut unheard = plan.unheard.iter().map(|node| node.0);
-            if !unheard.all(|node| self.without.contains(&node)) {
+            if !self.gives_up_unheard(&plan) {
                 let brokers = list(&plan.unheard);
                 return Err(Failure::new(format!(
                     "brokers that were not heard from may have newer metadata or records: {brokers}"
@@ -83,6 +90,11 @@ impl Recover {
             report::show(&mut out, &plan, &gathered, self.execute)?;
         }
         out.flush()
+    }
+
+    fn gives_up_unheard(&self, plan: &Plan) -> bool {
+        let mut unheard = plan.unheard.iter();
+        unheard.all(|node| self.without.contains(&node.0))
     }
 }
 
