@@ -126,7 +126,9 @@ fn classify_response(status: u16, body: &str) -> (ErrorKind, String) {
         ErrorKind::Denied => "access denied: ",
         ErrorKind::MissingBucket => "the bucket does not exist: ",
         ErrorKind::MissingObject => "the object does not exist: ",
-        _ if (300..400).contains(&status) => "redirects are not followed: ",
+        _ if (300..400).contains(&status) => {
+            "check s3.endpoint.url and s3.region if this lasts, since redirects are not followed: "
+        }
         _ => "",
     };
     let message = element("Message")

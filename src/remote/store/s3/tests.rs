@@ -348,7 +348,9 @@ fn redirects_are_not_followed() {
         ] {
             assert_retriable(
                 result,
-                &format!("redirects are not followed: HTTP {status}"),
+                &format!(
+                    "s3.region if this lasts, since redirects are not followed: HTTP {status}"
+                ),
             );
         }
     }
