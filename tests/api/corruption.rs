@@ -1,6 +1,7 @@
 //! Bytes of closed segments change on disk.
 
 mod segment_list;
+mod transactions;
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;

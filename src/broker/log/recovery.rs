@@ -522,11 +522,12 @@ impl Loading<'_> {
                 }
                 let next = self.files.segments[at + 1].base;
                 if next > log_start {
-                    self.snapshot_after(read.end, next, &mut producers);
+                    self.snapshot_after(read.end, next, &mut producers)?;
                 }
                 aborted.extend(read.aborted);
                 continue;
             };
+            self.forget_compacted_transactions(&mut producers)?;
             let behind = &self.files.segments[at + 1..];
             let is_asked = fault == Fault::GivenUp;
             if !is_asked {

@@ -265,11 +265,17 @@ impl Log {
         }
     }
 
-    /// A repair has restored batches that an earlier pass may have had to skip.
+    /// A repair has restored batches that an earlier pass may have had to skip. The passes over the following segments may
+    /// therefore have lacked the open transactions.
     pub(crate) fn unconfirm(&mut self, base: Offset) {
-        if self.unconfirmed.confirmed.remove(&base).is_some() || self.has_indexed_aborts(base) {
-            self.unconfirmed.aborts.insert(base, Aborts::Indexed);
-            self.unconfirmed.ages.insert(base, Age::Indexed);
+        let following = self.unconfirmed.confirmed.range(base.plus(1)..);
+        let uninformed = following.take_while(|(_, at_end)| at_end.open.is_none());
+        let bases: Vec<Offset> = uninformed.map(|(base, _)| *base).chain([base]).collect();
+        for base in bases {
+            if self.unconfirmed.confirmed.remove(&base).is_some() || self.has_indexed_aborts(base) {
+                self.unconfirmed.aborts.insert(base, Aborts::Indexed);
+                self.unconfirmed.ages.insert(base, Age::Indexed);
+            }
         }
     }
 

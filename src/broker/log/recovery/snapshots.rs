@@ -77,22 +77,41 @@ impl Loading<'_> {
         Err(failed(local_start, FileKind::Snapshot)(error))
     }
 
-    /// Takes the snapshot at `next`, after a recovered segment whose records end at `end`. If a replica has lost the
-    /// records in between, only the stored snapshot knows the transactions that began there.
-    pub(super) fn snapshot_after(&mut self, end: Offset, next: Offset, producers: &mut Producers) {
-        let is_gap = end < next && self.files.is_replicated && !self.config.compact;
-        let mut snapshots = self.files.snapshots.iter();
-        let stored = snapshots
-            .find(|(offset, _)| is_gap && *offset == next)
-            .and_then(|(_, source)| read_all(*source).ok())
-            .and_then(|file| Producers::parse(next, &file, self.now));
-        match stored {
-            Some(stored) => {
+    /// Takes the snapshot at `next`, after a recovered segment whose records end at `end`. If a replica has lost records,
+    /// only the stored snapshots know the transactions that began or ended there. In a compacted log such a loss looks like
+    /// any other gap.
+    pub(super) fn snapshot_after(
+        &mut self,
+        end: Offset,
+        next: Offset,
+        producers: &mut Producers,
+    ) -> Result<(), LoadError> {
+        if !self.files.is_replicated {
+            self.snapshot(next, producers);
+            return Ok(());
+        }
+        let is_gap = end < next;
+        match self.stored_snapshot(next) {
+            Some(stored) if is_gap || !stored.open().eq(producers.open()) => {
                 self.snapshots.push((next, stored.encode()));
                 *producers = stored;
+                // A transaction whose marker has been compacted away ends with a later snapshot, if there is one.
+                let last = self.files.segments.last().map_or(next, |it| it.base);
+                if self.stored_snapshot(last).is_none() {
+                    self.forget_compacted_transactions(producers)?;
+                }
             }
-            None => self.snapshot(next, producers),
+            // Without a snapshot, the next segment is verified against the batches before it, once those are repaired.
+            None if is_gap => producers.reach(next),
+            _ => self.snapshot(next, producers),
         }
+        Ok(())
+    }
+
+    fn stored_snapshot(&self, offset: Offset) -> Option<Producers> {
+        let snapshots = &self.files.snapshots;
+        let at = snapshots.binary_search_by_key(&offset, |it| it.0).ok()?;
+        Producers::parse(offset, &read_all(snapshots[at].1).ok()?, self.now)
     }
 
     /// Rebuilds the damaged snapshots at these ascending segment bases, while the segments before them are still local.
