@@ -291,6 +291,41 @@ fn the_first_read_after_a_start_is_told_the_aborts_of_a_lost_or_wrong_index() {
 }
 
 #[test]
+fn a_wrong_first_offset_in_a_later_segments_index_hides_no_committed_records() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &SETTINGS);
+    let topics = ["delete", "compact"].map(|policy| {
+        let configs = [
+            FOUR_BATCHES[0],
+            ("cleanup.policy", policy),
+            ("min.compaction.lag.ms", "3600000"),
+        ];
+        let (topic, mut client) = (broker.topic_with(policy, 1, &configs), broker.client());
+        // Producer 7 commits offset 0, and aborts offset 8.
+        for (epoch, is_commit) in [(0, true), (1, false)] {
+            open_transaction(&mut client, &topic, (7, epoch));
+            write(&mut client, &marker(&topic, (7, epoch), is_commit));
+            append_at(&broker, &topic, [now_ms(); 6]);
+        }
+        (file(&broker.partition(&topic, 0), 8, "txnindex"), topic)
+    });
+    broker.stop();
+    for (index, _) in &topics {
+        flip(index, 17, 8);
+    }
+    let broker = Broker::start(&directory, &SETTINGS);
+    for (_, topic) in &topics {
+        let told = [0, 8].map(|offset| {
+            aborted(&until(
+                || read_committed(&mut broker.client(), topic, offset),
+                |fetched| !fetched.records.is_empty(),
+            ))
+        });
+        assert_eq!(told, [vec![], vec![(7, 8)]], "{}", topic.name);
+    }
+}
+
+#[test]
 fn a_remote_read_is_told_the_abort_of_a_lost_local_index() {
     let (bucket, directory) = (Bucket::new(), Directory::new());
     let settings = [&bucket.settings()[..], &SETTINGS[1..2]].concat();

@@ -261,13 +261,19 @@ impl TxnCheck {
         } else if is_wrong {
             self.mismatch.get_or_insert_with(|| unmatched(marker));
         }
+        // A lower first offset is true if the earlier batches are gone. Otherwise it would hide another transaction's records.
+        let lowest = match self.inherited {
+            Some(_) => ended.start().map_or(self.base, |it| it.min(self.base)),
+            None => Offset(0),
+        };
         // A last stable offset that is too low only makes readers look further. An inherited transaction that compaction has
         // removed has no records that a lower first offset could hide.
         let valid = valid.map(|entry| Aborted {
             first: ended
                 .inherited
                 .filter(|_| self.is_compacted)
-                .map_or(entry.first, |it| it.min(entry.first)),
+                .map_or(entry.first, |it| it.min(entry.first))
+                .max(lowest),
             last_stable: self
                 .maybe_open
                 .first()

@@ -178,7 +178,20 @@ impl Log {
             .into_iter()
             .flatten()
             .any(|(_, at_end)| at_end.last_stable >= offsets.end.min(self.unconfirmed.end));
-        (!is_decided).then(|| self.first_awaited(next))
+        let next = match is_decided {
+            true => self.unconfirmed_abort_before(next, offsets.end)?,
+            false => next,
+        };
+        Some(self.first_awaited(next))
+    }
+
+    /// The first unverified segment from `from` on whose index has a transaction that begins before `end`. Readers would
+    /// be told of it.
+    fn unconfirmed_abort_before(&self, from: Offset, end: Offset) -> Option<Offset> {
+        let aborted = self.aborted_between(from, end).into_iter();
+        aborted
+            .map(|it| self.segment_of(it.marker).base)
+            .find(|base| self.has_indexed_aborts(*base))
     }
 
     fn first_awaited(&self, mut base: Offset) -> Offset {
