@@ -78,10 +78,20 @@ pub(super) fn by_owner<T>(
     parts: impl IntoIterator<Item = (PartitionId, T)>,
 ) -> Few<(ShardId, Few<T>)> {
     let mut parts = parts.into_iter();
-    let count = parts.size_hint().0;
+    let (least, most) = parts.size_hint();
+    let count = most.unwrap_or(least);
     let Some((first, part)) = parts.next() else {
         return Few::new();
     };
+    if context.shards == 1 {
+        let mut group = Few::from_buf([part]);
+        if let Some((_, second)) = parts.next() {
+            group.reserve_exact(count.saturating_sub(1));
+            group.push(second);
+            group.extend(parts.map(|(_, part)| part));
+        }
+        return Few::from_buf([(ShardId(0), group)]);
+    }
     let mut topic = first.topic;
     let mut owners = TopicOwners::new(context.owners, topic, context.shards);
     let mut groups = Few::from_buf([(owners.get(first.index), Few::from_buf([part]))]);

@@ -2,11 +2,11 @@
 //! names, those that had records or an error last time, and those whose owners have published a change.
 
 use super::session::{FetchSession, Undo};
-use super::{Fetch, FetchPart, target};
+use super::{Fetch, FetchPart, Targets};
 use crate::api::affinity::by_owner;
 use crate::api::request::Context;
 use crate::mail::{Ask, FetchParams, PartitionChange, ReadResult, ReplicaPart, SessionRead};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{Few, LeaderEpoch, Offset};
 use crate::wire::ErrorCode;
 
 /// The state of a part that belongs to a session.
@@ -53,11 +53,13 @@ impl Fetch {
         let (now, grants_epoch) = (context.now, context.grants_epoch());
         let stale = session(context).begin_fetch(now, params, grants_epoch);
         self.parts.reserve(stale.len());
-        for entry in stale {
-            if let Some(at) = self.include(context, entry) {
+        let mut targets = Targets::new(&self.head, self.access, self.bytes_max);
+        for entry in &stale {
+            if let Some(at) = self.include(context, &mut targets, *entry) {
                 self.parts[at].session.is_stale = true;
             }
         }
+        session(context).recycle(stale);
         self.take_changes(context, true);
         self.read_stale(context, true);
     }
@@ -80,9 +82,10 @@ impl Fetch {
 
     fn take_changes(&mut self, context: &mut Context<'_>, is_first: bool) {
         let feed = session(context).feed().clone();
+        let mut targets = Targets::new(&self.head, self.access, self.bytes_max);
         for published in feed.take() {
             let known = self.parts.len();
-            let Some(at) = self.include(context, published.entry) else {
+            let Some(at) = self.include(context, &mut targets, published.entry) else {
                 continue;
             };
             let part = &mut self.parts[at];
@@ -118,7 +121,13 @@ impl Fetch {
     }
 
     /// The index of the entry's part, which is added if necessary. `None` if the session has forgotten the entry.
-    fn include(&mut self, context: &mut Context<'_>, id: u32) -> Option<usize> {
+    #[inline(always)]
+    fn include<'a>(
+        &mut self,
+        context: &mut Context<'a>,
+        targets: &mut Targets<'a>,
+        id: u32,
+    ) -> Option<usize> {
         let entry = session(context).entry(id)?;
         if self
             .parts
@@ -130,15 +139,7 @@ impl Fetch {
         entry.part = self.parts.len();
         let (key, wanted, turn) = (entry.key.clone(), entry.wanted, entry.turn);
         self.parts.push(FetchPart {
-            target: target(
-                context,
-                &self.head,
-                self.access,
-                id,
-                &key,
-                wanted,
-                self.bytes_max,
-            ),
+            target: targets.resolve(context, id, &key, wanted),
             replica: (LeaderEpoch(wanted.last_epoch), Offset(wanted.log_start)),
             key,
             result: None,
@@ -179,20 +180,21 @@ impl Fetch {
         }
     }
 
-    /// Takes an owner's result for an entry.
+    /// Takes an owner's results, each with the id of its entry.
     #[inline(never)]
-    pub(super) fn take_session_result(
+    pub(super) fn take_session_results(
         &mut self,
         context: &mut Context<'_>,
-        id: u32,
-        result: ReadResult,
+        results: Few<(u32, ReadResult)>,
     ) {
-        let entry = session(context)
-            .entry(id)
-            .expect("only a request removes entries");
-        let part = &mut self.parts[entry.part];
-        part.session.has_records |= result.range.is_some();
-        part.take(result, context.image);
+        let image = context.image;
+        let (session, parts) = (session(context), &mut self.parts[..]);
+        for (id, result) in results {
+            let entry = session.entry(id).expect("only a request removes entries");
+            let part = &mut parts[entry.part];
+            part.session.has_records |= result.range.is_some();
+            part.take(result, image);
+        }
     }
 
     /// Waits for `bytes` more. Returns false instead if there are changes to take first.

@@ -29,7 +29,7 @@ use crate::io::{AppendedBytes, FileRange, Pieces};
 use crate::limits;
 use crate::log::Isolation;
 use crate::mail::{Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, Seen};
-use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX};
+use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX, Topic};
 use crate::net::{Part, Parts, Reply};
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
@@ -37,8 +37,8 @@ use crate::sorted::SortedSet;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
 use crate::wire::{
     DecodeError, ErrorCode, FetchAbortedTransaction, FetchEpochEndOffset, FetchLeader,
-    FetchNodeEndpoint, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic,
-    FetchTopicResponse, Records,
+    FetchNodeEndpoint, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchTopic, FetchTopicResponse, Records,
 };
 use incremental::SessionPart;
 use session::{FINAL_EPOCH, INITIAL_EPOCH, Key, Undo, Wanted};
@@ -170,8 +170,7 @@ pub(super) fn begin(
         Some(isolation) => isolation,
         None => return Ok(refuse_all(head, &request, ErrorCode::UNKNOWN_SERVER_ERROR)),
     };
-    let wanted = wanted(context.image, head, &request);
-    let (session_id, incremental, wanted) = match enter_session(context, head, &request, wanted) {
+    let (session_id, incremental, wanted) = match enter_session(context, head, &request) {
         Ok(entered) => entered,
         Err(error) => {
             let response = FetchResponse {
@@ -189,13 +188,15 @@ pub(super) fn begin(
         });
     // A denied topic is authorized once, not for each of its partitions.
     let mut denied: Option<Key> = None;
+    let mut targets = Targets::new(head, access, bytes_max);
     let parts = wanted.into_iter().enumerate().map(|(at, (key, wanted))| {
         const DENIED: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
-        let is_same_topic =
-            |other: &Key| other.topic_id == key.topic_id && other.topic == key.topic;
-        let target = match denied.as_ref().is_some_and(is_same_topic) {
+        let target = match denied
+            .as_ref()
+            .is_some_and(|denied| denied.has_topic_of(&key))
+        {
             true => Err(DENIED),
-            false => target(context, head, access, at as u32, &key, wanted, bytes_max),
+            false => targets.resolve(context, at as u32, &key, wanted),
         };
         if matches!(target, Err(DENIED)) {
             denied = Some(key.clone());
@@ -334,14 +335,7 @@ fn wanted(image: &Image, head: &Head, request: &FetchRequest<'_>) -> Few<(Key, W
                 topic_id: topic.topic_id,
                 partition: partition.partition,
             };
-            let want = Wanted {
-                offset: partition.fetch_offset,
-                bytes_max: partition.partition_max_bytes,
-                epoch: partition.current_leader_epoch,
-                last_epoch: partition.last_fetched_epoch,
-                log_start: partition.log_start_offset,
-            };
-            wanted.push((key, want));
+            wanted.push((key, wanted_of(partition)));
         }
     }
     // Clients sort what they name by topic and partition, or nearly so; none names a partition twice.
@@ -368,6 +362,17 @@ fn wanted(image: &Image, head: &Head, request: &FetchRequest<'_>) -> Few<(Key, W
     wanted
 }
 
+#[inline]
+fn wanted_of(partition: &FetchPartition) -> Wanted {
+    Wanted {
+        offset: partition.fetch_offset,
+        bytes_max: partition.partition_max_bytes,
+        epoch: partition.current_leader_epoch,
+        last_epoch: partition.last_fetched_epoch,
+        log_start: partition.log_start_offset,
+    }
+}
+
 /// The name that a key has: the image's own where it has one.
 fn name_of(image: &Image, head: &Head, name: &str, id: Uuid) -> Arc<str> {
     match head.version {
@@ -389,8 +394,9 @@ fn enter_session(
     context: &mut Context<'_>,
     head: &Head,
     request: &FetchRequest<'_>,
-    wanted: Few<(Key, Wanted)>,
 ) -> Result<(i32, bool, Few<(Key, Wanted)>), ErrorCode> {
+    let image = context.image;
+    let wanted = || wanted(image, head, request);
     let session = &mut *context.session;
     // A session keeps its names, so that those of many requests would add up.
     let has_invalid_name = || {
@@ -408,9 +414,10 @@ fn enter_session(
             {
                 session.fetch_session = None;
             }
-            Ok((0, false, wanted))
+            Ok((0, false, wanted()))
         }
         INITIAL_EPOCH => {
+            let wanted = wanted();
             if wanted.len() > limits::FETCH_SESSION_PARTITIONS_MAX
                 || exceeds_cluster(context.image, wanted.len())
                 || has_invalid_name()
@@ -428,12 +435,22 @@ fn enter_session(
                 .as_mut()
                 .ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
             open.advance(request.session_id, epoch, head.version)?;
-            if !open.has_room_for(wanted.len()) || has_invalid_name() {
+            let named = request.topics.iter().map(|topic| topic.partitions.len());
+            // A partition that is named twice counts once.
+            let has_room = open.has_room_for(named.sum()) || open.has_room_for(wanted().len());
+            if !has_room || has_invalid_name() {
                 // The client opens another one, which will be served without a session.
                 session.fetch_session = None;
                 return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
             }
-            open.update(wanted.iter().cloned());
+            for topic in &request.topics {
+                let name = name_of(image, head, &topic.topic, topic.topic_id);
+                let partitions = topic.partitions.iter();
+                open.update_topic(
+                    &Key::of_topic(name, topic.topic_id),
+                    partitions.map(|partition| (partition.partition, wanted_of(partition))),
+                );
+            }
             open.forget(request.forgotten_topics_data.iter().flat_map(|topic| {
                 let name = name_of(context.image, head, &topic.topic, topic.topic_id);
                 topic.partitions.iter().map(move |partition| Key {
@@ -449,23 +466,67 @@ fn enter_session(
             if open.is_empty() {
                 // As in Kafka: the session is over, and what the request names is answered outside of one.
                 session.fetch_session = None;
-                return Ok((0, false, wanted));
+                return Ok((0, false, wanted()));
             }
             Ok((open.id(), true, Few::new()))
         }
     }
 }
 
-fn target(
-    context: &Context<'_>,
-    head: &Head,
+/// Resolves and authorizes partitions while one event is handled. Consecutive partitions of a topic share the look-up.
+struct Targets<'a> {
+    version: i16,
     access: Access,
-    index: u32,
-    key: &Key,
-    wanted: Wanted,
     bytes_max: u64,
-) -> Result<ReadPart, ErrorCode> {
-    let topic = match head.version {
+    /// The topic that was last found readable.
+    last: Option<&'a Topic>,
+}
+
+impl<'a> Targets<'a> {
+    fn new(head: &Head, access: Access, bytes_max: u64) -> Targets<'a> {
+        Targets {
+            version: head.version,
+            access,
+            bytes_max,
+            last: None,
+        }
+    }
+
+    #[inline]
+    fn resolve(
+        &mut self,
+        context: &Context<'a>,
+        index: u32,
+        key: &Key,
+        wanted: Wanted,
+    ) -> Result<ReadPart, ErrorCode> {
+        let last = self.last.filter(|last| match self.version {
+            13.. => last.id == key.topic_id,
+            _ => Arc::ptr_eq(&last.name, &key.topic) || last.name == key.topic,
+        });
+        let topic = match last {
+            Some(topic) => topic,
+            None => readable_topic(context, self.version, self.access, key)?,
+        };
+        self.last = Some(topic);
+        Ok(ReadPart {
+            index,
+            partition: partition_of(topic, key.partition)?,
+            offset: Offset(wanted.offset),
+            bytes_max: (wanted.bytes_max.max(0) as u64).min(self.bytes_max),
+            epoch: LeaderEpoch(wanted.epoch),
+        })
+    }
+}
+
+#[inline(never)]
+fn readable_topic<'a>(
+    context: &Context<'a>,
+    version: i16,
+    access: Access,
+    key: &Key,
+) -> Result<&'a Topic, ErrorCode> {
+    let topic = match version {
         13.. => context
             .image
             .topic_by_id(key.topic_id)
@@ -484,14 +545,7 @@ fn target(
             context.authorize(Operation::Read, ResourceType::Topic, &key.topic)?
         }
     }
-    let topic = topic?;
-    Ok(ReadPart {
-        index,
-        partition: partition_of(topic, key.partition)?,
-        offset: Offset(wanted.offset),
-        bytes_max: (wanted.bytes_max.max(0) as u64).min(bytes_max),
-        epoch: LeaderEpoch(wanted.epoch),
-    })
+    Ok(topic?)
 }
 
 /// What is wrong with an id that no topic has. A session remembers which topic had it: Kafka tells a client
@@ -517,13 +571,16 @@ impl Fetch {
         match event {
             Event::Answer(Answer::Read(parts)) => {
                 self.missing -= 1;
-                for (index, result) in parts {
-                    if result.readable_to == ReadResult::AWAITS_DOWNLOAD {
-                        self.await_download(context);
-                    }
-                    if self.has_session() {
-                        self.take_session_result(context, index, result);
-                    } else {
+                let awaits_download = |(_, result): &(u32, ReadResult)| {
+                    result.readable_to == ReadResult::AWAITS_DOWNLOAD
+                };
+                if parts.iter().any(awaits_download) {
+                    self.await_download(context);
+                }
+                if self.has_session() {
+                    self.take_session_results(context, parts);
+                } else {
+                    for (index, result) in parts {
                         self.parts[index as usize].take(result, context.image);
                     }
                 }
@@ -664,16 +721,16 @@ impl Fetch {
     /// The bytes to wait for, or `None` if the response is due.
     #[inline]
     fn lacking_bytes(&self, context: &mut Context<'_>) -> Option<u64> {
-        let has_failed = self.parts.iter().any(FetchPart::has_failed);
-        let is_sent_away = self.parts.iter().any(FetchPart::is_sent_away);
-        let is_any_known = self.parts.iter().any(|part| !part.is_unknown());
-        let bytes: u64 = self.parts.iter().map(FetchPart::available).sum();
-        // What lies in a closed segment goes out by itself: no more will come there.
-        let sealed = self.parts.iter().any(FetchPart::is_sealed);
-        let enough = sealed || bytes.min(self.bytes_max) >= self.bytes_min.min(self.bytes_max);
+        let (mut is_urgent, mut is_any_known, mut bytes) = (false, false, 0);
+        for part in &self.parts {
+            // What lies in a closed segment goes out by itself: no more will come there.
+            is_urgent |= part.has_failed() || part.is_sent_away() || part.is_sealed();
+            is_any_known |= !part.is_unknown();
+            bytes += part.available();
+        }
+        let enough = bytes.min(self.bytes_max) >= self.bytes_min.min(self.bytes_max);
         let is_due = self.is_late
-            || has_failed
-            || is_sent_away
+            || is_urgent
             || enough
             || !(is_any_known || self.has_idle_partitions(context))
             || self.owes_high_watermark(context);
@@ -957,23 +1014,27 @@ impl Fetch {
 
 impl FetchPart {
     /// Takes what its owner has found.
+    #[inline]
     fn take(&mut self, mut result: ReadResult, image: &Image) {
-        // A partition that was there, or whose topic is gone from the image, has been deleted meanwhile.
-        let was_there = self
-            .result
-            .as_ref()
-            .is_some_and(|before| before.error == ErrorCode::NONE);
-        if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
-            && let Ok(target) = &self.target
-            && match image.partition(target.partition.topic, target.partition.index) {
-                None => true,
-                // The only replica has no other leader to look for.
-                Some((_, partition)) => was_there && partition.replicas.len() == 1,
-            }
-        {
+        if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER && self.is_deleted(image) {
             result.error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         }
         self.result = Some(result);
+    }
+
+    /// Whether a partition that its owner does not find has been deleted meanwhile.
+    #[cold]
+    fn is_deleted(&self, image: &Image) -> bool {
+        let Ok(target) = &self.target else {
+            return false;
+        };
+        let before = self.result.as_ref();
+        let was_there = before.is_some_and(|before| before.error == ErrorCode::NONE);
+        match image.partition(target.partition.topic, target.partition.index) {
+            None => true,
+            // The only replica has no other leader to look for.
+            Some((_, partition)) => was_there && partition.replicas.len() == 1,
+        }
     }
 
     /// Whether there was no such partition for this client when the fetch began.

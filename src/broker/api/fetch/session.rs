@@ -20,8 +20,8 @@ pub const INITIAL_EPOCH: i32 = 0;
 /// The fetch version from which on topics are named by id.
 const BY_ID: i16 = 13;
 
-/// From this many partitions on, sorting them first is quicker than inserting them in the order of the request.
-const SORTED_UPDATE_MIN: usize = 1000;
+/// Forgotten entries that a session keeps beyond one for each of its partitions.
+const SURPLUS_FORGOTTEN_MAX: usize = 1024;
 
 /// A partition as clients name it: by id from fetch version 13 on, by name before.
 #[derive(Clone, Debug)]
@@ -32,6 +32,24 @@ pub struct Key {
     pub topic_id: Uuid,
     /// The partition.
     pub partition: i32,
+}
+
+impl Key {
+    /// The key that stands for all partitions of a topic.
+    pub(super) fn of_topic(topic: Arc<str>, topic_id: Uuid) -> Key {
+        Key {
+            topic,
+            topic_id,
+            partition: 0,
+        }
+    }
+
+    /// Whether a response lists both under one topic.
+    #[inline]
+    pub(super) fn has_topic_of(&self, other: &Key) -> bool {
+        self.topic_id == other.topic_id
+            && (Arc::ptr_eq(&self.topic, &other.topic) || self.topic == other.topic)
+    }
 }
 
 /// An id says which topic is meant, whatever its name is known to be.
@@ -93,6 +111,8 @@ pub(super) struct Entry {
     pub(super) part: usize,
     /// It is listed in `FetchSession::stale`, or the pending fetch has taken it from there.
     is_stale: bool,
+    /// The client has removed it. It keeps its id, under which its owner may still publish.
+    is_forgotten: bool,
 }
 
 impl Entry {
@@ -100,6 +120,45 @@ impl Entry {
         if !std::mem::replace(&mut self.is_stale, true) {
             stale.push(id);
         }
+    }
+}
+
+/// The ids of a topic's entries, by partition index. Its size follows their number, whatever the indexes are.
+#[derive(Clone, Default, Debug)]
+struct EntryIds {
+    dense: Vec<u32>,
+    /// Indexes that were negative, or too high for `dense` when they were added.
+    sparse: SortedMap<i32, u32>,
+    count: usize,
+}
+
+impl EntryIds {
+    const VACANT: u32 = u32::MAX;
+    /// The length that `dense` may have before the first id, and what each id adds to that.
+    const DENSE_BASE: usize = 64;
+    const DENSE_PER_ID: usize = 8;
+
+    #[inline]
+    fn get(&self, partition: i32) -> Option<u32> {
+        match self.dense.get(partition as usize) {
+            Some(&id) if id != Self::VACANT => Some(id),
+            _ => self.sparse.get(&partition).copied(),
+        }
+    }
+
+    fn insert(&mut self, partition: i32, id: u32) {
+        match usize::try_from(partition) {
+            Ok(index) if index < Self::DENSE_BASE + Self::DENSE_PER_ID * self.count => {
+                if self.dense.len() <= index {
+                    self.dense.resize(index + 1, Self::VACANT);
+                }
+                self.dense[index] = id;
+            }
+            _ => {
+                self.sparse.insert(partition, id);
+            }
+        }
+        self.count += 1;
     }
 }
 
@@ -118,10 +177,11 @@ pub struct FetchSession {
     /// Whether its requests name topics by id. One that does not do as the first is refused: the keys of
     /// the session mean nothing to it.
     by_id: bool,
-    /// An id is never reused, because owners may still publish under that of a forgotten partition.
-    ids: SortedMap<Key, u32>,
-    next_id: u32,
-    entries: SortedMap<u32, Entry>,
+    /// By [`Key::of_topic`].
+    topics: SortedMap<Key, Box<EntryIds>>,
+    /// By id. An id means one partition for as long as the feed lasts.
+    entries: Vec<Entry>,
+    forgotten: usize,
     /// The entries that the next request reads.
     stale: Vec<u32>,
     feed: Option<Arc<SessionFeed>>,
@@ -141,9 +201,9 @@ impl FetchSession {
             id,
             epoch: 1,
             by_id: version >= BY_ID,
-            entries: SortedMap::new(),
-            ids: SortedMap::new(),
-            next_id: 0,
+            topics: SortedMap::new(),
+            entries: Vec::new(),
+            forgotten: 0,
             stale: Vec::new(),
             feed: None,
             grants_epoch: 0,
@@ -160,12 +220,12 @@ impl FetchSession {
 
     /// How many partitions it has.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() - self.forgotten
     }
 
     /// Whether it has no partition: then it is over.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len() == 0
     }
 
     /// Checks an incremental request of that version against the session and counts it.
@@ -186,54 +246,101 @@ impl FetchSession {
     /// Whether `count` more partitions can be added.
     pub(super) fn has_room_for(&self, count: usize) -> bool {
         self.len() + count <= FETCH_SESSION_PARTITIONS_MAX
-            && count <= (u32::MAX - self.next_id) as usize
     }
 
     /// Adds partitions, or changes what is wanted of them.
     pub fn update(&mut self, wanted: impl IntoIterator<Item = (Key, Wanted)>) {
-        let wanted = wanted.into_iter().zip(self.next_turn + 1..);
-        if wanted.size_hint().0 < SORTED_UPDATE_MIN {
-            return wanted.for_each(|(partition, turn)| self.update_one(partition, turn));
-        }
-        let mut wanted: Vec<_> = wanted.collect();
-        wanted.sort_by(|((a, _), _), ((b, _), _)| a.cmp(b));
-        for (partition, turn) in wanted {
-            self.update_one(partition, turn);
+        for (key, wanted) in wanted {
+            let partition = std::iter::once((key.partition, wanted));
+            self.update_topic(&Key::of_topic(key.topic, key.topic_id), partition);
         }
     }
 
-    #[inline]
-    fn update_one(&mut self, (key, wanted): (Key, Wanted), turn: u64) {
-        let id = self.ids.get(&key).copied().unwrap_or(self.next_id);
-        let entry = self.entries.entry(id).or_insert_with(|| {
-            self.ids.insert(key.clone(), id);
-            self.next_id += 1;
-            self.next_turn = self.next_turn.max(turn);
-            Entry {
-                key,
+    /// [`FetchSession::update`] for partitions of one topic.
+    pub(super) fn update_topic(
+        &mut self,
+        topic: &Key,
+        partitions: impl ExactSizeIterator<Item = (i32, Wanted)>,
+    ) {
+        if partitions.len() == 0 {
+            return;
+        }
+        let ids = self.topics.entry(topic.clone()).or_default();
+        for (partition, wanted) in partitions {
+            let known = ids.get(partition);
+            if let Some(id) = known
+                && let entry = &mut self.entries[id as usize]
+                && !entry.is_forgotten
+            {
+                entry.wanted = wanted;
+                entry.mark_stale(id, &mut self.stale);
+                continue;
+            }
+            self.next_turn += 1;
+            let entry = Entry {
+                key: Key {
+                    partition,
+                    ..topic.clone()
+                },
                 wanted,
                 told: None,
-                turn,
+                turn: self.next_turn,
                 part: 0,
-                is_stale: false,
+                is_stale: true,
+                is_forgotten: false,
+            };
+            let id = known.unwrap_or(self.entries.len() as u32);
+            if known.is_some() {
+                self.entries[id as usize] = entry;
+                self.forgotten -= 1;
+            } else {
+                self.entries.push(entry);
+                ids.insert(partition, id);
             }
-        });
-        entry.wanted = wanted;
-        entry.mark_stale(id, &mut self.stale);
+            self.stale.push(id);
+        }
     }
 
     /// Drops partitions.
     pub fn forget(&mut self, keys: impl IntoIterator<Item = Key>) {
         for key in keys {
-            if let Some(id) = self.ids.remove(&key) {
-                self.entries.remove(&id);
+            if let Some(entry) = self.id_of(&key).and_then(|id| self.entry(id)) {
+                entry.is_forgotten = true;
+                self.forgotten += 1;
             }
         }
+        if self.forgotten > self.len() + SURPLUS_FORGOTTEN_MAX {
+            self.compact();
+        }
+    }
+
+    /// Frees the forgotten entries. The others get new ids, so the next fetch starts a new feed and reads them all.
+    #[cold]
+    fn compact(&mut self) {
+        self.entries.retain(|entry| !entry.is_forgotten);
+        self.entries.shrink_to_fit();
+        (self.forgotten, self.feed, self.stale) = (0, None, Vec::new());
+        self.topics = SortedMap::new();
+        for (id, entry) in (0..).zip(&mut self.entries) {
+            entry.is_stale = false;
+            let topic = Key::of_topic(entry.key.topic.clone(), entry.key.topic_id);
+            let ids = self.topics.entry(topic).or_default();
+            ids.insert(entry.key.partition, id);
+        }
+    }
+
+    fn id_of(&self, key: &Key) -> Option<u32> {
+        let topic = Key::of_topic(key.topic.clone(), key.topic_id);
+        self.topics.get(&topic)?.get(key.partition)
     }
 
     /// All partitions, in the order of their turn.
     pub fn wanted(&self) -> impl Iterator<Item = (&Key, Wanted)> {
-        let mut entries: Vec<&Entry> = self.entries.values().collect();
+        let mut entries: Vec<&Entry> = self
+            .entries
+            .iter()
+            .filter(|entry| !entry.is_forgotten)
+            .collect();
         entries.sort_unstable_by_key(|entry| entry.turn);
         entries.into_iter().map(|entry| (&entry.key, entry.wanted))
     }
@@ -251,25 +358,37 @@ impl FetchSession {
         {
             self.grants_epoch = grants_epoch;
             self.feed = Some(Arc::new(SessionFeed::new(params)));
-            for (id, entry) in self.entries.iter_mut() {
-                entry.mark_stale(*id, &mut self.stale);
+            for (id, entry) in (0..).zip(&mut self.entries) {
+                if !entry.is_forgotten {
+                    entry.mark_stale(id, &mut self.stale);
+                }
             }
         }
         self.feed().last_fetch.set(now);
         std::mem::take(&mut self.stale)
     }
 
+    /// Takes back the list from [`FetchSession::begin_fetch`], for its memory.
+    pub(super) fn recycle(&mut self, mut stale: Vec<u32>) {
+        debug_assert!(self.stale.is_empty());
+        stale.clear();
+        self.stale = stale;
+    }
+
     pub(super) fn feed(&self) -> &Arc<SessionFeed> {
         self.feed.as_ref().expect("a fetch has begun")
     }
 
+    /// `None` if it is forgotten.
+    #[inline]
     pub(super) fn entry(&mut self, id: u32) -> Option<&mut Entry> {
-        self.entries.get_mut(&id)
+        let entry = self.entries.get_mut(id as usize);
+        entry.filter(|entry| !entry.is_forgotten)
     }
 
     /// Whether the client has not been sent this high watermark of the partition yet.
     pub(super) fn lacks_high_watermark(&self, id: u32, high_watermark: Offset) -> bool {
-        let told = self.entries.get(&id).and_then(|entry| entry.told);
+        let told = self.entries.get(id as usize).and_then(|entry| entry.told);
         high_watermark > told.map_or(Offset(0), |told| told.high_watermark)
     }
 
@@ -282,13 +401,13 @@ impl FetchSession {
         log_start: Offset,
         has_records: bool,
     ) -> bool {
-        let id = self.ids.get(key).copied();
-        id.is_none_or(|id| {
+        self.id_of(key).is_none_or(|id| {
             self.record_response(id, error, (high_watermark, log_start), has_records, false)
         })
     }
 
     /// [`FetchSession::tell`] by id, for every part of a fetch. The next request reads the partition unless it is idle.
+    #[inline]
     pub(super) fn record_response(
         &mut self,
         id: u32,
@@ -297,7 +416,8 @@ impl FetchSession {
         has_records: bool,
         is_idle: bool,
     ) -> bool {
-        let Some(entry) = self.entries.get_mut(&id) else {
+        let entry = self.entries.get_mut(id as usize);
+        let Some(entry) = entry.filter(|entry| !entry.is_forgotten) else {
             return true;
         };
         let now = Told {
@@ -319,14 +439,14 @@ impl FetchSession {
     }
 
     pub(super) fn undo_of(&self, id: u32) -> Option<Undo> {
-        let Entry { told, turn, .. } = *self.entries.get(&id)?;
+        let Entry { told, turn, .. } = *self.entries.get(id as usize)?;
         Some(Undo { id, told, turn })
     }
 
     /// Takes back a response that was not sent.
     pub(super) fn undo(&mut self, log: Vec<Undo>) {
         for Undo { id, told, turn } in log {
-            if let Some(entry) = self.entries.get_mut(&id) {
+            if let Some(entry) = self.entries.get_mut(id as usize) {
                 (entry.told, entry.turn) = (told, turn);
                 entry.mark_stale(id, &mut self.stale);
             }
@@ -337,6 +457,9 @@ impl FetchSession {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::Isolation;
+    use crate::mail::Replicas;
+    use crate::types::Timestamp;
 
     fn key(partition: i32) -> Key {
         Key {
@@ -442,5 +565,66 @@ mod tests {
             .map(|(key, it)| (key.partition, it.offset))
             .collect();
         assert_eq!(left, [(1, 42)]);
+    }
+
+    /// The partitions that the next fetch reads. All are idle afterwards.
+    fn fetch(session: &mut FetchSession) -> Vec<i32> {
+        let params = FetchParams {
+            isolation: Isolation::ReadUncommitted,
+            replicas: Replicas::Leader,
+            follower: None,
+            bytes_max: 1000,
+            follows_commits: false,
+        };
+        let now = Now {
+            monotonic_us: 0,
+            wall: Timestamp(0),
+        };
+        let stale = session.begin_fetch(now, params, 0);
+        let read = stale.into_iter().filter_map(|id| {
+            let partition = session.entry(id)?.key.partition;
+            session.record_response(id, ErrorCode::NONE, (Offset(5), Offset(0)), false, true);
+            Some(partition)
+        });
+        read.collect()
+    }
+
+    #[test]
+    fn a_forgotten_partition_that_returns_is_read_and_reported_like_a_new_one() {
+        let mut session = FetchSession::open(7, 12, [(key(0), from(0)), (key(1), from(0))]);
+        assert_eq!(fetch(&mut session), [0, 1]);
+        session.update([(key(0), from(1))]);
+        session.forget([key(0), key(0)]);
+        assert_eq!((session.len(), fetch(&mut session)), (1, vec![]));
+        session.update([(key(0), from(2))]);
+        let order: Vec<i32> = session.wanted().map(|(key, _)| key.partition).collect();
+        assert_eq!(order, [1, 0]);
+        assert!(session.lacks_high_watermark(0, Offset(5)));
+        assert_eq!((session.len(), fetch(&mut session)), (2, vec![0]));
+    }
+
+    #[test]
+    fn memory_follows_the_number_of_partitions_and_not_their_indexes() {
+        let kept = [i32::MIN, -1, 0, 63, 5000, i32::MAX];
+        let mut session = FetchSession::open(7, 12, kept.map(|it| (key(it), from(0))));
+        assert_eq!(fetch(&mut session), kept);
+        let mut compactions = 0;
+        for partition in (1..4000).map(|it| it * 10_007) {
+            let feed = session.feed().clone();
+            session.update([(key(partition), from(0))]);
+            session.forget([key(partition)]);
+            let read = fetch(&mut session);
+            if Arc::ptr_eq(&feed, session.feed()) {
+                assert!(read.is_empty());
+            } else {
+                assert_eq!(read, kept, "a new feed has no subscriptions");
+                compactions += 1;
+            }
+            assert!(session.entries.len() <= 2 * kept.len() + SURPLUS_FORGOTTEN_MAX);
+            assert!(session.topics.values().all(|ids| ids.dense.len() <= 64));
+        }
+        assert_eq!(compactions, 3);
+        session.update(kept.map(|it| (key(it), from(1))));
+        assert_eq!((session.len(), fetch(&mut session)), (6, kept.to_vec()));
     }
 }
