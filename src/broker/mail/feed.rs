@@ -1,12 +1,12 @@
 //! The changes of a fetch session's partitions, on their way from the owning shards to the connection.
 //!
-//! The feed is a lock-free queue of its own rather than the shard's mail, for three reasons. An owner publishes before
+//! The feed is a queue of its own rather than the shard's mail, for three reasons. An owner publishes before
 //! it acknowledges the produce, so a later fetch sees the record without asking any shard. Only the change that
 //! completes a waiting request wakes the connection's shard. And the feed has no address unless a request waits, so its
 //! connection can move to another shard or close without telling the owners.
 //!
-//! No wake-up is lost: an owner queues its change and then looks for a waiter, a request registers and then looks for
-//! changes, and each has a fence between its two steps. A wake-up may be spurious.
+//! No wake-up is lost: an owner queues its change and looks for a waiter under the same lock under which a request
+//! registers and looks for changes. The lock is held for a few instructions. A wake-up may be spurious.
 
 use super::{ReadResult, Replicas};
 use crate::io::AppendedBytes;
@@ -14,11 +14,13 @@ use crate::limits::SESSION_COPIED_BYTES_MAX;
 use crate::log::Isolation;
 use crate::mutation::{Mutation, planted};
 use crate::replica::LastFetch;
-use crate::types::{NodeId, Offset, ReturnTo, ShardId};
-use crossbeam_channel::{Receiver, Sender};
-use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, fence};
+use crate::types::{NodeId, Offset, ReturnTo};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The largest queue whose memory a feed keeps for later changes.
+const KEPT_CHANGES_MAX: usize = 256;
 
 /// The parameters that a session's subscriptions depend on. A request with others starts a new feed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,69 +80,85 @@ pub(crate) struct WaitId(u64);
 pub(crate) struct SessionFeed {
     pub(crate) params: FetchParams,
     pub(crate) last_fetch: LastFetch,
-    sender: Sender<Published>,
-    receiver: Receiver<Published>,
-    /// Bytes of the copies that were offered since the last [`SessionFeed::take`].
-    copied: AtomicUsize,
+    queue: Mutex<Queue>,
     /// Odd during a wait. Only the connection's shard writes it.
     phase: AtomicU64,
-    /// The bytes that the waiting request lacks; 0 if there is none to wake.
-    lacking: AtomicU64,
-    waiter_shard: AtomicU16,
-    waiter_ticket: AtomicU64,
+}
+
+#[derive(Default, Debug)]
+struct Queue {
+    changes: Vec<Published>,
+    /// Bytes of the copies that were offered since the last [`SessionFeed::take`].
+    copied: usize,
+    /// The request to wake, and the bytes that it lacks.
+    waiter: Option<(ReturnTo, u64)>,
 }
 
 impl SessionFeed {
     pub(crate) fn new(params: FetchParams) -> SessionFeed {
-        let (sender, receiver) = crossbeam_channel::unbounded();
         SessionFeed {
             params,
             last_fetch: LastFetch::default(),
-            sender,
-            receiver,
-            copied: AtomicUsize::new(0),
+            queue: Mutex::default(),
             phase: AtomicU64::new(0),
-            lacking: AtomicU64::new(0),
-            waiter_shard: AtomicU16::new(0),
-            waiter_ticket: AtomicU64::new(0),
         }
     }
 
-    /// Ends the wait, and takes the changes published so far, those of each partition in order.
-    pub(crate) fn take(&self) -> impl Iterator<Item = Published> {
+    #[inline]
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the wait, and passes the changes published so far to `apply`, those of each partition in order.
+    #[inline]
+    pub(crate) fn take(&self, mut apply: impl FnMut(Published)) {
         let ended = self.current_wait();
         if let Some(WaitId(phase)) = ended {
-            self.lacking.store(0, Relaxed);
             self.phase.store(phase + 1, Relaxed);
         }
-        self.copied.store(0, Relaxed);
-        let changes = self.receiver.try_iter().take(self.receiver.len());
-        changes.map(move |mut published| {
+        let mut queue = self.queue();
+        (queue.waiter, queue.copied) = (None, 0);
+        if queue.changes.is_empty() {
+            return;
+        }
+        let mut changes = std::mem::take(&mut queue.changes);
+        drop(queue);
+        for mut published in changes.drain(..) {
             // A request since then may have named another offset.
             if matches!(published.change, PartitionChange::Records(_, wait) if Some(wait) != ended)
             {
                 published.change = PartitionChange::Stale;
             }
-            published
-        })
+            apply(published);
+        }
+        if changes.capacity() <= KEPT_CHANGES_MAX {
+            let mut queue = self.queue();
+            changes.append(&mut queue.changes);
+            std::mem::swap(&mut changes, &mut queue.changes);
+        }
+    }
+
+    /// Whether every change published so far has been taken.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.queue().changes.is_empty()
     }
 
     /// Has `request` woken once, after `bytes` more. Returns false if it has to take changes instead of waiting.
     pub(crate) fn wait(&self, request: ReturnTo, bytes: u64) -> bool {
-        self.waiter_shard.store(request.shard.0, Relaxed);
-        self.waiter_ticket.store(request.ticket, Relaxed);
         self.phase.store(self.phase.load(Relaxed) | 1, Relaxed);
-        self.lacking.store(bytes, Release);
-        fence(SeqCst);
-        self.receiver.is_empty() || planted(Mutation::SessionWakeUpLost)
+        let mut queue = self.queue();
+        queue.waiter = (bytes > 0).then_some((request, bytes));
+        queue.changes.is_empty() || planted(Mutation::SessionWakeUpLost)
     }
 
+    #[inline]
     pub(crate) fn current_wait(&self) -> Option<WaitId> {
         let phase = self.phase.load(Relaxed);
         (phase % 2 == 1).then_some(WaitId(phase))
     }
 
     /// Adds a change that counts as `bytes`. Returns the request that it completes.
+    #[inline]
     pub(crate) fn publish(
         &self,
         entry: u32,
@@ -148,29 +166,28 @@ impl SessionFeed {
         appended: Option<Arc<AppendedBytes>>,
         bytes: u64,
     ) -> Option<ReturnTo> {
+        let mut queue = self.queue();
         let appended = appended.filter(|copy| {
-            self.copied.fetch_add(copy.len(), Relaxed) + copy.len() <= SESSION_COPIED_BYTES_MAX
+            queue.copied += copy.len();
+            queue.copied <= SESSION_COPIED_BYTES_MAX
         });
-        let published = Published {
+        queue.changes.push(Published {
             entry,
             change,
             appended,
-        };
-        self.sender
-            .send(published)
-            .expect("the feed holds the receiver");
-        fence(SeqCst);
-        let count =
-            |lacking: u64| (lacking > 0 && bytes > 0).then(|| lacking.saturating_sub(bytes));
-        let lacked = self.lacking.fetch_update(AcqRel, Acquire, count).ok()?;
-        let shard = ShardId(self.waiter_shard.load(Relaxed));
-        (lacked <= bytes).then(|| ReturnTo::request(shard, self.waiter_ticket.load(Relaxed)))
+        });
+        let completed = queue.waiter.take_if(|(_, lacking)| {
+            *lacking = lacking.saturating_sub(bytes);
+            *lacking == 0
+        });
+        completed.map(|(request, _)| request)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::ShardId;
     use crate::wire::ErrorCode;
     use std::sync::Barrier;
 
@@ -200,7 +217,7 @@ mod tests {
         let feed = feed();
         feed.wait(REQUEST, 1);
         let earlier = feed.current_wait().unwrap();
-        assert_eq!(feed.take().count(), 0);
+        feed.take(|published| panic!("nobody published {published:?}"));
         feed.wait(REQUEST, 1);
         for wait in [earlier, feed.current_wait().unwrap()] {
             feed.publish(
@@ -210,11 +227,26 @@ mod tests {
                 1,
             );
         }
-        let changes: Vec<_> = feed.take().map(|it| it.change).collect();
+        let mut changes = Vec::new();
+        feed.take(|published| changes.push(published.change));
         assert!(matches!(
             changes[..],
             [PartitionChange::Stale, PartitionChange::Records(..)]
         ));
+    }
+
+    #[test]
+    fn a_change_published_during_a_take_is_left_for_the_next() {
+        let feed = feed();
+        feed.publish(1, PartitionChange::Stale, None, 1);
+        let mut entries = Vec::new();
+        feed.take(|published| {
+            entries.push(published.entry);
+            feed.publish(2, PartitionChange::Stale, None, 1);
+        });
+        assert!(entries == [1] && !feed.is_drained());
+        feed.take(|published| entries.push(published.entry));
+        assert!(entries == [1, 2] && feed.is_drained());
     }
 
     #[test]

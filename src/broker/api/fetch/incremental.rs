@@ -83,16 +83,16 @@ impl Fetch {
     fn take_changes(&mut self, context: &mut Context<'_>, is_first: bool) {
         let feed = session(context).feed().clone();
         let mut targets = Targets::new(&self.head, self.access, self.bytes_max);
-        for published in feed.take() {
+        feed.take(|published| {
             let known = self.parts.len();
             let Some(at) = self.include(context, &mut targets, published.entry) else {
-                continue;
+                return;
             };
             let part = &mut self.parts[at];
             if part.target.is_err() {
                 // A partition that is deleted during the wait ends it.
                 self.is_late |= !is_first && at == known;
-                continue;
+                return;
             }
             if published.appended.is_some() {
                 part.appended = published.appended;
@@ -117,7 +117,7 @@ impl Fetch {
                     }
                 }
             }
-        }
+        });
     }
 
     /// The index of the entry's part, which is added if necessary. `None` if the session has forgotten the entry.

@@ -8,14 +8,21 @@ pub(super) struct SlotSet {
 }
 
 impl SlotSet {
+    #[inline]
     pub(crate) fn insert(&mut self, slot: u32) {
+        if self.is_member.get(slot as usize) != Some(&true) {
+            self.add(slot);
+        }
+    }
+
+    #[inline(never)]
+    fn add(&mut self, slot: u32) {
         let index = slot as usize;
         if self.is_member.len() <= index {
             self.is_member.resize(index + 1, false);
         }
-        if !std::mem::replace(&mut self.is_member[index], true) {
-            self.members.push(slot);
-        }
+        self.is_member[index] = true;
+        self.members.push(slot);
     }
 
     /// Empties the set, and returns its slots in the order of their insertion.

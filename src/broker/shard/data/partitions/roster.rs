@@ -50,16 +50,32 @@ impl Roster {
     }
 
     /// The partition's slot.
+    #[inline]
     pub(crate) fn get(&self, id: PartitionId) -> Option<u32> {
-        let of_topic = &self.lists[self.list_of(id.topic)?];
-        let likely = id.index.0 as usize / usize::from(self.shards);
-        match of_topic.get(likely) {
-            Some((index, slot)) if *index == id.index => Some(*slot),
-            _ => {
-                let at = search(of_topic, id.index).ok()?;
-                Some(of_topic[at].1)
-            }
+        let recent = self.recent.load(Relaxed);
+        if self.owners.get(recent) == Some(&id.topic)
+            && let Some(slot) = self.in_place(recent, id.index)
+        {
+            return Some(slot);
         }
+        self.find(id)
+    }
+
+    #[inline(never)]
+    fn find(&self, id: PartitionId) -> Option<u32> {
+        let list = self.list_of(id.topic)?;
+        self.in_place(list, id.index).or_else(|| {
+            let of_topic = &self.lists[list];
+            Some(of_topic[search(of_topic, id.index).ok()?].1)
+        })
+    }
+
+    /// The slot of a partition that stands where its index says.
+    #[inline]
+    fn in_place(&self, list: usize, index: PartitionIndex) -> Option<u32> {
+        let likely = (index.0 as u32).checked_div(self.shards.into())?;
+        let (found, slot) = *self.lists.get(list)?.get(likely as usize)?;
+        (found == index).then_some(slot)
     }
 
     /// Takes in a partition, in the place of what may have been there.

@@ -57,13 +57,19 @@ impl Partitions {
     }
 
     /// Subscribes a fetch session to a partition, if that is served here.
-    pub(crate) fn subscribe(&mut self, feed: &Arc<SessionFeed>, part: ReadPart) {
-        if let Some(slot) = self.roster.get(part.partition)
-            && let Some(partition) = &mut self.slots[slot as usize]
+    #[inline]
+    pub(crate) fn subscribe(&mut self, slot: u32, feed: &Arc<SessionFeed>, part: ReadPart) {
+        if let Some(partition) = &mut self.slots[slot as usize]
             && !partition.store.is_shut()
         {
             self.subscriptions.subscribe(slot, partition, feed, part);
         }
+    }
+
+    /// Publishes nothing of a partition to a session that is about to read it and to subscribe again.
+    #[inline]
+    pub(crate) fn pause_subscription(&mut self, slot: u32, feed: &Arc<SessionFeed>) {
+        self.subscriptions.pause(slot, feed);
     }
 
     /// Ends a partition's subscriptions, and has their sessions read it again.
@@ -72,6 +78,7 @@ impl Partitions {
     }
 
     /// Wakes the long polls that have waited for what can be read now, and publishes the change to fetch sessions.
+    #[inline]
     pub(crate) fn wake_readers(&mut self, slot: u32, out: &mut Outbox) {
         if self.subscriptions.has_any(slot) {
             let partition = self.slots[slot as usize].as_mut().expect("a slot in use");

@@ -4,11 +4,14 @@
 //! disk becomes a [`LookUp`] and the answer waits for it.
 
 use super::Readers;
+use super::followers::Fetcher;
 use super::results::{read_slice, read_state};
 use crate::integrity::{Admission, Read, Reader};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
 use crate::log::{Isolation, Sifted};
-use crate::mail::{Answer, Elsewhere, Outbox, ReadPart, ReadResult, Replicas, SessionRead};
+use crate::mail::{
+    Answer, Elsewhere, FetchParams, Outbox, ReadPart, ReadResult, Replicas, SessionRead,
+};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partition::Partition;
 use crate::shard::data::partitions::Partitions;
@@ -62,6 +65,17 @@ pub(crate) enum To {
         /// The part's place in the question.
         index: u32,
     },
+}
+
+impl To {
+    /// For a part of a fetch, which has no gather if it is the only one.
+    #[inline]
+    pub(super) fn part_of(from: ReturnTo, gather: Option<u64>, index: u32) -> To {
+        match gather {
+            None => To::Alone { to: from, index },
+            Some(gather) => To::Part { gather, index },
+        }
+    }
 }
 
 impl LookUp {
@@ -119,44 +133,89 @@ impl Readers {
         replicas: &Replicas,
         out: &mut Outbox,
     ) {
-        let gather = (parts.len() != 1).then(|| self.reads.open(from, parts.len()));
-        for part in parts {
-            let want = Want {
-                offset: part.offset,
-                bytes_max: part.bytes_max,
-                isolation,
-            };
-            let index = part.index;
-            let to = match gather {
-                None => To::Alone { to: from, index },
-                Some(gather) => To::Part { gather, index },
-            };
-            let lookup = LookUp {
-                is_for_any_replica: *replicas != Replicas::Leader,
-                ..LookUp::new(to, want)
-            };
-            let slot = match replicas {
-                Replicas::Leader => partitions.check_leader(part.partition, part.epoch),
-                Replicas::Any | Replicas::InRack(_) => {
-                    partitions.check_replica(part.partition, part.epoch)
-                }
-            };
-            match slot {
-                Err(error) => self.read_done(partitions, &lookup, ReadResult::refused(error), out),
-                Ok(slot) => {
-                    partitions.slot(slot).traffic.fetches += 1;
-                    match nearer_replica(partitions, slot, replicas, part.offset) {
-                        None => self.look_up(partitions, slot, lookup, out),
-                        Some(nearer) => {
-                            let state =
-                                read_state(partitions.slot(slot), isolation, ErrorCode::NONE);
-                            let elsewhere = Some(Box::new(Elsewhere::Replica(nearer)));
-                            let result = ReadResult { elsewhere, ..state };
-                            self.read_done(partitions, &lookup, result, out);
-                        }
+        let gather = self.open_read(from, parts.len());
+        for part in &parts {
+            let to = To::part_of(from, gather, part.index);
+            self.read_part(partitions, to, part, isolation, replicas, out);
+        }
+    }
+
+    /// The gather for the results of that many parts, unless there is only one.
+    #[inline]
+    pub(super) fn open_read(&mut self, from: ReturnTo, parts: usize) -> Option<u64> {
+        (parts != 1).then(|| self.reads.open(from, parts))
+    }
+
+    /// Returns the partition's slot, unless the read is refused before it begins.
+    #[inline(always)]
+    fn read_part(
+        &mut self,
+        partitions: &mut Partitions,
+        to: To,
+        part: &ReadPart,
+        isolation: Isolation,
+        replicas: &Replicas,
+        out: &mut Outbox,
+    ) -> Option<u32> {
+        let want = Want {
+            offset: part.offset,
+            bytes_max: part.bytes_max,
+            isolation,
+        };
+        let lookup = LookUp {
+            is_for_any_replica: *replicas != Replicas::Leader,
+            ..LookUp::new(to, want)
+        };
+        let slot = match replicas {
+            Replicas::Leader => partitions.check_leader(part.partition, part.epoch),
+            Replicas::Any | Replicas::InRack(_) => {
+                partitions.check_replica(part.partition, part.epoch)
+            }
+        };
+        match slot {
+            Err(error) => self.read_done(partitions, &lookup, ReadResult::refused(error), out),
+            Ok(slot) => {
+                partitions.slot(slot).traffic.fetches += 1;
+                match nearer_replica(partitions, slot, replicas, part.offset) {
+                    None => self.begin_look_up(partitions, slot, lookup, out),
+                    Some(nearer) => {
+                        let state = read_state(partitions.slot(slot), isolation, ErrorCode::NONE);
+                        let elsewhere = Some(Box::new(Elsewhere::Replica(nearer)));
+                        let result = ReadResult { elsewhere, ..state };
+                        self.read_done(partitions, &lookup, result, out);
                     }
                 }
             }
+        }
+        slot.ok()
+    }
+
+    /// [`Readers::look_up`] for a new part of a fetch. Most readers are at the end of the log.
+    #[inline(always)]
+    pub(super) fn begin_look_up(
+        &mut self,
+        partitions: &mut Partitions,
+        slot: u32,
+        lookup: LookUp,
+        out: &mut Outbox,
+    ) {
+        let partition = partitions.slot(slot);
+        match (
+            partition.store.locate(&lookup.want, &mut out.operations),
+            lookup.to,
+        ) {
+            (Found::End, To::Part { gather, index }) => {
+                let state = read_state(partition, lookup.want.isolation, ErrorCode::NONE);
+                self.gather_read(gather, index, state, out);
+            }
+            (found, _) => self.go_on(partitions, slot, lookup, found, out),
+        }
+    }
+
+    #[inline(always)]
+    fn gather_read(&mut self, gather: u64, index: u32, result: ReadResult, out: &mut Outbox) {
+        if let Some((to, parts)) = self.reads.add(gather, index, result) {
+            out.answer(to, Answer::Read(parts));
         }
     }
 
@@ -492,11 +551,7 @@ impl Readers {
             To::Alone { to, index } => {
                 out.answer(to, Answer::Read(Few::from_buf([(index, result)])));
             }
-            To::Part { gather, index } => {
-                if let Some((to, parts)) = self.reads.add(gather, index, result) {
-                    out.answer(to, Answer::Read(parts));
-                }
-            }
+            To::Part { gather, index } => self.gather_read(gather, index, result, out),
             To::Groups(id, number) => self.internal_reads.push(((id, number), result)),
             To::Share(number, read) => self.share_reads.push(((number, read), result)),
             To::Time { gather, index } => {
@@ -518,25 +573,33 @@ impl Readers {
             parts,
             is_first,
         } = read;
-        let params = &feed.params;
-        match params.follower.filter(|_| is_first) {
-            Some(follower) => {
-                self.read_replica(partitions, now, from, follower, parts.clone(), out)
+        let FetchParams {
+            isolation,
+            ref replicas,
+            follower,
+            ..
+        } = feed.params;
+        let follower = follower.filter(|_| is_first);
+        // The results report the commits that a follower's own fetch causes. But changes in the feed are applied after
+        // the results, so one that is there already has to be followed by the newer offsets.
+        let renewed = (follower.is_some() && feed.is_drained()).then_some(&feed);
+        let gather = self.open_read(from, parts.len());
+        for replica in &parts {
+            let to = To::part_of(from, gather, replica.part.index);
+            let slot = match follower {
+                Some(follower) => {
+                    let fetcher = Fetcher {
+                        now,
+                        follower,
+                        renewed,
+                    };
+                    self.read_replica_part(partitions, to, &fetcher, replica, out)
+                }
+                None => self.read_part(partitions, to, &replica.part, isolation, replicas, out),
+            };
+            if let Some(slot) = slot.or_else(|| partitions.slot_of(replica.part.partition)) {
+                partitions.subscribe(slot, &feed, replica.part);
             }
-            None => {
-                let parts = parts.iter().map(|replica| replica.part).collect();
-                self.read(
-                    partitions,
-                    from,
-                    parts,
-                    params.isolation,
-                    &params.replicas,
-                    out,
-                );
-            }
-        }
-        for replica in parts {
-            partitions.subscribe(&feed, replica.part);
         }
     }
 }
@@ -547,6 +610,7 @@ fn is_deleted(partition: &Partition, lookup: &LookUp) -> bool {
 }
 
 /// Where a consumer is to read instead, if it tells its rack to the leader and a replica is nearer to it.
+#[inline]
 fn nearer_replica(
     partitions: &Partitions,
     slot: u32,

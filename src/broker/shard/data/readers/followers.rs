@@ -4,16 +4,26 @@ use super::Readers;
 use super::fetch::{LookUp, To};
 use super::results::read_state;
 use crate::log::Isolation;
-use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart};
+use crate::mail::{Elsewhere, Outbox, ReadResult, ReplicaPart, SessionFeed};
 use crate::replica::{self, Comparison, EpochEnd, FetchRefusal, FollowerFetch};
 use crate::shard::data::leadership::Leadership;
 use crate::shard::data::partitions::Partitions;
 use crate::store::Want;
 use crate::types::{Few, LeaderEpoch, NodeId, Now, Offset, ReturnTo};
 use crate::wire::ErrorCode;
+use std::sync::Arc;
 
 /// How long a follower waits at a corrupt batch for its repair before the leader resigns, in microseconds.
 const REPAIR_US: u64 = 3_000_000;
+
+/// What the parts of a follower's fetch have in common.
+pub(super) struct Fetcher<'a> {
+    pub(super) now: Now,
+    /// The follower and its broker epoch.
+    pub(super) follower: (NodeId, i64),
+    /// Its session, if that need not be told of the commits that this fetch causes. The caller subscribes it again.
+    pub(super) renewed: Option<&'a Arc<SessionFeed>>,
+}
 
 impl Readers {
     /// Answers a follower's fetch: first what it asks for tells how far it has come.
@@ -22,29 +32,50 @@ impl Readers {
         partitions: &mut Partitions,
         now: Now,
         from: ReturnTo,
-        (follower, broker_epoch): (NodeId, i64),
+        follower: (NodeId, i64),
         parts: Few<ReplicaPart>,
         out: &mut Outbox,
     ) {
-        let gather = self.reads.open(from, parts.len());
-        for part in parts {
-            let index = part.part.index;
-            let want = Want {
-                offset: part.part.offset,
-                bytes_max: part.part.bytes_max,
-                isolation: Isolation::Replica,
-            };
-            let mut lookup = LookUp::new(To::Part { gather, index }, want);
-            match hear_follower(partitions, now, (follower, broker_epoch), &part, out) {
-                Ok((slot, is_repeated)) => {
-                    if is_repeated {
-                        resign_if_unreplicable(partitions, now, slot, want.offset);
-                        give_up_if_last_copy(partitions, now, slot, want.offset, out);
-                    }
-                    lookup.is_repeated = is_repeated;
-                    self.look_up(partitions, slot, lookup, out);
+        let fetcher = Fetcher {
+            now,
+            follower,
+            renewed: None,
+        };
+        let gather = self.open_read(from, parts.len());
+        for part in &parts {
+            let to = To::part_of(from, gather, part.part.index);
+            self.read_replica_part(partitions, to, &fetcher, part, out);
+        }
+    }
+
+    /// Returns the partition's slot, unless the read is refused before it begins.
+    pub(super) fn read_replica_part(
+        &mut self,
+        partitions: &mut Partitions,
+        to: To,
+        fetcher: &Fetcher<'_>,
+        part: &ReplicaPart,
+        out: &mut Outbox,
+    ) -> Option<u32> {
+        let want = Want {
+            offset: part.part.offset,
+            bytes_max: part.part.bytes_max,
+            isolation: Isolation::Replica,
+        };
+        let mut lookup = LookUp::new(to, want);
+        match hear_follower(partitions, fetcher, part, out) {
+            Ok((slot, is_repeated)) => {
+                if is_repeated {
+                    resign_if_unreplicable(partitions, fetcher.now, slot, want.offset);
+                    give_up_if_last_copy(partitions, fetcher.now, slot, want.offset, out);
                 }
-                Err(result) => self.read_done(partitions, &lookup, *result, out),
+                lookup.is_repeated = is_repeated;
+                self.begin_look_up(partitions, slot, lookup, out);
+                Some(slot)
+            }
+            Err(result) => {
+                self.read_done(partitions, &lookup, *result, out);
+                None
             }
         }
     }
@@ -53,11 +84,11 @@ impl Readers {
 /// Compares a follower's position with the log here, and notes it. Returns the slot, and whether the fetch is a repeat.
 fn hear_follower(
     partitions: &mut Partitions,
-    now: Now,
-    (follower, broker_epoch): (NodeId, i64),
+    fetcher: &Fetcher<'_>,
     part: &ReplicaPart,
     out: &mut Outbox,
 ) -> Result<(u32, bool), Box<ReadResult>> {
+    let (now, (follower, broker_epoch)) = (fetcher.now, fetcher.follower);
     let refused = |error| Box::new(ReadResult::refused(error));
     let ReplicaPart {
         part,
@@ -126,6 +157,9 @@ fn hear_follower(
         Err(refusal) => return Err(refused(ErrorCode(refusal.code()))),
     }
     let is_repeated = leadership.followers_stuck_at(part.offset, now.monotonic_us) > 0;
+    if let Some(feed) = fetcher.renewed {
+        partitions.pause_subscription(slot, feed);
+    }
     partitions.commit(now, slot, out);
     partitions.want_change(now, slot);
     Ok((slot, is_repeated))

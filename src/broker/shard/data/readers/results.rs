@@ -1,13 +1,25 @@
 //! What a read tells of a partition.
 
 use crate::log::Isolation;
-use crate::mail::ReadResult;
+use crate::mail::{LogOffsets, ReadResult};
 use crate::shard::data::partition::Partition;
 use crate::store::{Slice, Store, Want};
 use crate::types::Offset;
 use crate::wire::ErrorCode;
 
 pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> ReadResult {
+    let offsets = offsets_of(&partition.store, want.isolation);
+    read_slice_at(partition, want, slice, offsets)
+}
+
+/// [`read_slice`] where the log's current offsets are known.
+#[inline]
+pub(super) fn read_slice_at(
+    partition: &Partition,
+    want: &Want,
+    slice: Slice,
+    offsets: LogOffsets,
+) -> ReadResult {
     let log = partition.store.log();
     let end = slice.range.position + slice.range.length;
     let aborted = match want.isolation {
@@ -27,30 +39,52 @@ pub(super) fn read_slice(partition: &Partition, want: &Want, slice: Slice) -> Re
         aborted,
         range: Some(slice.range),
         first_batch: slice.first_batch as u32,
-        ..read_state(partition, want.isolation, ErrorCode::NONE)
+        ..read_state_at(partition, want.isolation, ErrorCode::NONE, offsets)
     }
 }
 
 /// The log start offset that a reader is told. A follower deletes the records before it.
 #[inline]
-pub(super) fn announced_start(store: &Store, isolation: Isolation) -> Offset {
+fn announced_start(store: &Store, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::Replica => store.agreed_start().offset(),
         Isolation::ReadCommitted | Isolation::ReadUncommitted => store.log().log_start(),
     }
 }
 
+#[inline]
+pub(super) fn offsets_of(store: &Store, isolation: Isolation) -> LogOffsets {
+    let log = store.log();
+    LogOffsets {
+        high_watermark: log.high_watermark(),
+        last_stable: log.last_stable(),
+        log_start: announced_start(store, isolation),
+    }
+}
+
+#[inline]
 pub(super) fn read_state(
     partition: &Partition,
     isolation: Isolation,
     error: ErrorCode,
 ) -> ReadResult {
+    let offsets = offsets_of(&partition.store, isolation);
+    read_state_at(partition, isolation, error, offsets)
+}
+
+#[inline]
+fn read_state_at(
+    partition: &Partition,
+    isolation: Isolation,
+    error: ErrorCode,
+    offsets: LogOffsets,
+) -> ReadResult {
     let log = partition.store.log();
     ReadResult {
         error,
-        high_watermark: log.high_watermark(),
-        last_stable: log.last_stable(),
-        log_start: announced_start(&partition.store, isolation),
+        high_watermark: offsets.high_watermark,
+        last_stable: offsets.last_stable,
+        log_start: offsets.log_start,
         readable_to: log.bound(isolation),
         range: None,
         first_batch: 0,

@@ -10,7 +10,7 @@
 //! Sessions do not unsubscribe. A subscription ends with the first records that no request waits for, and those of
 //! closed sessions are dropped before a partition's list grows.
 
-use super::results::{announced_start, read_slice};
+use super::results::{offsets_of, read_slice_at};
 use super::watches::wake;
 use crate::io::{AppendedBytes, Pieces};
 use crate::limits::COPIED_APPEND_BYTES_MAX;
@@ -39,6 +39,8 @@ struct Subscription {
     offsets: LogOffsets,
     /// Changes since the last read.
     published: u8,
+    /// A read that renews it is under way, and reports the changes itself.
+    is_paused: bool,
     /// The last small append, until the session may read it.
     appended: Option<Arc<AppendedBytes>>,
 }
@@ -69,7 +71,7 @@ impl Subscriptions {
         debug_assert!(
             subscriptions
                 .iter()
-                .all(|subscription| subscription.is_current(store)),
+                .all(|subscription| subscription.is_paused || subscription.is_current(store)),
             "a change of {:?} was not published",
             part.partition
         );
@@ -77,11 +79,9 @@ impl Subscriptions {
             store.log().read_end(isolation),
             offsets_of(store, isolation),
         );
-        let is_own =
-            |subscription: &&mut Subscription| subscription.feed.as_ptr() == Arc::as_ptr(feed);
-        if let Some(own) = subscriptions.iter_mut().find(is_own) {
+        if let Some(own) = find(subscriptions, feed) {
             (own.part, own.read_end, own.offsets) = (part, read_end, offsets);
-            own.published = 0;
+            (own.published, own.is_paused) = (0, false);
             return;
         }
         if subscriptions.len() == subscriptions.capacity() {
@@ -93,8 +93,19 @@ impl Subscriptions {
             read_end,
             offsets,
             published: 0,
+            is_paused: false,
             appended: None,
         });
+    }
+
+    /// Holds back a session's changes until its next [`Subscriptions::subscribe`].
+    #[inline]
+    pub(crate) fn pause(&mut self, slot: u32, feed: &Arc<SessionFeed>) {
+        if let Some(subscriptions) = self.0.get_mut(slot as usize)
+            && let Some(own) = find(subscriptions, feed)
+        {
+            own.is_paused = true;
+        }
     }
 
     #[inline]
@@ -131,7 +142,9 @@ impl Subscriptions {
         partition: &mut Partition,
         out: &mut Outbox,
     ) {
-        self.0[slot as usize].retain_mut(|subscription| subscription.publish(partition, out));
+        self.0[slot as usize].retain_mut(|subscription| {
+            subscription.is_paused || subscription.publish(partition, out)
+        });
     }
 
     /// Ends a partition's subscriptions, and has their sessions read it again.
@@ -219,7 +232,7 @@ impl Subscription {
         };
         match partition.store.locate(&want, &mut out.operations) {
             Found::Slice(slice) if !partition.store.log().may_hold_emptied(slice.segment) => {
-                Some(read_slice(partition, &want, slice))
+                Some(read_slice_at(partition, &want, slice, self.offsets))
             }
             _ => None,
         }
@@ -236,11 +249,11 @@ impl Subscription {
     }
 }
 
-fn offsets_of(store: &Store, isolation: Isolation) -> LogOffsets {
-    let log = store.log();
-    LogOffsets {
-        high_watermark: log.high_watermark(),
-        last_stable: log.last_stable(),
-        log_start: announced_start(store, isolation),
-    }
+#[inline]
+fn find<'a>(
+    subscriptions: &'a mut [Subscription],
+    feed: &Arc<SessionFeed>,
+) -> Option<&'a mut Subscription> {
+    let mut subscriptions = subscriptions.iter_mut();
+    subscriptions.find(|subscription| subscription.feed.as_ptr() == Arc::as_ptr(feed))
 }
