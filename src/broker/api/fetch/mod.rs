@@ -14,13 +14,13 @@
 //! pause, for as long as it names that partition. Any other error is answered at once.
 
 mod incremental;
+mod response;
 mod session;
 pub(super) mod single_partition;
 
 pub use session::FetchSession;
 
 use super::affinity::by_owner;
-use super::leaders::Leaders;
 use super::pending::{Event, Pending};
 use super::request::{Context, Head, Progress, WatchAsk, isolation, partition_of};
 use super::{repeats, throttle};
@@ -30,28 +30,18 @@ use crate::limits;
 use crate::log::Isolation;
 use crate::mail::{Answer, Ask, Elsewhere, ReadPart, ReadResult, ReplicaPart, Replicas, Seen};
 use crate::metadata::{Image, TOPIC_NAME_BYTES_MAX, Topic};
-use crate::net::{Part, Parts, Reply};
+use crate::net::Reply;
 use crate::quota::UsedUp;
 use crate::security::{Operation, ResourceType};
 use crate::sorted::SortedSet;
 use crate::types::{Few, LeaderEpoch, NodeId, Offset, ShardId, TopicId, Uuid};
 use crate::wire::{
-    DecodeError, ErrorCode, FetchAbortedTransaction, FetchEpochEndOffset, FetchLeader,
-    FetchNodeEndpoint, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchTopic, FetchTopicResponse, Records,
+    DecodeError, ErrorCode, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchTopic, FetchTopicResponse,
 };
 use incremental::SessionPart;
 use session::{FINAL_EPOCH, INITIAL_EPOCH, Key, Undo, Wanted};
 use std::sync::Arc;
-
-/// The first version whose answers name leaders.
-const LEADERS_FROM: i16 = 16;
-
-/// The first version whose clients know KAFKA_STORAGE_ERROR.
-const STORAGE_ERROR_FROM: i16 = 6;
-
-/// Roughly what a response takes for a partition, besides its records.
-const PARTITION_HEADER_BYTES: usize = 48;
 
 /// A fetch that waits.
 pub struct Fetch {
@@ -859,157 +849,6 @@ impl Fetch {
             context.metrics.bytes_out(topic, bytes);
         }
     }
-
-    fn reply(&mut self, context: &mut Context<'_>) -> Progress {
-        self.unwatch(context);
-        let of_follower = self.follower.is_some();
-        context
-            .metrics
-            .fetched(of_follower, self.began_us, context.now);
-        if let Some(reply) = self.lone_reply(context) {
-            return Progress::Reply(reply);
-        }
-        if self.has_session() {
-            self.parts.sort_unstable_by_key(|part| part.session.turn);
-        }
-        let mut left = self.bytes_max;
-        let mut is_first = true;
-        let mut ranges: Few<FileRange> = Few::new();
-        let mut copied_bytes = 0;
-        let mut leaders = Leaders::default();
-        let mut topics: Few<FetchTopicResponse<'_>> = Few::new();
-        for part in &self.parts {
-            let state = part.state();
-            let range = part.allowed(left, is_first);
-            let length = range.as_ref().map_or(0, |range| range.length);
-            left = left.saturating_sub(length);
-            is_first &= length == 0;
-            let has_records = length > 0;
-            if let Ok(target) = &part.target
-                && has_records
-            {
-                context.record_transfer(target.partition, length);
-                let topic = target.partition.topic;
-                match &mut self.sent {
-                    _ if self.follower.is_some() => {
-                        let is_throttled =
-                            { &part.result }.as_ref().is_some_and(|it| it.is_throttled);
-                        let throttled = if is_throttled { length } else { 0 };
-                        self.throttled += throttled;
-                        context.metrics.replicated(length, throttled);
-                    }
-                    Some(sent) => sent.push((topic, length)),
-                    None => context.metrics.bytes_out(topic, length),
-                }
-            }
-            if let Some(session) = context.session.fetch_session.as_mut()
-                && session.id() == self.session_id
-            {
-                let news = session.record_response(
-                    part.session.entry,
-                    part.error(),
-                    (state.high_watermark, state.log_start),
-                    has_records || part.is_sent_away(),
-                    part.is_idle(),
-                );
-                if self.incremental && !news {
-                    continue;
-                }
-            }
-            let copy = part.appended.as_ref().zip(range.as_ref());
-            let records = match copy.and_then(|(appended, range)| appended.get(range)) {
-                Some(bytes) => {
-                    copied_bytes += bytes.len();
-                    Records::from(bytes)
-                }
-                None => {
-                    if let Some(range) = range {
-                        ranges.push(range);
-                    }
-                    Records::Hole(length as usize)
-                }
-            };
-            let partition = part.target.as_ref().ok().map(|it| it.partition);
-            let partition = partition.filter(|_| self.head.version >= LEADERS_FROM);
-            let leader = partition.and_then(|it| leaders.find(context, it, part.error()));
-            let response = FetchPartitionResponse {
-                partition_index: part.key.partition,
-                error_code: match part.error() {
-                    ErrorCode::KAFKA_STORAGE_ERROR if self.head.version < STORAGE_ERROR_FROM => {
-                        ErrorCode::NOT_LEADER_OR_FOLLOWER
-                    }
-                    error => error,
-                },
-                high_watermark: state.high_watermark.0,
-                last_stable_offset: state.last_stable.0,
-                log_start_offset: state.log_start.0,
-                aborted_transactions: match self.isolation {
-                    Isolation::ReadCommitted => Some(part.aborted().collect()),
-                    Isolation::ReadUncommitted | Isolation::Replica => None,
-                },
-                diverging_epoch: part.diverging(),
-                current_leader: leader.map_or(FetchLeader::default(), |(leader, epoch)| {
-                    FetchLeader {
-                        leader_id: leader.0,
-                        leader_epoch: epoch.0,
-                    }
-                }),
-                preferred_read_replica: part.read_from().map_or(-1, |it| it.0),
-                records,
-                ..Default::default()
-            };
-            match topics.last_mut() {
-                Some(topic)
-                    if *topic.topic == *part.key.topic && topic.topic_id == part.key.topic_id =>
-                {
-                    topic.partitions.push(response);
-                }
-                _ => topics.push(FetchTopicResponse {
-                    topic: part.key.topic.as_ref().into(),
-                    topic_id: part.key.topic_id,
-                    partitions: Few::from_iter([response]),
-                }),
-            }
-        }
-        let endpoints = leaders.addresses.iter().map(|it| FetchNodeEndpoint {
-            node_id: it.id.0,
-            host: it.host.as_str().into(),
-            port: it.port.into(),
-            rack: it.rack.as_deref().map(Into::into),
-        });
-        let response = FetchResponse {
-            session_id: self.session_id,
-            responses: topics,
-            node_endpoints: endpoints.collect(),
-            ..Default::default()
-        };
-        let expected_bytes = copied_bytes + self.parts.len() * PARTITION_HEADER_BYTES;
-        let frame = match self
-            .head
-            .encode_from(context.pool, expected_bytes, &response)
-        {
-            Ok(frame) => frame,
-            Err(why) => return Progress::Disconnect(why),
-        };
-        let refusal = frame.refusal;
-        let mut bytes = frame.bytes.freeze();
-        let mut parts = Parts::with_capacity(ranges.len() * 2 + 1);
-        let mut at = 0;
-        let mut ranges = ranges.into_iter();
-        for hole in frame.holes.iter().filter(|hole| hole.length > 0) {
-            let head = bytes.split_to(hole.at - at);
-            at = hole.at;
-            parts.push(Part::Bytes(head));
-            parts.push(Part::File(ranges.next().expect("a range fills each hole")));
-        }
-        if !bytes.is_empty() {
-            parts.push(Part::Bytes(bytes));
-        }
-        Progress::Reply(Reply {
-            refusal,
-            ..Reply::from(parts)
-        })
-    }
 }
 
 impl FetchPart {
@@ -1060,21 +899,13 @@ impl FetchPart {
         }
     }
 
-    /// Bytes that wait to be read.
-    fn available(&self) -> u64 {
-        self.result
-            .as_ref()
-            .and_then(|it| it.range.as_ref())
-            .map_or(0, |range| range.length)
+    fn range(&self) -> Option<&FileRange> {
+        self.result.as_ref()?.range.as_ref()
     }
 
-    /// The transactions of which they may hold aborted records.
-    fn aborted(&self) -> impl Iterator<Item = FetchAbortedTransaction> {
-        let aborted = self.result.iter().flat_map(|result| &result.aborted);
-        aborted.map(|it| FetchAbortedTransaction {
-            producer_id: it.producer.0,
-            first_offset: it.first.0,
-        })
+    /// Bytes that wait to be read.
+    fn available(&self) -> u64 {
+        self.range().map_or(0, |range| range.length)
     }
 
     /// Where the reader is to go on instead.
@@ -1087,25 +918,6 @@ impl FetchPart {
         self.elsewhere().is_some()
     }
 
-    /// The replica that a consumer is to read instead.
-    fn read_from(&self) -> Option<NodeId> {
-        match self.elsewhere()? {
-            Elsewhere::Replica(node) => Some(*node),
-            Elsewhere::Diverging(..) => None,
-        }
-    }
-
-    /// Where a follower's log parts from the leader's.
-    fn diverging(&self) -> FetchEpochEndOffset {
-        match self.elsewhere() {
-            Some(Elsewhere::Diverging(epoch, end)) => FetchEpochEndOffset {
-                epoch: epoch.0,
-                end_offset: end.0,
-            },
-            _ => FetchEpochEndOffset::default(),
-        }
-    }
-
     /// Whether they lie in a segment that is closed.
     fn is_sealed(&self) -> bool {
         self.result.as_ref().is_some_and(|it| it.is_sealed)
@@ -1113,20 +925,27 @@ impl FetchPart {
 
     /// What of them may go out when `left` bytes are.
     fn allowed(&self, left: u64, is_first: bool) -> Option<FileRange> {
-        let wanted = self.target.as_ref().ok()?.bytes_max;
-        let result = self.result.as_ref()?;
-        let range = result.range.as_ref()?;
-        let whole_first = u64::from(result.first_batch).min(range.length);
-        let length = match is_first {
-            true => range.length.min(left.max(whole_first)),
-            // A batch that does not fit whole is of no use to anybody.
-            false if left.min(wanted) < whole_first => 0,
-            false => range.length.min(left),
-        };
-        (length > 0).then(|| FileRange {
+        let length = self.allowed_bytes(left, is_first);
+        let range = self.range().filter(|_| length > 0)?;
+        Some(FileRange {
             length,
             ..range.clone()
         })
+    }
+
+    #[inline]
+    fn allowed_bytes(&self, left: u64, is_first: bool) -> u64 {
+        let (Ok(target), Some(result)) = (&self.target, &self.result) else {
+            return 0;
+        };
+        let available = self.available();
+        let whole_first = u64::from(result.first_batch).min(available);
+        match is_first {
+            true => available.min(left.max(whole_first)),
+            // A batch that does not fit whole is of no use to anybody.
+            false if left.min(target.bytes_max) < whole_first => 0,
+            false => available.min(left),
+        }
     }
 
     fn state(&self) -> State {
