@@ -14,6 +14,7 @@
 //! pause, for as long as it names that partition. Any other error is answered at once.
 
 mod incremental;
+mod request;
 mod response;
 mod session;
 pub(super) mod single_partition;
@@ -116,7 +117,7 @@ pub(super) fn begin(
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: FetchRequest<'_> = head.decode(&frame)?;
+    let request = request::decode(head, &frame)?;
     if let Some(refused) = context.limit_topics(
         head,
         request.topics.len() + request.forgotten_topics_data.len(),
