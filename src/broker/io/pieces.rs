@@ -7,6 +7,7 @@
 use bytes::{Buf, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::mem::ManuallyDrop;
 
 /// Bytes in parts, in order. Most have one part, which needs no memory of its own; the others stand
 /// elsewhere, because this is moved through every stage of a produce.
@@ -15,12 +16,60 @@ use std::io::IoSlice;
 #[derive(Default)]
 pub struct Pieces {
     first: Option<BytesMut>,
-    #[allow(clippy::box_collection)] // a word instead of four
-    rest: Option<Box<VecDeque<BytesMut>>>,
+    rest: Rest,
     length: usize,
 }
 
 const _: () = assert!(size_of::<Pieces>() == 48);
+
+/// The parts after the first. They are dropped out of line, so that their absence costs a drop one comparison.
+#[derive(Default)]
+#[allow(clippy::box_collection)] // a word instead of four
+struct Rest(ManuallyDrop<Option<Box<VecDeque<BytesMut>>>>);
+
+impl Rest {
+    #[cold]
+    #[inline(never)]
+    fn free(&mut self) {
+        *self.0 = None;
+    }
+}
+
+impl Drop for Rest {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            self.free();
+        }
+    }
+}
+
+/// An iterator over the parts that fits into two registers: batch validation clones it several times.
+#[derive(Clone)]
+struct Chunks<'a> {
+    pieces: &'a Pieces,
+    next: usize,
+}
+
+impl<'a> Iterator for Chunks<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let part = match self.next {
+            0 => self.pieces.first.as_ref()?,
+            next => self.pieces.rest.0.as_ref()?.get(next - 1)?,
+        };
+        self.next += 1;
+        Some(part)
+    }
+
+    #[inline]
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let left = self.pieces.chunk_count() - self.next;
+        (left, Some(left))
+    }
+}
 
 impl Pieces {
     /// No bytes.
@@ -46,7 +95,7 @@ impl Pieces {
         self.length += part.len();
         match self.first {
             None => self.first = Some(part),
-            Some(_) => self.rest.get_or_insert_default().push_back(part),
+            Some(_) => self.rest.0.get_or_insert_default().push_back(part),
         }
     }
 
@@ -59,33 +108,30 @@ impl Pieces {
         }
     }
 
-    fn append_parts(&mut self, other: Pieces) {
+    fn append_parts(&mut self, mut other: Pieces) {
         other.first.into_iter().for_each(|part| self.push(part));
-        if let Some(rest) = other.rest {
+        if let Some(rest) = other.rest.0.take() {
             rest.into_iter().for_each(|part| self.push(part));
         }
     }
 
     /// The parts, in order.
     pub fn chunks(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        self.parts().map(|part| &part[..])
-    }
-
-    fn parts(&self) -> impl Iterator<Item = &BytesMut> + Clone {
-        self.first
-            .iter()
-            .chain(self.rest.iter().flat_map(|rest| rest.iter()))
+        Chunks {
+            pieces: self,
+            next: 0,
+        }
     }
 
     /// How many parts.
     pub fn chunk_count(&self) -> usize {
-        let rest = self.rest.as_ref().map_or(0, |rest| rest.len());
+        let rest = self.rest.0.as_ref().map_or(0, |rest| rest.len());
         usize::from(self.first.is_some()) + rest
     }
 
     /// The last part, for a receiver that goes on filling it; `push` what remains of it back.
     pub fn pop_last(&mut self) -> Option<BytesMut> {
-        let rest = self.rest.as_mut().and_then(|rest| rest.pop_back());
+        let rest = self.rest.0.as_mut().and_then(|rest| rest.pop_back());
         let part = rest.or_else(|| self.first.take())?;
         self.length -= part.len();
         Some(part)
@@ -94,7 +140,26 @@ impl Pieces {
     /// Cuts off the first `count` bytes and returns them.
     ///
     /// Panics if there are fewer.
+    #[inline]
     pub fn split_to(&mut self, count: usize) -> Pieces {
+        match &mut self.first {
+            Some(first) if (1..first.len()).contains(&count) => {
+                self.length -= count;
+                Pieces {
+                    first: Some(first.split_to(count)),
+                    rest: Rest::default(),
+                    length: count,
+                }
+            }
+            _ => self.split_parts_to(count),
+        }
+    }
+
+    #[inline(never)]
+    fn split_parts_to(&mut self, count: usize) -> Pieces {
+        if count == self.length && self.rest.0.is_none() {
+            return std::mem::take(self);
+        }
         assert!(
             count <= self.length,
             "split_to({count}) of {} bytes",
@@ -119,7 +184,7 @@ impl Pieces {
         let mut behind = Pieces::new();
         if count == 0 {
             std::mem::swap(self, &mut behind);
-        } else if let Some(rest) = &mut self.rest
+        } else if let Some(rest) = &mut *self.rest.0
             && count <= rest.len()
         {
             let rest = rest.split_off(count - 1);
@@ -131,14 +196,26 @@ impl Pieces {
 
     /// Takes the first part out, which is there; `length` still counts it.
     fn pop_first(&mut self) -> BytesMut {
-        let next = self.rest.as_mut().and_then(|rest| rest.pop_front());
+        let next = self.rest.0.as_mut().and_then(|rest| rest.pop_front());
         std::mem::replace(&mut self.first, next).expect("a first part")
     }
 
     /// Drops the first `count` bytes.
     ///
     /// Panics if there are fewer.
+    #[inline]
     pub fn advance(&mut self, count: usize) {
+        match &mut self.first {
+            Some(first) if count < first.len() => {
+                self.length -= count;
+                first.advance(count);
+            }
+            _ => self.advance_parts(count),
+        }
+    }
+
+    #[inline(never)]
+    fn advance_parts(&mut self, count: usize) {
         assert!(
             count <= self.length,
             "advance({count}) of {} bytes",
@@ -165,7 +242,7 @@ impl Pieces {
         self.advance(start);
         match &mut self.first {
             // Cheaper than to cut off what is behind: nobody else gets a hold on it.
-            Some(only) if self.rest.is_none() && length <= only.len() => {
+            Some(only) if self.rest.0.is_none() && length <= only.len() => {
                 only.truncate(length);
                 self.length = length;
                 if length == 0 {
@@ -188,7 +265,7 @@ impl Pieces {
         assert!(position + into.len() <= self.length, "copy_at past the end");
         let mut at = 0;
         let mut skip = position;
-        for part in self.parts() {
+        for part in self.chunks() {
             if skip >= part.len() {
                 skip -= part.len();
                 continue;
@@ -236,7 +313,7 @@ impl Pieces {
         );
         let mut at = 0;
         let mut skip = position;
-        let rest = self.rest.iter_mut().flat_map(|rest| rest.iter_mut());
+        let rest = self.rest.0.iter_mut().flat_map(|rest| rest.iter_mut());
         for part in self.first.iter_mut().chain(rest) {
             if skip >= part.len() {
                 skip -= part.len();
@@ -261,10 +338,7 @@ impl Pieces {
 
     /// The parts as the kernel takes them, at most `most` of them.
     pub fn io_slices(&self, most: usize) -> Vec<IoSlice<'_>> {
-        self.parts()
-            .take(most)
-            .map(|part| IoSlice::new(part))
-            .collect()
+        self.chunks().take(most).map(IoSlice::new).collect()
     }
 }
 
