@@ -1,6 +1,7 @@
 //! Produce: record sets go to the shards that own their partitions; the answer leaves when all of
 //! them are done. Internal topics are the broker's to write to.
 
+mod codec;
 pub(crate) mod single_partition;
 
 use super::affinity::by_owner;
@@ -12,13 +13,13 @@ use crate::batch;
 use crate::io::Pieces;
 use crate::mail::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::metadata::Topic;
-use crate::net::Pool;
+use crate::net::{Pool, Reply};
 use crate::security::Operation;
 use crate::sorted::SortedMap;
-use crate::types::{Few, PartitionId, Uuid};
+use crate::types::{Few, PartitionId, ShardId, Uuid};
 use crate::wire::{
     DecodeError, ErrorCode, ProduceLeader, ProduceNodeEndpoint, ProducePartitionResponse,
-    ProduceRecordError, ProduceRequest, ProduceResponse, ProduceTopicResponse, Records,
+    ProduceRecordError, ProduceResponse, ProduceTopicResponse,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -61,29 +62,42 @@ struct Asked {
 /// A partition as it was asked for, and what became of its record set.
 struct Partition {
     index: i32,
+    /// Where the record set lies in the frame, unless it is null. A frame's size is an int32.
+    records: Option<Range<u32>>,
     produced: Option<Produced>,
 }
 
-/// One record set of the request, before it is cut from the frame.
+impl Partition {
+    /// The start and the length of its record set. A null one is empty.
+    #[inline]
+    fn records(&self) -> (usize, usize) {
+        let Range { start, end } = self.records.clone().unwrap_or_default();
+        (start as usize, (end - start) as usize)
+    }
+
+    #[inline]
+    fn has_succeeded(&self) -> bool {
+        let produced = self.produced.as_ref();
+        produced.is_some_and(|it| it.error == ErrorCode::NONE && it.why.is_none())
+    }
+}
+
+/// A record set that goes to its partition's shard.
 struct RecordSet {
-    start: usize,
-    length: usize,
+    /// In [`Produce::partitions`].
     place: u32,
     partition: PartitionId,
 }
 
 /// Whether a record set begins with a batch of a transaction. Few do: the bit that says so is looked at first.
-fn is_transactional(frame: &Pieces, records: &Records<'_>) -> bool {
-    let Records::Range { start, length } = records else {
-        return false;
-    };
-    if !may_be_transactional(frame, *start, *length) {
+fn is_transactional(frame: &Pieces, (start, length): (usize, usize)) -> bool {
+    if !may_be_transactional(frame, start, length) {
         return false;
     }
     let mut head = [0; batch::HEADER_BYTES];
-    let head = &mut head[..batch::HEADER_BYTES.min(*length)];
-    frame.copy_at(*start, head);
-    batch::is_transactional(head, *length)
+    let head = &mut head[..batch::HEADER_BYTES.min(length)];
+    frame.copy_at(start, head);
+    batch::is_transactional(head, length)
 }
 
 /// Whether that bit is set, if the record set has come so far.
@@ -103,15 +117,10 @@ pub(super) fn begin(
     head: &Head,
     frame: Pieces,
 ) -> Result<Progress, DecodeError> {
-    let request: ProduceRequest<'_> = head.decode(&frame)?;
-    if let Some(refused) = context.limit_topics(head, request.topic_data.len()) {
-        return Ok(refused);
-    }
-    let (acks, timeout_ms) = (request.acks, request.timeout_ms);
     let mut produce = context.spare_produces.take().unwrap_or_else(|| {
         Box::new(Produce {
             head: *head,
-            acks,
+            acks: 0,
             topics: Vec::new(),
             names: String::new(),
             sets: Vec::new(),
@@ -128,53 +137,54 @@ pub(super) fn begin(
         partitions,
         ..
     } = &mut *produce;
-    let mut has_transactional = false;
-    for asked in &request.topic_data {
+    let request = codec::decode(head, &frame, partitions)?;
+    if let Some(refused) = context.limit_topics(head, request.topics.len()) {
+        return Ok(refused);
+    }
+    let (acks, timeout_ms) = (request.acks, request.timeout_ms);
+    let mut first = 0;
+    for asked in &request.topics {
         let topic = match head.version {
-            13.. => context.topic_by_id(Operation::Write, asked.topic_id),
+            13.. => context.topic_by_id(Operation::Write, asked.id),
             _ => context.topic(Operation::Write, &asked.name),
         };
-        let is_closed = topic.is_ok_and(|topic| is_closed(context, topic));
-        for data in &asked.partition_data {
-            let target = match topic.and_then(|topic| partition_of(topic, data.index)) {
-                Ok(_) if !(-1..=1).contains(&acks) => Err(ErrorCode::INVALID_REQUIRED_ACKS),
-                target => target,
-            };
-            let target = match is_closed {
-                true => target.and(Err(ErrorCode::INVALID_TOPIC_EXCEPTION)),
-                false => target,
-            };
-            let refused = match (target, &data.records) {
-                (Err(error), _) => Some(Produced::refused(error)),
-                (Ok(partition), Records::Range { start, length }) => {
-                    sets.push(RecordSet {
-                        start: *start,
-                        length: *length,
-                        place: partitions.len() as u32,
-                        partition,
-                    });
-                    None
-                }
+        // The error of every partition that exists.
+        let refusal = match topic {
+            Ok(_) if !(-1..=1).contains(&acks) => Some(ErrorCode::INVALID_REQUIRED_ACKS),
+            Ok(topic) if is_closed(context, topic) => Some(ErrorCode::INVALID_TOPIC_EXCEPTION),
+            _ => None,
+        };
+        let of_topic = &mut partitions[first..first + asked.partitions];
+        for (data, place) in of_topic.iter_mut().zip(first as u32..) {
+            let target = topic.and_then(|topic| partition_of(topic, data.index));
+            let error = match (target, refusal) {
+                (Err(error), _) | (Ok(_), Some(error)) => error,
                 // No record set at all: Kafka calls it an invalid record.
-                (Ok(_), _) => Some(Produced::refused(ErrorCode::INVALID_RECORD)),
+                (Ok(_), None) if data.records.is_none() => ErrorCode::INVALID_RECORD,
+                (Ok(partition), None) => {
+                    sets.push(RecordSet { place, partition });
+                    continue;
+                }
             };
-            has_transactional |= is_transactional(&frame, &data.records);
-            partitions.push(Partition {
-                index: data.index,
-                produced: refused,
-            });
+            data.produced = Some(Produced::refused(error));
         }
+        first += asked.partitions;
         let name_start = names.len();
         names.push_str(topic.map_or(&*asked.name, |topic| &*topic.name));
         topics.push(Asked {
             name: name_start..names.len(),
-            id: topic.map_or(asked.topic_id, |topic| topic.id),
-            partitions: asked.partition_data.len(),
+            id: topic.map_or(asked.id, |topic| topic.id),
+            partitions: asked.partitions,
         });
     }
     let mut transactional_id = None;
-    if has_transactional {
-        match check_transaction(context, &request, &frame, sets) {
+    if request.may_be_transactional
+        && partitions
+            .iter()
+            .any(|partition| is_transactional(&frame, partition.records()))
+    {
+        let id = request.transactional_id.as_deref();
+        match check_transaction(context, id, &frame, sets, partitions) {
             Ok(id) => transactional_id = Some(id),
             Err(error) => {
                 for partition in partitions {
@@ -193,8 +203,8 @@ pub(super) fn begin(
     drop(request);
     (produce.head, produce.acks, produce.is_charged) = (*head, acks, false);
     (produce.missing, produce.bytes) = (produce.sets.len(), frame.len() as u64);
-    let parts = cut(frame, &mut produce.sets);
-    let groups = by_owner(context, parts);
+    let groups = cut(context, frame, &produce.sets, &produce.partitions);
+    produce.sets.clear();
     context.asks.asks.reserve(groups.len());
     for (owner, parts) in groups {
         if context.shards > 1 {
@@ -223,18 +233,17 @@ pub(super) fn begin(
 #[inline(never)]
 fn check_transaction(
     context: &Context<'_>,
-    request: &ProduceRequest<'_>,
+    id: Option<&str>,
     frame: &Pieces,
     sets: &[RecordSet],
+    partitions: &[Partition],
 ) -> Result<Arc<str>, ErrorCode> {
-    let id = request
-        .transactional_id
-        .as_deref()
-        .ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
+    let id = id.ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
     context.authorize_transactional_id(Operation::Write, id)?;
     let mut producers = sets
         .iter()
-        .filter_map(|set| transactional_header(frame, set.start, set.length))
+        .map(|set| partitions[set.place as usize].records())
+        .filter_map(|(start, length)| transactional_header(frame, start, length))
         .map(|header| (header.producer_id, header.producer_epoch));
     let first = producers.next();
     if producers.any(|producer| Some(producer) != first) {
@@ -288,9 +297,16 @@ impl Produce {
     }
 
     fn finish(mut self: Box<Self>, context: &mut Context<'_>, throttle_time_ms: i32) -> Progress {
-        let mut leaders = Leaders::default();
-        let hints = self.hints(context, &mut leaders);
-        let progress = self.answer(context.pool, throttle_time_ms, &hints, &leaders);
+        let progress = if !self.partitions.iter().all(Partition::has_succeeded) {
+            let mut leaders = Leaders::default();
+            let hints = self.hints(context, &mut leaders);
+            self.answer(context.pool, throttle_time_ms, &hints, &leaders)
+        } else if self.acks == 0 {
+            Progress::NoReply
+        } else {
+            let frame = codec::encode_success(&self, throttle_time_ms, context.pool);
+            Progress::Reply(Reply::from(frame))
+        };
         if self.topics.len().max(self.partitions.len()) <= SPARE_ENTRIES_MAX
             && self.names.len() <= SPARE_NAME_BYTES_MAX
         {
@@ -309,13 +325,6 @@ impl Produce {
         leaders: &mut Leaders,
     ) -> SortedMap<usize, ProduceLeader> {
         let mut hints = SortedMap::new();
-        let produced = |partition: &Partition| {
-            let produced = partition.produced.as_ref();
-            produced.is_some_and(|it| it.error == ErrorCode::NONE)
-        };
-        if self.partitions.iter().all(produced) {
-            return hints;
-        }
         let mut places = self.partitions.iter().enumerate();
         for topic in &self.topics {
             let partitions = places.by_ref().take(topic.partitions);
@@ -438,23 +447,45 @@ pub(super) fn response(
     }
 }
 
-/// Cuts the record sets out of the frame; they lie in it in ascending order.
+/// Cuts the record sets out of the frame, in which they lie in ascending order, and groups them by their owners.
 fn cut(
-    mut frame: Pieces,
-    sets: &mut Vec<RecordSet>,
-) -> impl Iterator<Item = (PartitionId, ProducePart)> {
-    let mut at = 0;
-    sets.drain(..).map(move |set| {
-        frame.advance(set.start - at);
-        let records = frame.split_to(set.length);
-        at = set.start + set.length;
-        let part = ProducePart {
+    context: &Context<'_>,
+    frame: Pieces,
+    sets: &[RecordSet],
+    partitions: &[Partition],
+) -> Few<(ShardId, Few<ProducePart>)> {
+    let mut uncut = Uncut { frame, at: 0 };
+    if context.shards > 1 || sets.is_empty() {
+        let parts = sets
+            .iter()
+            .map(|set| (set.partition, uncut.cut(set, partitions)));
+        return by_owner(context, parts);
+    }
+    let mut parts = Few::with_capacity(sets.len());
+    for set in sets {
+        parts.push(uncut.cut(set, partitions));
+    }
+    Few::from_buf([(ShardId(0), parts)])
+}
+
+/// A frame from position `at` on.
+struct Uncut {
+    frame: Pieces,
+    at: usize,
+}
+
+impl Uncut {
+    #[inline(always)]
+    fn cut(&mut self, set: &RecordSet, partitions: &[Partition]) -> ProducePart {
+        let (start, length) = partitions[set.place as usize].records();
+        self.frame.advance(start - self.at);
+        self.at = start + length;
+        ProducePart {
             index: set.place,
             partition: set.partition,
-            records,
-        };
-        (set.partition, part)
-    })
+            records: self.frame.split_to(length),
+        }
+    }
 }
 
 impl Produce {
