@@ -30,7 +30,7 @@ pub(crate) struct Entered {
 impl Derived<'_> {
     /// Takes in the batch behind the last one. `time` is its largest timestamp, which the header of some batches
     /// does not tell.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn enter(
         &mut self,
         config: &LogConfig,

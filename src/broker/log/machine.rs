@@ -328,7 +328,16 @@ impl Log {
 
     /// The offset below which every transaction is decided, at most the high watermark. It is decided when its
     /// marker is committed, not before: another leader may not have that.
+    #[inline]
     pub fn last_stable(&self) -> Offset {
+        match self.producers.has_open_transactions() || !self.ended.is_empty() {
+            true => self.first_undecided(),
+            false => self.high.offset,
+        }
+    }
+
+    #[inline(never)]
+    fn first_undecided(&self) -> Offset {
         let mut undecided = self.producers.first_open();
         if let Some(ended) = self.ended.keys().next()
             && !planted(Mutation::StableBeforeMarkerCommitted)
@@ -469,21 +478,16 @@ impl Log {
         if u64::from(size) > self.config.segment_bytes {
             return Err(Refused::SegmentTooSmall);
         }
-        let header = Header {
-            base_offset: self.next_offset(),
-            max_timestamp,
-            leader_epoch: epoch,
-            ..*batch
-        };
-        let last_offset = header.last_offset();
+        let base_offset = self.next_offset();
+        let last_offset = base_offset.plus(batch.last_offset_delta.into());
         let roll_first = self.ahead.size > 0
             && (self.roll_due
                 || self
                     .ahead
                     .must_roll(&self.config, size, last_offset, max_timestamp, now));
         let (validated, marker) = match origin {
-            AppendOrigin::Client => (self.judge(&header), None),
-            AppendOrigin::Coordinator => (self.check_producer_epoch(&header), None),
+            AppendOrigin::Client => (self.judge(batch), None),
+            AppendOrigin::Coordinator => (self.check_producer_epoch(batch), None),
             AppendOrigin::Marker(marker) => (Ok(()), Some(marker)),
         };
         if let Err(objection) = validated {
@@ -492,18 +496,18 @@ impl Log {
         }
         self.roll_due = false;
         if roll_first {
-            self.ahead = Tail::new(&self.config, header.base_offset, now);
+            self.ahead = Tail::new(&self.config, base_offset, now);
         }
         let added = self
             .ahead
             .add(&self.config, size, last_offset, max_timestamp);
-        let producer = match header.has_producer() {
+        let producer = match batch.has_producer() {
             false => ProducerAhead::Untracked,
             true if self.staged.is_empty() => ProducerAhead::Deferred,
             true => ProducerAhead::Counted,
         };
         self.staged.push_back(StagedBatch {
-            header,
+            header: *batch,
             size,
             time: max_timestamp,
             marker,
@@ -512,6 +516,11 @@ impl Log {
             position: added.position,
             now,
         });
+        // Patched in place, so that the header is copied as one block.
+        let header = &mut self.staged.back_mut().expect("just staged").header;
+        header.base_offset = base_offset;
+        header.max_timestamp = max_timestamp;
+        header.leader_epoch = epoch;
         if producer == ProducerAhead::Counted {
             self.count_newest();
         }
@@ -519,7 +528,7 @@ impl Log {
             self.high.offset = self.next_offset();
         }
         Ok(Staged {
-            base_offset: header.base_offset,
+            base_offset,
             last_offset,
             segment: self.ahead.base,
             position: added.position,
@@ -557,18 +566,24 @@ impl Log {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn judge(&self, header: &Header) -> Result<(), Refused> {
         if !header.has_producer() {
             return Ok(());
         }
-        let known = self.staged_producer(header.producer_id);
+        let staged;
+        let known = if self.staged.is_empty() {
+            self.producers.get(header.producer_id)
+        } else {
+            staged = self.staged_producer(header.producer_id);
+            staged.as_deref()
+        };
         // No producer can have expired from a log that was never written, so its earlier batches were refused. Accepting
         // this one would make their retries look like duplicates (KAFKA-15591).
         if known.is_none() && header.base_sequence != 0 && self.next_offset() == Offset(0) {
             return Err(Refused::OutOfOrderSequence { last_sequence: -1 });
         }
-        Producer::judge(known.as_deref(), header).map_err(|objection| match objection {
+        Producer::judge(known, header).map_err(|objection| match objection {
             Objection::Duplicate(batch) => Refused::Duplicate {
                 base_offset: batch.first,
                 last_offset: batch.last,
@@ -605,8 +620,8 @@ impl Log {
         let mut epochs_changed = false;
         let mut log_end = self.log_end;
         for _ in 0..count {
+            epochs_changed |= self.enter_oldest();
             let batch = self.staged.pop_front().expect("just counted");
-            epochs_changed |= self.enter(&batch);
             if batch.producer == ProducerAhead::Counted {
                 let id = batch.header.producer_id;
                 let (_, staged) = self.producers_ahead.get_mut(&id).expect("it was staged");
@@ -634,8 +649,10 @@ impl Log {
         }
     }
 
-    /// A staged batch is on the file. Says whether `leader-epoch-checkpoint` is to be written anew.
-    fn enter(&mut self, batch: &StagedBatch) -> bool {
+    /// The oldest staged batch is on the file. Says whether `leader-epoch-checkpoint` is to be written anew.
+    #[inline]
+    fn enter_oldest(&mut self) -> bool {
+        let batch = self.staged.front().expect("a batch is staged");
         let StagedBatch { header, size, .. } = batch;
         let active = &mut self.active;
         assert!(
@@ -671,20 +688,19 @@ impl Log {
         let (first, last) = (header.base_offset, header.last_offset());
         self.recent.push(first, last, place);
         if header.is_transactional() {
-            self.enter_transactional(batch, ended);
+            self.enter_transactional(first, place, ended);
         }
         epochs_changed
     }
 
     /// Takes note of where a transaction begins, until its end is committed.
     #[cold]
-    fn enter_transactional(&mut self, batch: &StagedBatch, ended: Option<Ended>) {
-        let first = batch.header.base_offset;
+    fn enter_transactional(&mut self, first: Offset, place: Place, ended: Option<Ended>) {
         if self.producers.is_open_since(first) {
             let mark = Mark {
                 offset: first,
-                segment: batch.segment,
-                position: batch.position,
+                segment: place.segment,
+                position: place.position,
             };
             self.open.insert(first, mark);
         }
@@ -834,6 +850,7 @@ impl Log {
 
     /// Every in-sync replica has what is below `offset`; bounded to the log. The watermark does not
     /// go back. Returns it.
+    #[inline]
     pub fn set_high_watermark(&mut self, offset: Offset) -> Offset {
         let offset = offset.min(self.log_end);
         if offset > self.high.offset {
@@ -920,6 +937,7 @@ impl Log {
     }
 
     /// Where `offset` lies, or a position before it.
+    #[inline]
     pub(super) fn mark(&self, offset: Offset) -> Mark {
         if offset == self.log_end {
             return Mark {
@@ -928,6 +946,11 @@ impl Log {
                 position: self.active.tail.size,
             };
         }
+        self.mark_within(offset)
+    }
+
+    #[inline(never)]
+    fn mark_within(&self, offset: Offset) -> Mark {
         if let Some(mark) = self.open.get(&offset) {
             return *mark;
         }
@@ -992,6 +1015,7 @@ impl Log {
     }
 
     /// The only place where the log's marks move.
+    #[inline(always)]
     fn settle(&mut self, log_start: Offset, high: Mark, log_end: Offset) {
         (self.log_start, self.high, self.log_end) = (log_start, high, log_end);
         let last_stable = self.last_stable();
@@ -1000,8 +1024,11 @@ impl Log {
             log_start <= last_stable
                 && last_stable <= high.offset
                 && (high.offset <= log_end || early),
-            "log start {log_start}, last stable {last_stable}, high watermark {}, log end {log_end}",
-            high.offset
+            "log start {}, last stable {}, high watermark {}, log end {}",
+            self.log_start,
+            self.last_stable(),
+            self.high.offset,
+            self.log_end
         );
     }
 }

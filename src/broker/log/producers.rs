@@ -36,12 +36,46 @@ pub(crate) struct Remembered {
     pub(crate) timestamp: Timestamp,
 }
 
+/// A producer's newest batches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Window {
+    /// The newest is last. Unused entries come first, and are those of [`Window::EMPTY`].
+    entries: [Remembered; PRODUCER_WINDOW_BATCHES],
+    unused: u8,
+}
+
+impl Window {
+    const EMPTY: Window = Window {
+        entries: [Remembered {
+            first_sequence: NO_SEQUENCE,
+            last_sequence: NO_SEQUENCE,
+            first: Offset::UNKNOWN,
+            last: Offset::UNKNOWN,
+            timestamp: Timestamp::NONE,
+        }; PRODUCER_WINDOW_BATCHES],
+        unused: PRODUCER_WINDOW_BATCHES as u8,
+    };
+
+    /// The oldest first.
+    #[inline]
+    fn batches(&self) -> &[Remembered] {
+        &self.entries[usize::from(self.unused)..]
+    }
+
+    #[inline]
+    fn push(&mut self, batch: Remembered) {
+        self.entries.copy_within(1.., 0);
+        self.entries[PRODUCER_WINDOW_BATCHES - 1] = batch;
+        self.unused = self.unused.saturating_sub(1);
+    }
+}
+
 /// One producer, as of some batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Producer {
     pub(super) epoch: ProducerEpoch,
-    /// The newest batches of this epoch, oldest first.
-    window: [Option<Remembered>; PRODUCER_WINDOW_BATCHES],
+    /// Of this epoch.
+    window: Window,
     timestamp: Timestamp,
     pub(super) coordinator_epoch: i32,
     pub(super) open_since: Option<Offset>,
@@ -89,6 +123,7 @@ pub(crate) enum Objection {
 impl Producer {
     /// Whether the next batch of this producer may be appended (KIP-98, and KIP-360 for producers
     /// that are not known: those start anywhere).
+    #[inline(always)]
     pub(crate) fn judge(known: Option<&Producer>, batch: &Header) -> Result<(), Objection> {
         let Some(known) = known else {
             return Ok(());
@@ -100,7 +135,7 @@ impl Producer {
         let expected = if batch.producer_epoch > known.epoch {
             0
         } else {
-            let sent_before = known.window.iter().flatten().find(|remembered| {
+            let sent_before = known.window.batches().iter().find(|remembered| {
                 remembered.first_sequence == batch.base_sequence
                     && remembered.last_sequence == batch.last_sequence()
             });
@@ -134,13 +169,14 @@ impl Producer {
     }
 
     /// [`Producer::after`] in place.
+    #[inline(always)]
     fn append(&mut self, batch: &Header, first: Offset, timestamp: Timestamp, now: Timestamp) {
         if self.epoch != batch.producer_epoch {
             // A new epoch forgets the batches; a transaction stays open until its marker.
             self.epoch = batch.producer_epoch;
-            self.window = [None; PRODUCER_WINDOW_BATCHES];
+            self.window = Window::EMPTY;
         }
-        self.remember(Remembered {
+        self.window.push(Remembered {
             first_sequence: batch.base_sequence,
             last_sequence: batch.last_sequence(),
             first,
@@ -176,7 +212,7 @@ impl Producer {
     fn new(epoch: ProducerEpoch) -> Producer {
         Producer {
             epoch,
-            window: [None; PRODUCER_WINDOW_BATCHES],
+            window: Window::EMPTY,
             timestamp: Timestamp::NONE,
             coordinator_epoch: -1,
             open_since: None,
@@ -184,18 +220,9 @@ impl Producer {
         }
     }
 
-    fn remember(&mut self, batch: Remembered) {
-        match self.window.iter_mut().find(|place| place.is_none()) {
-            Some(free) => *free = Some(batch),
-            None => {
-                self.window.copy_within(1.., 0);
-                self.window[PRODUCER_WINDOW_BATCHES - 1] = Some(batch);
-            }
-        }
-    }
-
+    #[inline]
     fn newest(&self) -> Option<&Remembered> {
-        self.window.iter().flatten().next_back()
+        self.window.batches().last()
     }
 }
 
@@ -286,7 +313,7 @@ impl Producers {
             producer.coordinator_epoch = int(34);
             producer.heard = now;
             if last >= 0 && last_sequence >= 0 && (0..=last).contains(&i64::from(delta)) {
-                producer.remember(Remembered {
+                producer.window.push(Remembered {
                     first_sequence: advance(last_sequence, -i64::from(delta)),
                     last_sequence,
                     first: Offset(last - i64::from(delta)),
@@ -307,10 +334,11 @@ impl Producers {
         let mut file = vec![0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         let mut count = 0i32;
         for (id, producer) in &self.known {
-            let last = producer.window.iter().flatten().count().max(1);
+            let batches = producer.window.batches();
+            let last = batches.len().max(1);
             for at in 0..last {
                 let is_newest = at + 1 == last;
-                let (last_sequence, last_offset, delta) = match producer.window[at] {
+                let (last_sequence, last_offset, delta) = match batches.get(at) {
                     Some(batch) => (
                         batch.last_sequence,
                         batch.last.0,
@@ -318,7 +346,7 @@ impl Producers {
                     ),
                     None => (NO_SEQUENCE, -1, 0),
                 };
-                let timestamp = match producer.window[at] {
+                let timestamp = match batches.get(at) {
                     Some(batch) if !is_newest => batch.timestamp,
                     _ => producer.timestamp,
                 };
@@ -435,6 +463,11 @@ impl Producers {
         self.open.contains_key(&first)
     }
 
+    #[inline]
+    pub(super) fn has_open_transactions(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     /// The first offset of the oldest open transaction.
     pub(crate) fn first_open(&self) -> Option<Offset> {
         self.open.keys().next().copied()
@@ -447,6 +480,7 @@ impl Producers {
     }
 
     /// Takes in a batch that is in the log. A marker ends its producer's transaction, which is returned.
+    #[inline(always)]
     pub(crate) fn replay(
         &mut self,
         batch: &Header,
@@ -457,19 +491,34 @@ impl Producers {
         if !batch.has_producer() {
             return None;
         }
-        if !batch.is_control() {
-            if batch.base_sequence >= 0 {
-                let entry = self.known.entry(batch.producer_id);
-                let producer = entry.or_insert_with(|| Producer::new(batch.producer_epoch));
-                producer.append(batch, batch.base_offset, batch.max_timestamp, now);
-                if let Some(first) = producer.open_since {
-                    self.open.insert(first, batch.producer_id);
-                }
-            }
-            return None;
+        if batch.is_control() {
+            return self.replay_marker(batch, marker?, now);
         }
+        if batch.base_sequence >= 0 {
+            match self.known.get_mut(&batch.producer_id) {
+                Some(producer) if !batch.is_transactional() && producer.open_since.is_none() => {
+                    producer.append(batch, batch.base_offset, batch.max_timestamp, now);
+                }
+                _ => self.replay_with_insert(batch, now),
+            }
+        }
+        None
+    }
+
+    /// For a producer that is new or in a transaction.
+    #[inline(never)]
+    fn replay_with_insert(&mut self, batch: &Header, now: Timestamp) {
+        let entry = self.known.entry(batch.producer_id);
+        let producer = entry.or_insert_with(|| Producer::new(batch.producer_epoch));
+        producer.append(batch, batch.base_offset, batch.max_timestamp, now);
+        if let Some(first) = producer.open_since {
+            self.open.insert(first, batch.producer_id);
+        }
+    }
+
+    #[inline(never)]
+    fn replay_marker(&mut self, batch: &Header, marker: Marker, now: Timestamp) -> Option<Ended> {
         let known = self.known.get(&batch.producer_id);
-        let marker = marker?;
         let producer = Producer::after_marker(known, batch, marker, now);
         let open_since = known.and_then(|known| known.open_since);
         if let Some(first) = open_since {

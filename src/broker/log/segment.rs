@@ -121,6 +121,7 @@ impl Tail {
 
     /// Takes in a batch. An entry is due for it if more than `index.interval.bytes` lie between its
     /// start and the start of the last batch that got one.
+    #[inline(always)]
     pub(crate) fn add(
         &mut self,
         config: &LogConfig,
@@ -200,6 +201,7 @@ impl Tail {
 
 impl Indexes {
     /// Writes down what a batch gave rise to.
+    #[inline(always)]
     pub(crate) fn add(&mut self, base: Offset, added: &Added) {
         if let Some(entry) = added.offset {
             self.add_offset(base, entry);

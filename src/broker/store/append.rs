@@ -2,7 +2,7 @@
 
 use super::durability::Step;
 use super::{Admitted, Background, Lane, Queued, Rejected, Store};
-use crate::batch::{Checked, TimestampType};
+use crate::batch::{Checked, Header, TimestampType};
 use crate::io::{AppendedBytes, Pieces};
 use crate::log::AppendOrigin;
 use crate::mutation::{Mutation, planted};
@@ -91,8 +91,20 @@ impl Store {
             Some(before) if planted(Mutation::WrongOffsetPatched) => before.staged.base_offset,
             _ => staged.base_offset,
         };
-        let stamp = checked.stamp(base, epoch);
-        pieces.patch_at(0, stamp.bytes());
+        let keeps_times = checked.timestamp_type == TimestampType::CreateTime
+            && checked.header.max_timestamp == checked.max_timestamp
+            && !checked.header.is_log_append_time();
+        if keeps_times {
+            // Nothing changes that the CRC covers.
+            let header = Header {
+                base_offset: base,
+                leader_epoch: epoch,
+                ..checked.header
+            };
+            pieces.patch_at(0, &header.encode_stamp());
+        } else {
+            pieces.patch_at(0, checked.stamp(base, epoch).bytes());
+        }
         let append_time = match checked.timestamp_type {
             TimestampType::CreateTime => Timestamp::NONE,
             TimestampType::LogAppendTime => checked.max_timestamp,
