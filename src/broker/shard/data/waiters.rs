@@ -74,6 +74,7 @@ impl Waiters {
         self.committed.is_empty() && self.written.is_empty()
     }
 
+    #[inline]
     pub(crate) fn insert(&mut self, ack: PendingAck) {
         let queue = match ack.acks {
             Acks::All { .. } => &mut self.committed,
@@ -83,6 +84,11 @@ impl Waiters {
         if queue.back().is_none_or(|newest| newest.last <= ack.last) {
             return queue.push_back(ack);
         }
+        Waiters::insert_duplicate(queue, ack);
+    }
+
+    #[cold]
+    fn insert_duplicate(queue: &mut VecDeque<PendingAck>, ack: PendingAck) {
         let at = queue.partition_point(|before| before.last <= ack.last);
         queue.insert(at, ack);
     }

@@ -7,13 +7,15 @@ use crate::batch::{self, Checked, Codec, Fault, Look, Rules, Target, TimestampTy
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
 use crate::limits::INFLATED_BYTES_MAX;
-use crate::log::{Refused, TxnMarker};
+use crate::log::{AppendOrigin, Refused, TxnMarker};
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
 use crate::mutation::{Mutation, planted};
 use crate::shard::data::waiters::{Acks, PendingAck, Place};
+use crate::shard_env::ShardEnv;
 use crate::store::{Admitted, Conversion, Rejected};
 use crate::types::{Now, ProducerEpoch, ProducerId, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
+use std::sync::Arc;
 
 /// A batch on its way to the store. A partition's batches get there in the order in which they came,
 /// so those behind one that is being converted wait for it.
@@ -64,64 +66,20 @@ impl Converting {
     }
 }
 
-impl Partitions {
-    pub(crate) fn produce(&mut self, now: Now, from: ReturnTo, ask: ProduceAsk, out: &mut Outbox) {
-        let gather = match ask.parts.len() {
-            1 => None,
-            count => Some(self.responses.open_produce(from, count)),
-        };
-        let acks = Acks::new(ask.acks, ask.timeout_ms, now);
-        for part in ask.parts {
-            let index = part.index;
-            let place = match gather {
-                None => Place::Alone { to: from, index },
-                Some(gather) => Place::Gathered { gather, index },
-            };
-            if let Err(refused) = self.take(now, (place, acks), part, ask.version, out) {
-                self.responses.add(place, refused, out);
-            }
-        }
-    }
+/// How the batches of one request are validated for one topic.
+struct Validation {
+    /// The configuration that it was derived from. Only compared: none is replaced during a request.
+    config: *const TopicConfig,
+    rules: Rules,
+    target: Option<Target>,
+}
 
-    /// Appends one record set of a transactional request. It is verified, or needs no verification.
-    #[inline(never)]
-    pub(super) fn produce_part(
-        &mut self,
-        now: Now,
-        (place, acks): (Place, Acks),
-        part: ProducePart,
-        version: i16,
-        out: &mut Outbox,
-    ) {
-        if let Err(refused) = self.take(now, (place, acks), part, version, out) {
-            self.responses.add(place, refused, out);
-        }
-    }
-
-    /// Checks a record set and sends it on its way into the log.
-    #[inline(always)]
-    fn take(
-        &mut self,
-        now: Now,
-        (place, acks): (Place, Acks),
-        part: ProducePart,
-        version: i16,
-        out: &mut Outbox,
-    ) -> Result<(), Produced> {
-        let validate_all = self.env.config.validate_records;
+impl Validation {
+    #[inline]
+    fn new(config: &TopicConfig, env: &ShardEnv, now: Now, version: i16) -> Validation {
+        let validate_all = env.config.validate_records;
         // To a clock that is behind, every record would come from the future.
-        let behind_ms = self.env.clock.behind_ms(now);
-        let timing = self.metrics.check_begins();
-        let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
-        if partition.state.has_pending_role() {
-            // Its next epoch begins when the log is at rest. Under steady load it never would be.
-            return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-        }
-        partition
-            .leadership
-            .accepts(acks)
-            .map_err(Produced::refused)?;
-        let config = &partition.config;
+        let behind_ms = env.clock.behind_ms(now);
         let target = target(config);
         // Larger ones are not inflated anyway.
         let is_bounded = (config.record_bytes_max as usize) < INFLATED_BYTES_MAX;
@@ -149,27 +107,108 @@ impl Partitions {
                 false => Look::Header,
             },
         };
-        let mut records = part.records;
-        let length = records.len();
+        Validation {
+            config,
+            rules,
+            target,
+        }
+    }
+}
+
+impl Partitions {
+    pub(crate) fn produce(
+        &mut self,
+        now: Now,
+        from: ReturnTo,
+        mut ask: ProduceAsk,
+        out: &mut Outbox,
+    ) {
+        let gather = match ask.parts.len() {
+            1 => None,
+            count => Some(self.responses.open_produce(from, count)),
+        };
+        let acks = Acks::new(ask.acks, ask.timeout_ms, now);
+        let mut validation = None;
+        for part in &mut ask.parts {
+            let index = part.index;
+            let place = match gather {
+                None => Place::Alone { to: from, index },
+                Some(gather) => Place::Gathered { gather, index },
+            };
+            let request = (ask.version, &mut validation);
+            if let Err(refused) = self.take(now, (place, acks), part, request, out) {
+                self.responses.add(place, refused, out);
+            }
+        }
+    }
+
+    /// Appends one record set of a transactional request. It is verified, or needs no verification.
+    #[inline(never)]
+    pub(super) fn produce_part(
+        &mut self,
+        now: Now,
+        (place, acks): (Place, Acks),
+        mut part: ProducePart,
+        version: i16,
+        out: &mut Outbox,
+    ) {
+        if let Err(refused) = self.take(now, (place, acks), &mut part, (version, &mut None), out) {
+            self.responses.add(place, refused, out);
+        }
+    }
+
+    /// Checks a record set and sends it on its way into the log. `validation` is that of the request's previous one.
+    #[inline(always)]
+    fn take(
+        &mut self,
+        now: Now,
+        (place, acks): (Place, Acks),
+        part: &mut ProducePart,
+        (version, validation): (i16, &mut Option<Validation>),
+        out: &mut Outbox,
+    ) -> Result<(), Produced> {
+        let timing = self.metrics.check_begins();
+        let (slot, partition) = self.serving(part.partition).map_err(Produced::refused)?;
+        if partition.state.has_pending_role() {
+            // Its next epoch begins when the log is at rest. Under steady load it never would be.
+            return Err(Produced::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        partition
+            .leadership
+            .accepts(acks)
+            .map_err(Produced::refused)?;
         partition.traffic.produces += 1;
-        let checked = batch::check(records.chunks(), length, &rules)
-            .map_err(|fault| self.reject_batch(now, slot, &fault, length))?;
+        let config = Arc::as_ptr(&partition.config);
+        let Validation { rules, target, .. } = match validation {
+            Some(previous) if previous.config == config => previous,
+            _ => {
+                let partition = self.slots[slot as usize].as_ref().expect("it is served");
+                validation.insert(Validation::new(&partition.config, &self.env, now, version))
+            }
+        };
+        let records = &mut part.records;
+        let length = records.len();
+        let result = batch::check(records.chunks(), length, rules);
+        let checked = match &result {
+            Ok(checked) => checked,
+            Err(fault) => return Err(self.reject_batch(now, slot, fault, length)),
+        };
         self.metrics.checked(timing);
         if length > checked.size {
-            records = records.split_to(checked.size);
+            *records = records.split_to(checked.size);
         }
         let codec = checked.header.codec().expect("a checked batch has one");
         // As Kafka, which looks at every batch of a topic with a codec of its own.
-        let looks = (inside || target.is_some()) && codec != Codec::None;
+        let looks = rules.compressed == Look::Later && codec != Codec::None;
         let converts = looks || target.is_some_and(|target| target.codec != codec);
         let has_claim = codec != Codec::None && checked.timestamp_type == TimestampType::CreateTime;
         let samples = has_claim && !converts && self.slot(slot).times.wants();
         if converts || samples || checked.has_doubtful_times {
             let conversion = Conversion {
-                pieces: records,
-                checked,
-                rules,
-                target,
+                pieces: std::mem::take(records),
+                checked: *checked,
+                rules: *rules,
+                target: *target,
                 only_time: samples && !checked.has_doubtful_times,
             };
             self.convert(slot, (place, acks), conversion, out);
@@ -177,8 +216,8 @@ impl Partitions {
             self.append(now, slot, (place, acks), checked, records, out);
         } else {
             self.slot(slot).converting.push_back(Converting {
-                ready: Some(Ok((checked, records))),
-                ..Converting::new(0, (place, acks), &checked)
+                ready: Some(Ok((*checked, std::mem::take(records)))),
+                ..Converting::new(0, (place, acks), checked)
             });
         }
         Ok(())
@@ -271,8 +310,8 @@ impl Partitions {
                 continue;
             }
             match first.ready.expect("just seen") {
-                Ok((checked, pieces)) => {
-                    self.append(now, slot, (place, acks), checked, pieces, out);
+                Ok((checked, mut pieces)) => {
+                    self.append(now, slot, (place, acks), &checked, &mut pieces, out);
                 }
                 Err(fault) => {
                     let refused = self.reject_batch(now, slot, &fault, 0);
@@ -283,13 +322,14 @@ impl Partitions {
     }
 
     /// Hands a batch to the store; answered when what its producer waits for has come.
+    #[inline(always)]
     fn append(
         &mut self,
         now: Now,
         slot: u32,
         (place, acks): (Place, Acks),
-        checked: Checked,
-        pieces: Pieces,
+        checked: &Checked,
+        pieces: &mut Pieces,
         out: &mut Outbox,
     ) {
         let partition = self.slot(slot);
@@ -299,9 +339,9 @@ impl Partitions {
             return self.responses.add(place, moved, out);
         }
         let bytes = pieces.len() as u64;
-        let appended = partition
-            .store
-            .append(&checked, pieces, partition.epoch, now);
+        let (pieces, epoch) = (std::mem::take(pieces), partition.epoch);
+        let store = &mut partition.store;
+        let appended = store.append_from(AppendOrigin::Client, checked, pieces, epoch, now);
         self.note_staged(slot, if appended.is_ok() { bytes } else { 0 });
         let partition = self.slot(slot);
         let admitted = match appended {
