@@ -2,11 +2,15 @@
 //! they are.
 
 use super::{Queued, Store};
-use crate::batch::{HEADER_BYTES, Header};
+use crate::batch::{CRC_START, HEADER_BYTES, Header, crc32c};
 use crate::io::Pieces;
 use crate::log::{FetchedBatch, Misplaced, has_stray_epoch, is_displaced};
 use crate::types::{LeaderEpoch, Now, Offset};
+use smallvec::SmallVec;
 use std::fmt;
+
+/// The batches of a record set. A follower that keeps up gets few at a time.
+type Batches = SmallVec<[(FetchedBatch, Pieces); 8]>;
 
 /// What of a record set was queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,13 +77,15 @@ impl Store {
             true => self.log.last_fetched_epoch(),
             false => LeaderEpoch::UNKNOWN,
         };
-        let batches = take_apart(records, leader, self.log.next_offset(), epoch)?;
+        let mut batches = Batches::new();
+        take_apart(records, leader, self.log.next_offset(), epoch, &mut batches)?;
         let mut fetched = Fetched {
             next: self.log.next_offset(),
             bytes: 0,
         };
-        for (batch, pieces) in batches {
-            let staged = self.log.stage_fetched(&batch, now.wall);
+        for (batch, pieces) in &mut batches {
+            let pieces = std::mem::take(pieces);
+            let staged = self.log.stage_fetched(batch, now.wall);
             let staged = staged.expect("it was seen to follow");
             fetched.next = staged.last_offset.plus(1);
             fetched.bytes += pieces.len() as u64;
@@ -91,13 +97,30 @@ impl Store {
 }
 
 fn header_at(records: &Pieces, position: usize) -> Option<Header> {
+    if let Some(start) = records.first_chunk().get(position..position + HEADER_BYTES) {
+        return Header::find(start);
+    }
     let mut start = [0; HEADER_BYTES];
     let start = &mut start[..HEADER_BYTES.min(records.len() - position)];
     records.copy_at(position, start);
     Header::find(start)
 }
 
-/// The whole batches of a record set, each checked, for a log that goes on at `next` behind a batch of that epoch.
+/// The CRC of a whole batch.
+fn crc_of(header: &Header, batch: &Pieces) -> u32 {
+    if batch.chunk_count() == 1 && !header.is_legacy() {
+        return crc32c(&batch.first_chunk()[CRC_START..]);
+    }
+    let (mut crc, mut skip) = header.crc_of_kind();
+    for chunk in batch.chunks() {
+        let skipped = skip.min(chunk.len());
+        crc.update(&chunk[skipped..]);
+        skip -= skipped;
+    }
+    crc.value()
+}
+
+/// Collects the whole batches of a record set, each checked, for a log that goes on at `next` behind a batch of that epoch.
 ///
 /// No CRC covers a batch's base offset and leader epoch. Gaps and changes of epoch are normal, so only the following
 /// header can show them to be wrong. A batch that needs one and has none is left to the next fetch, which begins with it.
@@ -106,9 +129,9 @@ fn take_apart(
     leader: LeaderEpoch,
     mut next: Offset,
     mut epoch: LeaderEpoch,
-) -> Result<Vec<(FetchedBatch, Pieces)>, FetchFault> {
+    batches: &mut Batches,
+) -> Result<(), FetchFault> {
     let length = records.len();
-    let mut batches = Vec::new();
     while !records.is_empty() {
         let position = length - records.len();
         let found = header_at(&records, 0);
@@ -143,14 +166,7 @@ fn take_apart(
             break;
         }
         let pieces = records.split_to(header.size());
-        let (mut crc, covered) = header.crc_of_kind();
-        let mut skip = covered;
-        for chunk in pieces.chunks() {
-            let skipped = skip.min(chunk.len());
-            crc.update(&chunk[skipped..]);
-            skip -= skipped;
-        }
-        if crc.value() != header.crc {
+        if crc_of(&header, &pieces) != header.crc {
             let offset = header.base_offset;
             return Err(FetchFault::Crc { offset });
         }
@@ -159,7 +175,7 @@ fn take_apart(
         (next, epoch) = (header.next_offset(), header.leader_epoch);
         batches.push((batch, pieces));
     }
-    Ok(batches)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -177,7 +193,14 @@ mod tests {
             records.extend(builder.finish());
         }
         let records = Pieces::from(&records[..]);
-        let batches = take_apart(records, LeaderEpoch(5), Offset(10), LeaderEpoch(2))?;
+        let mut batches = Batches::new();
+        take_apart(
+            records,
+            LeaderEpoch(5),
+            Offset(10),
+            LeaderEpoch(2),
+            &mut batches,
+        )?;
         Ok(batches
             .iter()
             .map(|(it, _)| it.header().base_offset.0)
