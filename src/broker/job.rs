@@ -4,9 +4,10 @@
 //! (`ShardEnv::submit`); state machines that track their own operations, such as the store, take the result from a
 //! [`JobOutput`].
 
-use crate::io::{self, Disk, HandshakeStep, Operation, Token};
+use crate::io::{self, Disk, HandshakeStep, Operation, StagedFiles, Token};
 use std::any::{Any, type_name};
 use std::fmt::Debug;
+use std::sync::Arc;
 
 /// Where operations are put for the kernel.
 pub(crate) type Operations = Vec<(Token, Operation<BoxedJob>)>;
@@ -82,7 +83,11 @@ pub(crate) use jobs;
 
 /// Any job, as the kernel runs it.
 #[derive(Debug)]
-pub struct BoxedJob(Box<dyn AnyJob>, Option<LogDirIndex>);
+pub struct BoxedJob(
+    Box<dyn AnyJob>,
+    Option<LogDirIndex>,
+    Option<Arc<StagedFiles>>,
+);
 
 /// The position of a log directory in `log.dirs`.
 pub(crate) type LogDirIndex = u16;
@@ -117,12 +122,17 @@ pub(crate) fn operation(job: impl Job) -> Operation<BoxedJob> {
 
 impl BoxedJob {
     pub(crate) fn new(job: impl Job) -> BoxedJob {
-        BoxedJob(Box::new(job), None)
+        BoxedJob(Box::new(job), None, None)
     }
 
     /// Names the log directory that the job works in, which may have threads of its own.
     pub(crate) fn set_log_dir(&mut self, log_dir: Option<LogDirIndex>) {
         self.1 = log_dir;
+    }
+
+    /// Has the job see the staged bytes of these segments.
+    pub(crate) fn set_staged_files(&mut self, files: Option<Arc<StagedFiles>>) {
+        self.2 = files;
     }
 
     /// The log directory whose disk the job may wait for.
@@ -197,7 +207,7 @@ impl io::Task for BoxedJob {
     }
 
     fn tls_handshake(step: Box<HandshakeStep>) -> Option<BoxedJob> {
-        Some(BoxedJob(step, None))
+        Some(BoxedJob(step, None, None))
     }
 
     fn completed_tls_handshake(output: JobOutput) -> Option<Box<HandshakeStep>> {
@@ -205,7 +215,10 @@ impl io::Task for BoxedJob {
     }
 
     fn run(self, disk: &dyn Disk) -> JobOutput {
-        self.0.run_any(disk)
+        match &self.2 {
+            Some(files) => self.0.run_any(&files.overlay(disk)),
+            None => self.0.run_any(disk),
+        }
     }
 }
 

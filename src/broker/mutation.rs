@@ -118,6 +118,14 @@ pub(crate) mod bug {
         JournalMarkerRemovedEarly,
         /// A segment's marker outlives a truncation or a compaction.
         JournalMarkerKept,
+        /// Of a partition's batches in a round, only the first is copied into the staging journal.
+        OnlyFirstBatchJournaled,
+        /// The staging journal is overwritten before its entries are in their segments.
+        StagingRecycledEarly,
+        /// A segment's staging marker is removed without a write of its staged bytes.
+        UnstagedWithoutWrite,
+        /// A segment is synced without its staged bytes.
+        SyncSkipsStaged,
         /// A flush trims its segment to the length that it has just read, which cuts off an append in between.
         TrimmedToStaleLength,
         /// An election by logs takes the first replica that has reported.

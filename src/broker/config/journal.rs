@@ -1,11 +1,23 @@
-//! The setting of the journal for group commit.
+//! The settings of the journals for group commit and for staging.
 
 use super::BrokerConfig;
 
 /// A smaller setting is rounded up to this: two blocks in each half.
 const JOURNAL_BYTES_MIN: u64 = 16 * 1024;
+/// A smaller setting is rounded up to this: room for a few appends of the largest size that is staged.
+const STAGING_BYTES_MIN: u64 = 32 * 1024;
 
 impl BrokerConfig {
+    /// The maximum size of a shard's staging journal in each log directory; `None` if nothing is staged.
+    pub(crate) fn staging_bytes(&self) -> Option<u64> {
+        let bytes: u64 = self.number("millstream.staging.bytes");
+        (bytes > 0).then_some(bytes.max(STAGING_BYTES_MIN))
+    }
+
+    pub(crate) fn staging_min_writes_per_second(&self) -> u64 {
+        self.number("millstream.staging.min.writes.per.second")
+    }
+
     /// The maximum size of a shard's journal in each log directory; `None` if every flush syncs its segment.
     pub(crate) fn journal_bytes(&self) -> Option<u64> {
         let bytes: u64 = self.number("millstream.journal.bytes");

@@ -266,6 +266,10 @@ const MAIN: &[Property] = &[
         .doc("Millstream: the maximum size of the quarantine per log directory; -1 limits it only by free space. The oldest entries are deleted first."),
     long("millstream.journal.bytes").default("134217728").between(0, 1 << 30)
         .doc("Millstream: the maximum size of each shard's journal in a log directory, through which partitions with flush.messages share their syncs; 0 for none."),
+    long("millstream.staging.bytes").default("67108864").between(0, 1 << 30)
+        .doc("Millstream: the maximum size of each shard's staging journal in a log directory, through which small batches share a write under load; 0 for none."),
+    long("millstream.staging.min.writes.per.second").default("500").between(0, 1 << 30)
+        .doc("Millstream: a shard stages small batches while that saves it so many writes a second; 0 for always."),
     long("millstream.scrub.interval.ms").default("604800000").at_least(-1)
         .doc("Millstream: how often the closed segments of each log are verified; -1 for never."),
     long("millstream.scrub.bytes.per.second").default("16777216").at_least(1024)

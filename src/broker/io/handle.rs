@@ -1,5 +1,6 @@
 //! Handles of files and sockets, counted: the last holder closes.
 
+use super::staged::StagedBytes;
 use std::any::Any;
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -23,6 +24,7 @@ struct Handle {
 struct Shared {
     handle: Handle,
     attachment: OnceLock<Box<dyn Any + Send + Sync>>,
+    staged: OnceLock<Arc<StagedBytes>>,
 }
 
 impl Handle {
@@ -53,6 +55,7 @@ macro_rules! handle {
                 $name(Arc::new(Shared {
                     handle: Handle::new(number, closer),
                     attachment: OnceLock::new(),
+                    staged: OnceLock::new(),
                 }))
             }
 
@@ -113,6 +116,20 @@ impl File {
 
     pub(crate) fn attachment<T: Any>(&self) -> Option<&T> {
         self.0.attachment.get()?.downcast_ref()
+    }
+
+    /// The end of the file that may be only in memory.
+    #[inline]
+    pub(crate) fn staged(&self) -> Option<&StagedBytes> {
+        self.0.staged.get().map(Arc::as_ref)
+    }
+
+    /// Sets [`File::staged`], unless it is set.
+    pub(super) fn attach_staged(
+        &self,
+        bytes: impl FnOnce() -> Arc<StagedBytes>,
+    ) -> &Arc<StagedBytes> {
+        self.0.staged.get_or_init(bytes)
     }
 
     /// Whether a clone exists.

@@ -18,6 +18,8 @@ mod handshake;
 mod operation;
 mod pieces;
 mod semaphore;
+mod staged;
+mod staged_disk;
 
 pub use address::literal_address;
 pub(crate) use appended::AppendedBytes;
@@ -28,3 +30,5 @@ pub use handshake::HandshakeStep;
 pub use operation::{Completion, FileRange, Interest, Operation, Outcome, Patience, Token};
 pub use pieces::Pieces;
 pub(crate) use semaphore::{Loan, Semaphore};
+pub(crate) use staged::Residence;
+pub(crate) use staged_disk::{StagedFile, StagedFiles};

@@ -51,7 +51,9 @@ pub use report::{
     ApiReport, ClusterReport, ControllerCounters, FollowerReport, LogReport, MemberReport,
     QuarantineReport, Report, Row, Unsynced,
 };
-pub(crate) use report::{JournalCounters, RemoteReadCounters, ShardMoveCounters, ShardReport};
+pub(crate) use report::{
+    JournalCounters, RemoteReadCounters, ShardMoveCounters, ShardReport, StagingCounters,
+};
 pub use requests::{
     Authentications, Class, Counters, FETCH_OF_FOLLOWER, Meter, Requests, ShardTraffic,
 };

@@ -84,6 +84,16 @@ pub(crate) struct JournalCounters {
     pub(crate) overflows: u64,
 }
 
+/// What a shard has staged.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct StagingCounters {
+    pub(crate) appends: u64,
+    pub(crate) journal_writes: u64,
+    pub(crate) segment_writes: u64,
+    /// Appends that bypassed a journal because it was full.
+    pub(crate) overflows: u64,
+}
+
 /// What has happened since the controller started.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]

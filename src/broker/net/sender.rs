@@ -7,6 +7,7 @@
 //!   within it, because the pages that the kernel reads ahead would look present while sendfile still
 //!   had to wait for them.
 //! - A smaller range is read into pool memory and leaves with its neighbours. Under TLS, so is every range.
+//! - The staged end of a range is copied from memory.
 //! - MSG_MORE on whatever something follows, also the next reply; except where the next reply has to
 //!   be read first: a finished reply does not wait for the disk. So the end of a file range is only held back for
 //!   what follows it in its own reply.
@@ -19,7 +20,7 @@
 use super::disconnect::Disconnect;
 use super::pool::Pool;
 use super::replies::{Part, Reply};
-use crate::io::{FileRange, Interest, Operation, Patience, Pipe, Socket, Task};
+use crate::io::{FileRange, Interest, Operation, Patience, Pipe, Residence, Socket, Task};
 use crate::limits::{
     COLD_READ_BYTES_MAX, GATHER_BYTES_MAX, IOVECS_MAX, PIECE_BYTES, SENDFILE_BYTES_MIN,
 };
@@ -366,12 +367,7 @@ impl Sender {
         assert!(count == bytes.len() && count <= wanted, "a read of {count}");
         metrics.counters.bytes_read += count as u64;
         self.unsent_bytes += count;
-        let what = What::Bytes(bytes);
-        if self.advance_file(at, count) == 0 {
-            self.queue[at].what = what;
-        } else {
-            self.queue.insert(at, Item { what, ends: None });
-        }
+        self.replace_start(at, count, What::Bytes(bytes));
         Ok(())
     }
 
@@ -401,13 +397,7 @@ impl Sender {
         };
         metrics.counters.bytes_spliced += left as u64;
         let pipe = Some(pipe);
-        let what = What::Pipe { pipe, left };
-        if self.advance_file(0, left) == 0 {
-            self.queue[0].what = what;
-        } else {
-            let ends = None;
-            self.queue.push_front(Item { what, ends });
-        }
+        self.replace_start(0, left, What::Pipe { pipe, left });
         Ok(())
     }
 
@@ -469,13 +459,56 @@ impl Sender {
     #[inline]
     fn gather(&mut self) {
         while self.may_gather()
-            && let Some(Item {
-                what: What::Bytes(bytes),
-                ..
-            }) = self.queue.get(self.ready)
+            && let Some(item) = self.queue.get(self.ready)
         {
-            self.ready_bytes += bytes.len();
-            self.ready += 1;
+            match &item.what {
+                What::Bytes(bytes) => {
+                    self.ready_bytes += bytes.len();
+                    self.ready += 1;
+                }
+                What::File { range, .. } if range.file.staged().is_some() => {
+                    if !self.copy_staged(self.ready) {
+                        return;
+                    }
+                }
+                What::File { .. } | What::Pipe { .. } => return,
+            }
+        }
+    }
+
+    /// Splits a range so that the item at `at` is either in memory or in its file. Returns whether it is in memory.
+    #[inline(never)]
+    fn copy_staged(&mut self, at: usize) -> bool {
+        let What::File { range, way } = &self.queue[at].what else {
+            panic!("not a file range");
+        };
+        let staged = range.file.staged().expect("the file has staged bytes");
+        let found = staged.read(range.position, range.length, Bytes::copy_from_slice);
+        let (count, what) = match found {
+            Residence::Memory(bytes) => {
+                self.unsent_bytes += bytes.len();
+                (bytes.len(), What::Bytes(bytes))
+            }
+            Residence::File(length) if length == range.length => return false,
+            Residence::File(length) => {
+                let range = FileRange {
+                    length,
+                    ..range.clone()
+                };
+                (length as usize, What::File { range, way: *way })
+            }
+        };
+        let is_in_memory = matches!(what, What::Bytes(_));
+        self.replace_start(at, count, what);
+        is_in_memory
+    }
+
+    /// Puts `what` in the place of the first `count` bytes of a file range.
+    fn replace_start(&mut self, at: usize, count: usize, what: What) {
+        if self.advance_file(at, count) == 0 {
+            self.queue[at].what = what;
+        } else {
+            self.queue.insert(at, Item { what, ends: None });
         }
     }
 

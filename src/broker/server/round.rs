@@ -2,12 +2,13 @@
 //! messages to its host. The broker, the simulation and the benchmarks run the same rounds on different hosts.
 
 use super::worker::{Event, Worker};
-use crate::io::{Completion, Operation, Outcome, Token};
+use crate::io::{Completion, Operation, Outcome, StagedFiles, Token};
 use crate::job::{BoxedJob, JobOutput};
 use crate::limits;
 use crate::mail::{Mail, Outbox};
 use crate::mutation::bug::Bug;
 use crate::types::{Now, ShardId};
+use std::sync::Arc;
 
 /// A shard's clock, kernel and inbox. No method blocks.
 pub trait Host {
@@ -90,6 +91,8 @@ pub struct Round {
     taken: usize,
     /// What a receive brings of late, smoothed: an eighth of the newest.
     received_bytes: usize,
+    /// The segments whose ends may be in memory, which every job has to see.
+    staged_files: Option<Arc<StagedFiles>>,
 }
 
 impl Round {
@@ -98,6 +101,7 @@ impl Round {
         worker.batch_mail();
         let began = host.now();
         let mut round = Round {
+            staged_files: worker.engine().enable_staging(),
             worker,
             now: began,
             out: Outbox::default(),
@@ -255,6 +259,11 @@ impl Round {
 
     fn submit(&mut self, host: &mut impl Host) {
         self.worker.flush_answers(self.now, &mut self.out);
+        for (_, operation) in &mut self.out.operations {
+            if let Operation::Task(job) = operation {
+                job.set_staged_files(self.staged_files.clone());
+            }
+        }
         for (token, operation) in self.out.operations.drain(..) {
             host.submit(token, operation);
         }

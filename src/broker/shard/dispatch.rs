@@ -2,15 +2,16 @@
 
 use super::Shard;
 use crate::controller::host::Controller;
-use crate::io::{Completion, Outcome, Token};
+use crate::io::{Completion, Outcome, StagedFiles, Token};
 use crate::job::JobOutput;
 use crate::mail::{Answer, Ask, CheckpointMail, LeaderOutcome, Mail, Outbox, QuarantineEvent};
 use crate::shard::coordinators::list_transactions;
-use crate::shard::data::{LeaderRequest, RemoteQueues, Requester, Verified};
+use crate::shard::data::{JOURNAL_SLOT, LeaderRequest, RemoteQueues, Requester, Verified};
 use crate::shard::replication::{Symptom, follower_appended, follower_failed};
 use crate::shard::upkeep::durable;
 use crate::types::{Now, ReturnTo};
 use crate::{limits, store};
+use std::sync::Arc;
 
 impl Shard {
     /// Handles a request from any shard.
@@ -289,6 +290,15 @@ impl Shard {
                     },
                 );
             }
+            (
+                Token::Partition {
+                    slot: JOURNAL_SLOT,
+                    operation,
+                },
+                outcome,
+            ) => {
+                self.on_journal_appended(now, operation as usize, outcome, out);
+            }
             (Token::Partition { slot, operation }, outcome) => {
                 if let Some(event) = self
                     .partitions
@@ -304,6 +314,41 @@ impl Shard {
             }
             (token, _) => unreachable!("{token:?} is not a shard's"),
         }
+    }
+
+    /// See [`Partitions::enable_staging`](super::data::Partitions::enable_staging).
+    pub(crate) fn enable_staging(&mut self) -> Option<Arc<StagedFiles>> {
+        self.partitions.enable_staging()
+    }
+
+    /// Completes the appends of all partitions in a write of a staging journal.
+    #[inline(never)]
+    fn on_journal_appended(
+        &mut self,
+        now: Now,
+        log_dir: usize,
+        outcome: Outcome<JobOutput>,
+        out: &mut Outbox,
+    ) {
+        let Some(journaled) = self
+            .partitions
+            .on_journal_appended(now, log_dir, outcome, out)
+        else {
+            return;
+        };
+        for &slot in journaled.slots() {
+            if self.partitions.on_journaled(now, &journaled, slot, out) {
+                self.on_appended(now, slot, out);
+            }
+            self.settle(now, slot, out);
+        }
+        self.partitions.end_journal_write(now, journaled, out);
+    }
+
+    #[inline]
+    fn on_appended(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        self.partitions.commit(now, slot, out);
+        follower_appended(&mut self.partitions, slot);
     }
 
     /// An operation of a partition has completed: a new role, a truncation, a move or a stop may be waiting for it.
@@ -383,10 +428,7 @@ impl Shard {
 
     fn handle_store_event(&mut self, now: Now, slot: u32, event: store::Event, out: &mut Outbox) {
         match event {
-            store::Event::Appended { .. } => {
-                self.partitions.commit(now, slot, out);
-                follower_appended(&mut self.partitions, slot);
-            }
+            store::Event::Appended { .. } => self.on_appended(now, slot, out),
             store::Event::AppendsFailed { why } => {
                 self.upkeep.retention.make_room(now);
                 self.readers.drop_remote_chunks();

@@ -1,7 +1,8 @@
 //! Numbers and submits a store's operations, and remembers those that run beside its appends.
 
 use super::durability::{PendingSeal, Step};
-use crate::io::{File, Operation, Patience, Token};
+use super::jobs::ReadHeaders;
+use crate::io::{File, Operation, Patience, Residence, Token};
 use crate::job::{BoxedJob, Job, LogDirIndex, Operations};
 use crate::sorted::SortedMap;
 use crate::types::Offset;
@@ -26,6 +27,8 @@ pub(super) enum Background {
         range: Range<u64>,
     },
     Epochs,
+    /// The active segment gets its marker for staging.
+    MarkingStaged,
     /// That agreed start is being written.
     AgreedStart(Offset),
     /// The list of closed segments is written.
@@ -118,12 +121,18 @@ impl InFlight {
         self.last_number
     }
 
+    /// The lane begins something that is no operation of the store.
+    #[inline]
+    pub(super) fn advance_lane(&mut self) {
+        self.lane_number = self.next_number();
+    }
+
     #[inline]
     pub(super) fn submit_lane(&mut self, mut operation: Operation<BoxedJob>, out: &mut Operations) {
         if let Operation::Task(job) = &mut operation {
             job.set_log_dir(self.log_dir);
         }
-        self.lane_number = self.next_number();
+        self.advance_lane();
         out.push((self.token(self.lane_number), operation));
     }
 
@@ -145,12 +154,28 @@ impl InFlight {
         out: &mut Operations,
     ) {
         let position = range.start + buffer.len() as u64;
-        let read = Operation::Read {
-            file: file.clone(),
-            position,
-            length: (range.end - position) as usize,
-            buffer,
-            patience: Patience::Hot,
+        let length = range.end - position;
+        let is_staged = file
+            .staged()
+            .is_some_and(|it| it.read(position, length, |_| ()) != Residence::File(length));
+        let read = if is_staged {
+            // Only jobs see staged bytes. Readers at the end of a log find their batches without a scan.
+            let (file, range) = (file.clone(), range.clone());
+            let mut job = BoxedJob::new(ReadHeaders {
+                file,
+                range,
+                buffer,
+            });
+            job.set_log_dir(self.log_dir);
+            Operation::Task(job)
+        } else {
+            Operation::Read {
+                file: file.clone(),
+                position,
+                length: length as usize,
+                buffer,
+                patience: Patience::Hot,
+            }
         };
         self.expect(number, Background::Headers { file, range });
         out.push((self.token(number), read));

@@ -10,6 +10,7 @@ use crate::io::{Disk, File, FileRange, Pieces, Space};
 use crate::job::{Job, Pool, jobs};
 use crate::log;
 use crate::types::{Offset, Timestamp};
+use bytes::BytesMut;
 use std::io::Result;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -120,6 +121,19 @@ jobs! {
     /// Asks where a host may be reached; [`crate::io::literal_address`] spares it for an address.
     Resolve(disk, host: String, port: u16) in Lookup -> Result<Vec<SocketAddr>> {
         disk.resolve(&host, port)
+    }
+
+    /// Reads a range for a look-up, up to the end of the file.
+    ReadHeaders(disk, file: File, range: Range<u64>, buffer: BytesMut) in Disk -> Result<BytesMut> {
+        let (mut buffer, mut filled) = (buffer, 0);
+        buffer.resize((range.end - range.start) as usize, 0);
+        while filled < buffer.len()
+            && let count @ 1.. = disk.read_at(&file, range.start + filled as u64, &mut buffer[filled..])?
+        {
+            filled += count;
+        }
+        buffer.truncate(filled);
+        Ok(buffer)
     }
 
     /// Looks for batches without records.

@@ -14,6 +14,7 @@
 //! - Room comes back, and so do descriptors: what fails for want of them fails alone and is tried again. An
 //!   append is, by its producer; a next segment's file with the append after it; a seal or a flush when
 //!   [`Store::flush`] is called next.
+//! - Under load, a small append completes when it is in the shard's journal, and reaches the file later (`staging`).
 //! - A roll is an entry of the same lane: it starts when everything before it is complete.
 //! - Where `flush.messages` is reached, log end moves when the append has completed and the replica's end
 //!   when it is durable. One flush is under way at a time; it serves everything that was complete when it
@@ -61,6 +62,7 @@ pub(crate) mod reserve;
 pub(crate) mod segment_list;
 mod shard_moves;
 pub(crate) mod splice;
+mod staging;
 mod start;
 mod syncs;
 mod topic_id;
@@ -83,6 +85,7 @@ pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};
 pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_log};
+pub(crate) use staging::RunGrowth;
 pub(crate) use start::Extension;
 pub(crate) use topic_id::probable_topic_of;
 pub use unsynced::Unsynced;
@@ -214,6 +217,11 @@ enum Lane {
         base: Offset,
     },
     Cutting,
+    /// The shard writes that many batches to its staging journal.
+    Journaling {
+        batches: usize,
+    },
+    Unstaging,
     /// Nothing is written until the log's checkpoints are lowered to its end.
     Suspended,
     SyncingTopicId,
@@ -241,6 +249,7 @@ pub struct Store {
     agreed_start: log::AgreedStart,
     damage: DamagedRanges,
     listed: segment_list::Listed,
+    staging: staging::Staging,
 }
 
 impl Store {
@@ -279,6 +288,7 @@ impl Store {
             cleaning: Cleaning::default(),
             generation: 0,
             damage: DamagedRanges::default(),
+            staging: staging::Staging::default(),
         }
     }
 
@@ -360,9 +370,12 @@ impl Store {
         matches!(self.lane, Lane::Idle) && !self.queue.is_empty()
     }
 
-    /// Whether nothing is queued or in flight.
+    /// Whether nothing is queued, staged or in flight.
     pub fn is_quiet(&self) -> bool {
-        matches!(self.lane, Lane::Idle) && self.queue.is_empty() && !self.in_flight.has_background()
+        matches!(self.lane, Lane::Idle)
+            && self.queue.is_empty()
+            && !self.in_flight.has_background()
+            && self.staging.is_quiet()
     }
 
     /// Takes a completion of this partition. [`Store::drive`] comes next.
@@ -373,7 +386,7 @@ impl Store {
         out: &mut Operations,
     ) -> Option<Event> {
         if operation == self.in_flight.lane_number() && !matches!(self.lane, Lane::Idle) {
-            if self.is_offline() {
+            if self.is_offline() && !matches!(self.lane, Lane::Unstaging) {
                 self.lane = Lane::Idle;
                 return None;
             }
@@ -428,6 +441,15 @@ impl Store {
                     .map(|_| buffer)
                     .map_err(|error| self.health.note_read_error(&error));
                 Some(Event::Headers { operation, bytes })
+            }
+            (Background::Headers { .. }, Outcome::Done(output)) => {
+                let bytes = output
+                    .of::<jobs::ReadHeaders>()
+                    .map_err(|error| self.health.note_read_error(&error));
+                Some(Event::Headers { operation, bytes })
+            }
+            (Background::MarkingStaged, Outcome::Done(output)) => {
+                self.marked_for_staging(output.of::<journal::staging::MarkStaged>())
             }
             (Background::Deleting { count }, Outcome::Done(output)) => {
                 self.deleted(count, output.of::<jobs::DeleteSegments>())
@@ -532,6 +554,10 @@ impl Store {
         let Some(first) = self.queue.front_mut() else {
             return;
         };
+        if self.staging.must_end(first.staged.roll_first) {
+            self.end_staging(out);
+            return;
+        }
         if first.staged.roll_first {
             first.staged.roll_first = false;
             let base = first.staged.segment;
@@ -546,8 +572,9 @@ impl Store {
             self.sync_topic_id(out);
             return;
         }
-        let position = first.staged.position;
-        let mut pieces = Pieces::new();
+        let mut pieces = self.staging.unwritten();
+        let unwritten = pieces.len() as u64;
+        let position = first.staged.position - unwritten;
         let mut batches = 0;
         for queued in &mut self.queue {
             let parts = pieces.chunk_count() + queued.pieces.chunk_count();
@@ -559,12 +586,13 @@ impl Store {
             pieces.append(std::mem::take(&mut queued.pieces));
             batches += 1;
         }
-        let bytes = pieces.len() as u64;
+        let bytes = pieces.len() as u64 - unwritten;
         self.submit_append(batches, bytes, position, pieces, out);
     }
 
     /// Seals the active segment and begins the next one at the log's end. The lane is free.
     fn roll(&mut self, base: Offset, now: Now, out: &mut Operations) {
+        self.staging.rolled();
         let sealed = self.log.roll(base, now.wall);
         // First the file that appends wait for, then the sync that nothing waits for.
         self.open_next(base, out);
@@ -662,6 +690,9 @@ impl Store {
                     }
                 }
             }
+            (Lane::Unstaging, Outcome::Done(output)) => {
+                self.unstaged(output.of::<journal::staging::Unstage>())
+            }
             (Lane::SyncingTopicId, Outcome::Done(output)) => {
                 self.topic_id_synced(output.of::<jobs::SyncTopicId>())
             }
@@ -703,35 +734,46 @@ impl Store {
                     self.submit_append(batches, bytes, position, pieces, out);
                     return None;
                 }
-                self.queue.drain(..batches);
-                if self.health.set_failing(false) {
-                    let directory = self.directory.display();
-                    tracing::info!(%directory, "appends work again");
-                }
-                if self.log.complete(batches).epochs_changed {
-                    self.write_epochs(out);
-                }
-                self.durability.appended(&self.log, bytes);
-                let size = self.log.active_segment().size;
-                let size_max = self.log.config().segment_bytes;
-                let is_allocating = || {
-                    self.in_flight
-                        .has(|it| matches!(it, Background::Reserving { then: None }))
-                };
-                if let Some(job) = self.active.appended(bytes, size, size_max, is_allocating) {
-                    self.in_flight
-                        .submit(Background::Reserving { then: None }, job, out);
-                }
-                self.flush_if_awaited(out);
-                Some(Event::Appended {
-                    to: self.log.log_end(),
-                })
+                self.staging.written_through();
+                Some(self.complete_appends(batches, bytes, out))
             }
             Ok(_) => Some(self.cut_back("nothing was written", out)),
             Err(error) if is_of_the_disk(&error) => {
                 Some(self.fail_for_good("an append", &error, true))
             }
             Err(error) => Some(self.cut_back(&error.to_string(), out)),
+        }
+    }
+
+    /// The oldest queued batches, with so many bytes, survive the process now.
+    #[inline(always)]
+    fn complete_appends(&mut self, batches: usize, bytes: u64, out: &mut Operations) -> Event {
+        if batches == self.queue.len() {
+            self.queue.clear();
+        } else {
+            self.queue.drain(..batches);
+        }
+        if self.health.set_failing(false) {
+            let directory = self.directory.display();
+            tracing::info!(%directory, "appends work again");
+        }
+        if self.log.complete(batches).epochs_changed {
+            self.write_epochs(out);
+        }
+        self.durability.appended(&self.log, bytes);
+        let size = self.log.active_segment().size;
+        let size_max = self.log.config().segment_bytes;
+        let is_allocating = || {
+            self.in_flight
+                .has(|it| matches!(it, Background::Reserving { then: None }))
+        };
+        if let Some(job) = self.active.appended(bytes, size, size_max, is_allocating) {
+            self.in_flight
+                .submit(Background::Reserving { then: None }, job, out);
+        }
+        self.flush_if_awaited(out);
+        Event::Appended {
+            to: self.log.log_end(),
         }
     }
 

@@ -78,7 +78,13 @@ impl Store {
         let is_all_deleted = self.log.local_log_start() == self.log.next_offset();
         let is_due = is_due || is_all_deleted;
         let is_at_rest = matches!(self.lane, Lane::Idle) && self.log.staged() == 0;
-        if is_due && is_at_rest && self.log.active_segment().size > 0 {
+        let rolls = is_due && is_at_rest && self.log.active_segment().size > 0;
+        // The lane is busy while staging ends.
+        self.staging.delays_roll =
+            self.is_staging() && (rolls || is_due && self.staging.delays_roll);
+        if self.staging.delays_roll {
+            self.end_staging(out);
+        } else if rolls {
             self.roll(self.log.log_end(), now, out);
         } else if let Some(base) = self.active.unopened()
             && is_all_deleted
@@ -97,7 +103,8 @@ impl Store {
     pub fn is_to_trim(&self) -> bool {
         let next = self.oldest_two().map(|(_, next)| next);
         let is_before_start = next.is_some_and(|next| next <= self.log.local_log_start());
-        !self.is_offline() && (is_before_start || !self.removed.is_empty())
+        !self.is_offline()
+            && (is_before_start || !self.removed.is_empty() || self.staging.delays_roll)
     }
 
     /// The base of the oldest segment that has files under their own names.

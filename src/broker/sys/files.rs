@@ -64,14 +64,23 @@ impl Disk for Files {
 
     fn write_at(&self, file: &File, position: u64, bytes: &[u8]) -> Result<usize> {
         // SAFETY: the pointer and length are those of `bytes`; `file` keeps the descriptor open.
-        retry(|| unsafe {
+        let count = retry(|| unsafe {
             libc::pwrite(
                 file.number(),
                 bytes.as_ptr().cast(),
                 bytes.len(),
                 position as i64,
             )
-        })
+        })?;
+        let end = position + count as u64;
+        if let Some(segment) = Segment::of(file)
+            && file
+                .staged()
+                .is_some_and(|it| !it.is_written(position) && it.end() >= Some(end))
+        {
+            segment.appended(file, position..end);
+        }
+        Ok(count)
     }
 
     fn info(&self, file: &File) -> Result<FileInfo> {

@@ -89,7 +89,11 @@ impl Shard {
             let Some(partition) = self.partitions.get_mut(slot) else {
                 continue;
             };
-            if partition.log_dir == log_dir && !partition.store.is_offline() {
+            if partition.log_dir != log_dir {
+                continue;
+            }
+            partition.store.abandon_staging();
+            if !partition.store.is_offline() {
                 partition.store.take_offline();
                 self.out_of_service(slot, why, out);
             }

@@ -569,10 +569,11 @@ impl Shard {
         let Life::Dying { install } = partition.state.life() else {
             return;
         };
+        partition.store.close_staging(&mut out.operations);
         if !partition.is_quiet() {
             return;
         }
-        let partition = self.vacate(slot, out);
+        let mut partition = self.vacate(slot, out);
         let directory = partition.store.directory().to_owned();
         let is_reassigned = self
             .partitions
@@ -582,6 +583,9 @@ impl Shard {
             .is_some();
         if partition.state.is_running(Activity::PassedOver) && is_reassigned {
             return self.quarantine_unassigned(install, directory, out);
+        }
+        if !self.lifecycle.installs[&install].is_inferred {
+            partition.store.discard_staged();
         }
         self.put_aside(install, directory, &partition.topic, partition.id, out);
     }

@@ -94,11 +94,12 @@ impl Shard {
             && !env.is_leaving
     }
 
-    /// Syncs the records that are durable only in this shard's journal, which cannot checkpoint a partition that has left.
+    /// Writes and syncs the records that only this shard's journals have. They cannot serve a partition that has left.
     pub(crate) fn checkpoint_journaled(&mut self, id: PartitionId, out: &mut Outbox) {
         if let Some((_, partition)) = self.partitions.find(id)
             && !Bug::ShardMoveSkipsCheckpoint.is_planted()
         {
+            partition.store.end_staging(&mut out.operations);
             partition.store.begin_checkpoint(&mut out.operations);
         }
     }

@@ -9,6 +9,7 @@ use crate::types::{Now, Offset, ShardId};
 
 fn close_when_quiet(partitions: &mut Partitions, slot: u32, out: &mut Outbox) {
     let partition = partitions.slot(slot);
+    partition.store.close_staging(&mut out.operations);
     if !partition.is_quiet() || !partition.may_begin(Activity::Shutdown) {
         return;
     }
@@ -94,6 +95,9 @@ impl Shard {
     pub(crate) fn slot_is_quiet(&mut self, slot: u32, out: &mut Outbox) {
         let stopping = matches!(self.partitions.env().stopping, Stopping::Closing { .. });
         let partition = self.partitions.slot(slot);
+        if partition.store.is_staging() && (stopping || !partition.state.is_serving()) {
+            partition.store.close_staging(&mut out.operations);
+        }
         if !partition.is_quiet() {
             return;
         }
@@ -120,7 +124,10 @@ impl Shard {
 
     /// Tells shard 0 once all partitions are closed and nothing is in flight, neither theirs nor a task.
     pub(crate) fn report_closed(&mut self, out: &mut Outbox) {
-        if !has_closed_all(&mut self.partitions) || self.partitions.env().has_jobs() {
+        if !has_closed_all(&mut self.partitions)
+            || self.partitions.env().has_jobs()
+            || self.partitions.close_staging(out)
+        {
             return;
         }
         let logs = self.partitions.drain().map(|partition| {

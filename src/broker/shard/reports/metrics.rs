@@ -53,6 +53,21 @@ impl Shard {
                 => [(shard.id(), shard.partitions.journal_counters().overflows)];
         }
 
+        /// [Staged](durability.md#staging) appends, their writes, and the appends that found the journal full
+        Disk {
+            Counter millstream_staging_appends_total {shard}
+                "Appends that went through a staging journal."
+                => [(shard.id(), shard.partitions.staging_counters().appends)];
+            Counter millstream_staging_journal_writes_total {shard}
+                "Writes to staging journals." => [(shard.id(), shard.partitions.staging_counters().journal_writes)];
+            Counter millstream_staging_segment_writes_total {shard}
+                "Background writes of staged records to their segments."
+                => [(shard.id(), shard.partitions.staging_counters().segment_writes)];
+            Counter millstream_staging_overflows_total {shard}
+                "Appends that bypassed a staging journal because it was full."
+                => [(shard.id(), shard.partitions.staging_counters().overflows)];
+        }
+
         /// Downloads, on a broker with tiered storage
         TieredStorage {
             Counter millstream_remote_fetch_requests_total

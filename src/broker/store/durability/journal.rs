@@ -6,7 +6,7 @@
 use super::{Durability, LogState, SyncFailure, SyncJob};
 use crate::io::{File, FileRange};
 use crate::random::Random;
-use crate::store::journal::{MarkerId, SegmentRange};
+use crate::store::journal::{MarkerId, MarkerKind, SegmentRange};
 use crate::types::Offset;
 use std::io;
 
@@ -293,7 +293,7 @@ impl Durability {
             return;
         }
         let marker = self.journal_mut().marker.get_or_insert_with(|| Marker {
-            id: MarkerId::draw(random),
+            id: MarkerId::draw(MarkerKind::GroupCommit, random),
             segment: log.segment,
             file: active.clone(),
             job: None,

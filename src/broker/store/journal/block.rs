@@ -12,11 +12,11 @@ use super::marker::MarkerId;
 use crate::batch::crc32c;
 use crate::mutation::bug::Bug;
 use crate::types::Offset;
-use bytes::{Buf, BufMut};
+use bytes::Buf;
 
 pub(super) const BLOCK_BYTES: usize = 4096;
-const CRC_BYTES: usize = 4;
-const ENTRY_HEADER_BYTES: usize = 22;
+pub(super) const CRC_BYTES: usize = 4;
+pub(super) const ENTRY_HEADER_BYTES: usize = 22;
 
 /// Bytes of a segment, and where they belong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +25,19 @@ pub(super) struct Entry<'a> {
     pub(super) segment: Offset,
     pub(super) position: u32,
     pub(super) bytes: &'a [u8],
+}
+
+impl Entry<'_> {
+    /// The entry has to fit into a block.
+    #[inline]
+    pub(super) fn header(&self) -> [u8; ENTRY_HEADER_BYTES] {
+        let mut header = [0; ENTRY_HEADER_BYTES];
+        header[..8].copy_from_slice(&self.marker.0.to_be_bytes());
+        header[8..16].copy_from_slice(&self.segment.0.to_be_bytes());
+        header[16..20].copy_from_slice(&self.position.to_be_bytes());
+        header[20..].copy_from_slice(&(self.bytes.len() as u16).to_be_bytes());
+        header
+    }
 }
 
 /// The most that a commit of so many ranges, with so many bytes in all, takes of the journal.
@@ -52,11 +65,9 @@ impl BlockWriter {
                 continue;
             }
             let (part, rest) = entry.bytes.split_at(room.min(entry.bytes.len()));
-            out.put_u64(entry.marker.0);
-            out.put_i64(entry.segment.0);
-            out.put_u32(entry.position);
-            out.put_u16(part.len() as u16);
-            out.put_slice(part);
+            entry.bytes = part;
+            out.extend_from_slice(&entry.header());
+            out.extend_from_slice(part);
             entry.position += part.len() as u32;
             entry.bytes = rest;
         }
@@ -77,7 +88,12 @@ pub(super) fn entries(mut block: &[u8]) -> Option<impl Iterator<Item = Entry<'_>
     if block.try_get_u32().ok()? != crc32c(block) && !Bug::JournalChecksumIgnored.is_planted() {
         return None;
     }
-    Some(std::iter::from_fn(move || {
+    Some(parse(block))
+}
+
+/// The entries that follow a block's checksum.
+pub(super) fn parse(mut block: &[u8]) -> impl Iterator<Item = Entry<'_>> {
+    std::iter::from_fn(move || {
         let mut header = block.split_off(..ENTRY_HEADER_BYTES)?;
         let entry = Entry {
             marker: MarkerId(header.get_u64()),
@@ -86,7 +102,7 @@ pub(super) fn entries(mut block: &[u8]) -> Option<impl Iterator<Item = Entry<'_>
             bytes: block.split_off(..usize::from(header.get_u16()))?,
         };
         (!entry.bytes.is_empty()).then_some(entry)
-    }))
+    })
 }
 
 #[cfg(test)]

@@ -14,15 +14,30 @@ use crate::types::Offset;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 
-/// Ids lie between this and its double, far above the offsets of real segments.
-const ID_MIN: u64 = 1 << 61;
+/// The journal that a marker is for.
+#[derive(Clone, Copy)]
+pub(in crate::store) enum MarkerKind {
+    GroupCommit,
+    /// The replay of 0.1.3 leaves these alone, so they are still there after its refusal to start.
+    Staging,
+}
+
+impl MarkerKind {
+    /// Ids lie between this and its double, far above the offsets of real segments.
+    fn id_min(self) -> u64 {
+        match self {
+            MarkerKind::GroupCommit => 1 << 61,
+            MarkerKind::Staging => 1 << 60,
+        }
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::store) struct MarkerId(pub(super) u64);
 
 impl MarkerId {
-    pub(in crate::store) fn draw(random: &mut Random) -> MarkerId {
-        MarkerId(ID_MIN + random.draw() % ID_MIN)
+    pub(in crate::store) fn draw(kind: MarkerKind, random: &mut Random) -> MarkerId {
+        MarkerId(kind.id_min() + random.draw() % kind.id_min())
     }
 
     pub(in crate::store) fn path(self, directory: &Path) -> PathBuf {
@@ -31,9 +46,14 @@ impl MarkerId {
     }
 
     /// The markers in a partition's directory.
-    pub(super) fn list(disk: &dyn Disk, directory: &Path) -> Result<Vec<MarkerId>> {
+    pub(super) fn list(
+        disk: &dyn Disk,
+        directory: &Path,
+        kind: MarkerKind,
+    ) -> Result<Vec<MarkerId>> {
+        let ids = kind.id_min()..2 * kind.id_min();
         let parse = |name: &str| match log::parse_file_name(name.strip_suffix(planted_suffix())?)? {
-            (Offset(id), FileKind::TxnIndex, Stage::Deleted) if id as u64 >= ID_MIN => {
+            (Offset(id), FileKind::TxnIndex, Stage::Deleted) if ids.contains(&(id as u64)) => {
                 Some(MarkerId(id as u64))
             }
             _ => None,

@@ -11,15 +11,17 @@
 //! - Whatever the journal cannot take is flushed directly, by a sync of its segment.
 //!
 //! `store/durability/journal.rs` is a partition's side of this, and `shard/data/partitions/group_commit.rs` the shard's.
+//! Topics without `flush.messages` have a journal of another kind, which is never synced: [`staging`].
 
 mod block;
 mod commit;
 mod marker;
 mod replay;
+pub(crate) mod staging;
 
 pub(crate) use block::space_for;
 pub(crate) use commit::{Commit, Committed, JournalFile, OpenJournal, SegmentRange};
-pub(super) use marker::{CreateMarker, MarkerId, SyncSegment};
+pub(super) use marker::{CreateMarker, MarkerId, MarkerKind, SyncSegment};
 pub use replay::{Replayed, replay_journals};
 
 use crate::types::ShardId;

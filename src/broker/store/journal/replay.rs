@@ -1,7 +1,8 @@
 //! Writes the journals of a log directory back to its segments, before any of its logs is opened.
 
 use super::block::{self, BLOCK_BYTES, Entry};
-use super::marker::MarkerId;
+use super::marker::{MarkerId, MarkerKind};
+use super::staging;
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind};
 use crate::sorted::SortedMap;
@@ -27,6 +28,12 @@ pub struct Replayed {
 /// # Errors
 /// A file cannot be read or written. No log may be opened then, and the replay can be repeated.
 pub fn replay_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Replayed> {
+    let mut replayed = replay_commits(disk, log_dir)?;
+    staging::replay(disk, log_dir, &mut replayed)?;
+    Ok(replayed)
+}
+
+fn replay_commits(disk: &dyn Disk, log_dir: &Path) -> Result<Replayed> {
     let children = disk.list(log_dir)?;
     let journals = children
         .iter()
@@ -36,31 +43,19 @@ pub fn replay_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Replayed> {
     if journals.is_empty() {
         return Ok(replayed);
     }
-    // An operator's copy of a partition has the same marker.
-    let mut marked: SortedMap<MarkerId, Vec<PathBuf>> = SortedMap::new();
-    for child in children
-        .iter()
-        .filter(|child| child.is_directory && holds_log(&child.name))
-    {
-        let directory = log_dir.join(&child.name);
-        for marker in MarkerId::list(disk, &directory).map_err(at(&directory))? {
-            marked.entry(marker).or_default().push(directory.clone());
-        }
-    }
+    let marked = find_markers(disk, log_dir, MarkerKind::GroupCommit)?;
     for journal in &journals {
         let content = files::read_whole(disk, journal).map_err(at(journal))?;
         let mut entries = Vec::new();
         for block in content.chunks(BLOCK_BYTES) {
             match block::entries(block) {
-                Some(found) => {
-                    entries.extend(found.filter(|entry| marked.contains_key(&entry.marker)))
-                }
+                Some(found) => entries.extend(found.filter(|entry| marked.contains(entry.marker))),
                 None => replayed.invalid_blocks += u64::from(block.iter().any(|byte| *byte != 0)),
             }
         }
         entries.sort_unstable_by_key(|entry| (entry.marker, entry.segment, entry.position));
         for entries in entries.chunk_by(|a, b| (a.marker, a.segment) == (b.marker, b.segment)) {
-            for directory in &marked[&entries[0].marker] {
+            for directory in marked.directories(entries[0].marker) {
                 let path = directory.join(log::file_name(entries[0].segment, FileKind::Log));
                 restore_segment(disk, &path, entries, &mut replayed).map_err(at(&path))?;
             }
@@ -69,13 +64,43 @@ pub fn replay_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Replayed> {
         replayed.journals += 1;
     }
     disk.sync_directory(log_dir)?;
-    for (marker, directories) in &marked {
-        for directory in directories {
-            // Opening the log would remove it too, but with a sync of its directory.
-            let _ = disk.unlink(&marker.path(directory));
+    marked.remove(disk);
+    Ok(replayed)
+}
+
+/// The partition directories by their markers. An operator's copy of a partition has the same marker.
+pub(super) struct Markers(SortedMap<MarkerId, Vec<PathBuf>>);
+
+impl Markers {
+    pub(super) fn contains(&self, marker: MarkerId) -> bool {
+        self.0.contains_key(&marker)
+    }
+
+    pub(super) fn directories(&self, marker: MarkerId) -> &[PathBuf] {
+        &self.0[&marker]
+    }
+
+    /// Opening a log would remove its marker too, but with a sync of its directory.
+    pub(super) fn remove(&self, disk: &dyn Disk) {
+        for (marker, directories) in &self.0 {
+            for directory in directories {
+                let _ = disk.unlink(&marker.path(directory));
+            }
         }
     }
-    Ok(replayed)
+}
+
+pub(super) fn find_markers(disk: &dyn Disk, log_dir: &Path, kind: MarkerKind) -> Result<Markers> {
+    let mut marked: SortedMap<MarkerId, Vec<PathBuf>> = SortedMap::new();
+    for child in disk.list(log_dir)? {
+        if child.is_directory && holds_log(&child.name) {
+            let directory = log_dir.join(&child.name);
+            for marker in MarkerId::list(disk, &directory, kind).map_err(at(&directory))? {
+                marked.entry(marker).or_default().push(directory.clone());
+            }
+        }
+    }
+    Ok(Markers(marked))
 }
 
 /// Whether a directory is a partition or a quarantined one. Others, such as `lost+found`, may be unreadable.
@@ -119,7 +144,7 @@ fn restore_segment(
     disk.sync(&file)
 }
 
-fn at(path: &Path) -> impl Fn(Error) -> Error {
+pub(super) fn at(path: &Path) -> impl Fn(Error) -> Error {
     move |error| {
         Error::new(
             error.kind(),

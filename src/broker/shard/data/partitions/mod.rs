@@ -10,11 +10,13 @@ mod produce;
 mod rejections;
 mod repair;
 mod roster;
+mod staging;
 mod verification;
 mod wake;
 
 pub(crate) use group_commit::{FlushCompletions, Journals};
 pub(super) use produce::Converting;
+pub(crate) use staging::JOURNAL_SLOT;
 pub(crate) use verification::FirstSequences;
 
 use super::leader_channel::LeaderChannel;
@@ -34,6 +36,7 @@ use crate::types::{LeaderEpoch, Now, PartitionId, PartitionIndex, Prefetch, Topi
 use crate::wire::ErrorCode;
 use activities::Claims;
 use roster::Roster;
+use staging::Staging;
 use std::io;
 use verification::Verifications;
 
@@ -60,6 +63,7 @@ pub(crate) struct Partitions {
     /// Partitions by when `flush.ms` has them flushed.
     flushes: SortedSet<(u64, u32)>,
     journals: Journals,
+    staging: Staging,
     /// Partitions by when a produce has waited for followers too long.
     late_acks: SortedSet<(u64, u32)>,
     /// When producers that have not been heard of are forgotten next.
@@ -81,6 +85,7 @@ impl Partitions {
         Partitions {
             roster: Roster::new(env.shards),
             journals: Journals::new(&env),
+            staging: Staging::off(),
             env,
             slots: Vec::new(),
             free_slots: Vec::new(),
@@ -263,15 +268,22 @@ impl Partitions {
 
     #[inline(never)]
     fn drive_stores(&mut self, now: Now, out: &mut Outbox) {
-        for slot in self.to_drive.drain(..) {
+        let should_stage = self.should_stage(now);
+        for at in 0..self.to_drive.len() {
+            let slot = self.to_drive[at];
             // It may have been closed meanwhile.
-            if let Some(Some(partition)) = self.slots.get_mut(slot as usize) {
+            if let Some(partition) = self.get_mut(slot) {
                 partition.is_to_drive = false;
-                partition.store.start_appends(now, &mut out.operations);
-                self.writers.insert(slot);
-                self.write_check_us
-                    .get_or_insert(now.monotonic_us + WRITE_CHECK_US);
+                if !(should_stage && self.stage(now, slot, out)) {
+                    let store = &mut self.slot(slot).store;
+                    store.start_appends(now, &mut out.operations);
+                }
+                self.note_writer(now, slot);
             }
+        }
+        self.to_drive.clear();
+        if should_stage {
+            self.write_staging_journals(now, out);
         }
     }
 
@@ -439,12 +451,17 @@ impl Partitions {
         let event = partition
             .store
             .on_completion(operation, outcome, &mut out.operations);
-        if partition.store.durability().has_awaited_flushes() {
+        self.after_completion(now, slot, out);
+        event
+    }
+
+    #[inline(always)]
+    fn after_completion(&mut self, now: Now, slot: u32, out: &mut Outbox) {
+        if self.slot(slot).store.durability().has_awaited_flushes() {
             self.advance_flushes(slot, out);
         }
         self.note_drive(slot);
         self.mind_flush(slot, now);
-        event
     }
 
     /// A task could not read a partition's log.

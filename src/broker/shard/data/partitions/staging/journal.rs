@@ -1,0 +1,273 @@
+//! One staging journal on its shard: the write in flight, and the runs of staged bytes that pin its entries.
+//!
+//! Positions count all bytes ever written. Their remainder by the journal's size is the position in its file.
+
+use super::JOURNAL_SLOT;
+use crate::io::{File, Operation, Pieces, Token};
+use crate::mail::Outbox;
+use crate::mutation::bug::Bug;
+use crate::store::RunGrowth;
+use crate::store::journal::staging::{PageWriter, StagingFile};
+use crate::types::Now;
+use bytes::BytesMut;
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The size of one write of the journal, and so of its two buffers, in bytes.
+const WRITE_BYTES_MAX: u64 = 1024 * 1024;
+/// A run of so many bytes is worth a write to its segment.
+const RUN_BYTES: usize = 64 * 1024;
+/// Runs with so many bytes in all are worth a job before the next tick.
+const JOB_BYTES: usize = 256 * 1024;
+/// Segments per job. Between two jobs the journal learns what it may overwrite.
+const JOB_SEGMENTS_MAX: usize = 64;
+/// A run is written at this age, in microseconds, which leaves it time to reach its segment within five seconds.
+const RUN_AGE_US: u64 = 4_000_000;
+/// After a pause so long, in microseconds, all runs are written.
+const PAUSE_US: u64 = 200_000;
+
+pub(super) struct Journal {
+    pub(super) log_dir: usize,
+    pub(super) directory: Arc<Path>,
+    pub(super) file: Option<StagingFile>,
+    /// A job creates or removes the file.
+    pub(super) is_changing: bool,
+    /// A job writes runs to their segments.
+    pub(super) is_writing_out: bool,
+    /// It takes no more entries, and is removed when its runs are written.
+    pub(super) is_draining: bool,
+    /// It is not created again before this time.
+    pub(super) retry_us: u64,
+    pub(super) used_us: u64,
+    /// The next write, the partitions that wait for it, and the size that it may reach.
+    pub(super) writer: PageWriter,
+    pub(super) waiting: Vec<u32>,
+    pub(super) room: usize,
+    in_flight: Option<Write>,
+    spare_pages: BytesMut,
+    spare_slots: Vec<u32>,
+    /// The position of the next write.
+    head: u64,
+    /// Runs in the order in which they began. Written ones leave at the front only.
+    runs: VecDeque<Run>,
+    /// The runs that have reached [`RUN_BYTES`], and their size.
+    full_runs: Vec<Run>,
+    full_bytes: usize,
+}
+
+/// A write of the journal. It ends at [`Journal::head`].
+pub(super) struct Write {
+    pub(super) position: u64,
+    pub(super) slots: Vec<u32>,
+    /// The position of the operation in flight, and what follows it at the start of the file.
+    next: u64,
+    wrapped: Pieces,
+}
+
+#[derive(Clone)]
+pub(super) struct Run {
+    /// The slot that the partition had. Its store knows whether the file is still its own.
+    pub(super) slot: u32,
+    pub(super) file: File,
+    /// The position of its first byte in the segment, and that of the write with its first entry.
+    start: u64,
+    journaled_at: u64,
+    began_us: u64,
+}
+
+impl Run {
+    fn is_written(&self) -> bool {
+        self.file
+            .staged()
+            .is_none_or(|it| it.is_written(self.start))
+    }
+}
+
+impl Journal {
+    pub(super) fn new(log_dir: usize, directory: Arc<Path>) -> Journal {
+        Journal {
+            log_dir,
+            directory,
+            file: None,
+            is_changing: false,
+            is_writing_out: false,
+            is_draining: false,
+            retry_us: 0,
+            used_us: 0,
+            writer: PageWriter::default(),
+            waiting: Vec::new(),
+            room: 0,
+            in_flight: None,
+            spare_pages: BytesMut::new(),
+            spare_slots: Vec::new(),
+            head: 0,
+            runs: VecDeque::new(),
+            full_runs: Vec::new(),
+            full_bytes: 0,
+        }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.file.as_ref().map_or(0, |file| file.size)
+    }
+
+    /// Whether no record depends on it, as of the last [`Journal::reclaim`].
+    pub(super) fn is_unused(&self) -> bool {
+        self.runs.is_empty()
+            && self.waiting.is_empty()
+            && self.in_flight.is_none()
+            && !self.is_writing_out
+    }
+
+    /// Forgets the oldest runs that are written, and sets how much the next write may overwrite. Returns whether there
+    /// was such a run.
+    pub(super) fn reclaim(&mut self) -> bool {
+        let runs = self.runs.len();
+        while self.runs.front().is_some_and(Run::is_written) {
+            self.runs.pop_front();
+        }
+        let oldest = self.runs.front().map(|run| run.journaled_at);
+        let oldest = oldest.filter(|_| !Bug::StagingRecycledEarly.is_planted());
+        let pinned = oldest.or(self.in_flight.as_ref().map(|write| write.position));
+        let free = self.size() - (self.head - pinned.unwrap_or(self.head));
+        self.room = free.min(WRITE_BYTES_MAX) as usize;
+        self.runs.len() < runs
+    }
+
+    /// Begins the next write, unless one is in flight or no partition waits.
+    pub(super) fn write(&mut self, now: Now, out: &mut Outbox) {
+        if self.in_flight.is_some() || self.waiting.is_empty() {
+            return;
+        }
+        let pages = self.writer.finish(std::mem::take(&mut self.spare_pages));
+        let slots = std::mem::replace(&mut self.waiting, std::mem::take(&mut self.spare_slots));
+        let position = self.head;
+        self.head += pages.len() as u64;
+        self.used_us = now.monotonic_us;
+        let write = Write {
+            position,
+            slots,
+            next: position,
+            wrapped: Pieces::new(),
+        };
+        self.submit(write, pages.into(), out);
+        self.reclaim();
+    }
+
+    fn submit(&mut self, mut write: Write, mut pieces: Pieces, out: &mut Outbox) {
+        let StagingFile { file, size } = self.file.clone().expect("the journal is open");
+        let position = write.next % size;
+        if pieces.len() as u64 > size - position {
+            let first = pieces.split_to((size - position) as usize);
+            write.wrapped = std::mem::replace(&mut pieces, first);
+        }
+        self.in_flight = Some(write);
+        let token = Token::Partition {
+            slot: JOURNAL_SLOT,
+            operation: self.log_dir as u32,
+        };
+        let append = Operation::Append {
+            file,
+            position,
+            pieces,
+        };
+        out.operations.push((token, append));
+    }
+
+    /// Takes the end of an operation. Returns the write if that has ended too, for [`Journal::end_write`].
+    pub(super) fn on_appended(
+        &mut self,
+        mut pieces: Pieces,
+        result: io::Result<usize>,
+        out: &mut Outbox,
+    ) -> Option<(Write, io::Result<()>)> {
+        let mut write = self.in_flight.take().expect("a write is in flight");
+        let error = match result {
+            Ok(count) if write.next + count as u64 == self.head => {
+                self.spare_pages = pieces.pop_last().unwrap_or_default();
+                return Some((write, Ok(())));
+            }
+            Ok(0) => io::ErrorKind::WriteZero.into(),
+            Ok(count) => {
+                write.next += count as u64;
+                pieces.advance(count);
+                pieces.append(std::mem::take(&mut write.wrapped));
+                self.submit(write, pieces, out);
+                return None;
+            }
+            Err(error) => error,
+        };
+        self.head = write.position;
+        Some((write, Err(error)))
+    }
+
+    /// Notes what a write at `position` has added to a partition's staged bytes.
+    #[inline]
+    pub(super) fn note_growth(
+        &mut self,
+        position: u64,
+        slot: u32,
+        file: impl Fn() -> File,
+        growth: RunGrowth,
+        now: Now,
+    ) {
+        let run = || Run {
+            slot,
+            file: file(),
+            start: growth.start,
+            journaled_at: position,
+            began_us: now.monotonic_us,
+        };
+        if growth.before == 0 {
+            self.runs.push_back(run());
+        }
+        if growth.before >= RUN_BYTES {
+            self.full_bytes += growth.after - growth.before;
+        } else if growth.after >= RUN_BYTES {
+            self.full_runs.push(run());
+            self.full_bytes += growth.after;
+        }
+    }
+
+    /// All partitions of the write have been told.
+    pub(super) fn end_write(&mut self, mut write: Write) {
+        write.slots.clear();
+        self.spare_slots = write.slots;
+        self.reclaim();
+    }
+
+    /// Whether runs should be written before the next tick.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.full_bytes >= JOB_BYTES || self.runs.front().is_some_and(|it| self.is_in_the_way(it))
+    }
+
+    fn is_in_the_way(&self, run: &Run) -> bool {
+        self.head - run.journaled_at > self.size() / 4 * 3
+    }
+
+    /// The runs for the next job: the oldest ones that are due, then full ones.
+    pub(super) fn take_due(&mut self, now: Now) -> Vec<Run> {
+        let is_all_due = self.is_draining || now.monotonic_us >= self.used_us + PAUSE_US;
+        let is_due = |run: &&Run| {
+            is_all_due || now.monotonic_us >= run.began_us + RUN_AGE_US || self.is_in_the_way(run)
+        };
+        let old = self.runs.iter().take_while(is_due);
+        let old = old.filter(|run| !run.is_written()).take(JOB_SEGMENTS_MAX);
+        let mut due: Vec<Run> = old.cloned().collect();
+        let count = self.full_runs.len().min(JOB_SEGMENTS_MAX - due.len());
+        let full = self.full_runs.drain(..count);
+        due.extend(full.filter(|run| !run.is_written()));
+        self.full_bytes = self.full_runs.len() * RUN_BYTES;
+        due
+    }
+
+    /// Whether a write of runs that are too old has to follow the last one at once.
+    pub(super) fn is_behind(&self, now: Now) -> bool {
+        self.runs.front().is_some_and(|run| {
+            self.is_draining
+                || now.monotonic_us >= (run.began_us + RUN_AGE_US).min(self.used_us + PAUSE_US)
+        })
+    }
+}

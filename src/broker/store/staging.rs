@@ -1,0 +1,336 @@
+//! A partition's side of staging (`store/journal/staging`): small appends complete once they are in the shard's journal,
+//! and stay in memory until a job, or an append that is not staged, writes them to the segment.
+//!
+//! Staging begins with a marker for the active segment, and ends with a job on the lane that writes the rest and removes
+//! the marker. It ends before a roll, after a failed write of the journal, and before the store is quiet.
+
+use super::journal::staging::{MarkStaged, PageWriter, Unstage, space_for};
+use super::journal::{MarkerId, MarkerKind};
+use super::{Background, Event, Lane, Store, is_of_the_disk};
+use crate::io::{File, Pieces, StagedFile, StagedFiles};
+use crate::job::{self, Operations};
+use crate::log::{self, FileKind};
+use crate::mutation::bug::Bug;
+use crate::random::Random;
+use crate::types::Now;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A partition that gets more than this many bytes in a round is worth a write of its own.
+const APPEND_BYTES_MAX: usize = 16 * 1024;
+/// With more bytes than this in memory the disk is behind, and appends wait for it.
+const BACKLOG_BYTES_MAX: usize = 512 * 1024;
+/// After a longer pause, in microseconds, the size of a run says nothing about the next one.
+const STEADY_US: u64 = 1_000_000;
+
+#[derive(Default)]
+pub(super) struct Staging {
+    segment: Option<Box<StagedSegment>>,
+    /// The active segment could not get a marker.
+    is_refused: bool,
+    /// Retention would have rolled the segment, and does so when it looks again.
+    pub(super) delays_roll: bool,
+    /// A job of the shard writes the staged bytes.
+    is_writing_out: bool,
+}
+
+struct StagedSegment {
+    phase: Phase,
+    marker: MarkerId,
+    file: StagedFile,
+    /// The journal's directory.
+    journal: Arc<Path>,
+    /// The store is about to close, and cannot wait for disk space.
+    is_closing: bool,
+    /// As of the last append: its time, the bytes of its run, and all bytes in memory.
+    appended_us: u64,
+    run_bytes: usize,
+    backlog_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    Marking,
+    Staging,
+    /// Nothing is appended until the marker is gone.
+    Ending,
+    /// The store is offline. The journal keeps its records for the next start.
+    Abandoned,
+}
+
+/// What a staged append has added to its run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunGrowth {
+    /// The position of the run in the segment.
+    pub(crate) start: u64,
+    /// Its size in bytes.
+    pub(crate) before: usize,
+    pub(crate) after: usize,
+}
+
+impl Staging {
+    #[inline]
+    pub(super) fn is_quiet(&self) -> bool {
+        !self.is_writing_out && self.phase().is_none_or(|it| it == Phase::Abandoned)
+    }
+
+    /// Whether it has to end before the next batch is written.
+    #[inline]
+    pub(super) fn must_end(&self, is_roll_next: bool) -> bool {
+        self.phase()
+            .is_some_and(|phase| is_roll_next || phase == Phase::Ending)
+    }
+
+    /// A copy of the bytes that an append has to write before its own.
+    #[inline]
+    pub(super) fn unwritten(&self) -> Pieces {
+        match &self.segment {
+            Some(segment) => segment.file.bytes().copy(),
+            None => Pieces::new(),
+        }
+    }
+
+    /// That append has succeeded.
+    #[inline]
+    pub(super) fn written_through(&mut self) {
+        if let Some(segment) = &mut self.segment {
+            segment.file.bytes().release(u64::MAX);
+            segment.backlog_bytes = 0;
+        }
+    }
+
+    pub(super) fn rolled(&mut self) {
+        assert!(self.segment.is_none(), "staging ends before a roll");
+        self.is_refused = false;
+    }
+
+    #[inline]
+    fn phase(&self) -> Option<Phase> {
+        self.segment.as_ref().map(|segment| segment.phase)
+    }
+
+    fn segment_mut(&mut self) -> &mut StagedSegment {
+        self.segment.as_mut().expect("the segment is staged")
+    }
+}
+
+impl Store {
+    /// Whether the active segment has a marker, or may have one.
+    #[inline]
+    pub(crate) fn is_staging(&self) -> bool {
+        self.staging.segment.is_some()
+    }
+
+    /// Whether [`Store::stage`] may be called.
+    #[inline]
+    pub(crate) fn is_marked_for_staging(&self) -> bool {
+        self.staging.phase() == Some(Phase::Staging)
+    }
+
+    /// The room that the queued batches need in a journal, if they can go there.
+    #[inline]
+    pub(crate) fn staging_space(&self) -> Option<usize> {
+        let is_ready = self.wants_drive()
+            && self.health.is_faultless()
+            && !self.active.is_rolling()
+            && !self.durability.owes_topic_id()
+            && self.log.config().flush_messages == i64::MAX;
+        let backlog = self.staging.segment.as_ref().map(|it| it.backlog_bytes);
+        if !is_ready || backlog.is_some_and(|bytes| bytes > BACKLOG_BYTES_MAX) {
+            return None;
+        }
+        let (mut chunks, mut bytes) = (0, 0);
+        for queued in &self.queue {
+            chunks += queued.pieces.chunk_count();
+            bytes += queued.pieces.len();
+            if queued.staged.roll_first || bytes > APPEND_BYTES_MAX {
+                return None;
+            }
+        }
+        Some(space_for(chunks, bytes))
+    }
+
+    /// Has the active segment marked for the journal in that directory, unless it is or cannot be.
+    pub(crate) fn begin_staging(
+        &mut self,
+        journal: &Arc<Path>,
+        files: &Arc<StagedFiles>,
+        random: &mut Random,
+        out: &mut Operations,
+    ) {
+        if self.is_staging() || self.staging.is_refused || self.staging.delays_roll {
+            return;
+        }
+        let name = log::file_name(self.log.active_segment().base, FileKind::Log);
+        let marker = MarkerId::draw(MarkerKind::Staging, random);
+        self.staging.segment = Some(Box::new(StagedSegment {
+            phase: Phase::Marking,
+            marker,
+            file: files.register(self.directory.join(name), self.active.file()),
+            journal: journal.clone(),
+            is_closing: false,
+            appended_us: 0,
+            run_bytes: 0,
+            backlog_bytes: 0,
+        }));
+        let marker = marker.path(&self.directory);
+        self.in_flight
+            .submit(Background::MarkingStaged, MarkStaged { marker }, out);
+    }
+
+    pub(super) fn marked_for_staging(&mut self, result: io::Result<()>) -> Option<Event> {
+        match result {
+            Ok(()) if self.staging.phase() == Some(Phase::Marking) => {
+                self.staging.segment_mut().phase = Phase::Staging;
+            }
+            Ok(()) => {}
+            Err(error) => {
+                (self.staging.segment, self.staging.is_refused) = (None, true);
+                if is_of_the_disk(&error) && !self.is_offline() {
+                    return Some(self.fail_for_good("creating a marker", &error, true));
+                }
+            }
+        }
+        None
+    }
+
+    /// Copies the queued batches into a write of the journal, which [`Store::on_journaled`] completes.
+    #[inline]
+    pub(crate) fn stage(&mut self, writer: &mut PageWriter) {
+        let marker = self.staging.segment_mut().marker;
+        let count = match Bug::OnlyFirstBatchJournaled.is_planted() {
+            true => 1,
+            false => self.queue.len(),
+        };
+        for queued in self.queue.iter().take(count) {
+            let mut position = queued.staged.position as u32;
+            for chunk in queued.pieces.chunks() {
+                writer.push(marker, queued.staged.segment, position, chunk);
+                position += chunk.len() as u32;
+            }
+        }
+        self.in_flight.advance_lane();
+        self.lane = Lane::Journaling {
+            batches: self.queue.len(),
+        };
+    }
+
+    /// Completes the staged batches. If the journal could not be written they stay queued.
+    #[inline]
+    pub(crate) fn on_journaled(
+        &mut self,
+        is_written: bool,
+        now: Now,
+        out: &mut Operations,
+    ) -> Option<RunGrowth> {
+        let Lane::Journaling { batches } = self.lane else {
+            unreachable!("the store waits for the journal");
+        };
+        self.lane = Lane::Idle;
+        if self.is_offline() {
+            return None;
+        }
+        let completed = if is_written {
+            Some(self.keep_in_memory(batches, now, out))
+        } else {
+            // Some entries may be there, and other batches would take their positions if these fail.
+            self.staging.segment_mut().phase = Phase::Ending;
+            None
+        };
+        if self.is_shut() {
+            self.forget_queued();
+        }
+        completed
+    }
+
+    #[inline]
+    fn keep_in_memory(&mut self, batches: usize, now: Now, out: &mut Operations) -> RunGrowth {
+        let segment = self.staging.segment_mut();
+        let capacity = match now.monotonic_us < segment.appended_us + STEADY_US {
+            true => segment.run_bytes + segment.run_bytes / 4,
+            false => 0,
+        };
+        let position = self.queue[0].staged.position;
+        let last = &self.queue[batches - 1].staged;
+        let bytes = (last.position + u64::from(last.size) - position) as usize;
+        let queued = self.queue.iter().take(batches);
+        let chunks = queued.flat_map(|it| it.pieces.chunks());
+        let backlog = segment.file.bytes().push(position, chunks, capacity);
+        segment.appended_us = now.monotonic_us;
+        (segment.run_bytes, segment.backlog_bytes) = (backlog.run + bytes, backlog.total + bytes);
+        self.complete_appends(batches, bytes as u64, out);
+        RunGrowth {
+            start: position - backlog.run as u64,
+            before: backlog.run,
+            after: backlog.run + bytes,
+        }
+    }
+
+    /// Notes that a job of the shard writes the staged bytes of `file`, if that is this store's. Returns whether it is.
+    pub(crate) fn begin_write_out(&mut self, file: &File) -> bool {
+        let is_own = self.is_staging() && self.active.file().number() == file.number();
+        self.staging.is_writing_out |= is_own;
+        is_own
+    }
+
+    pub(crate) fn end_write_out(&mut self) {
+        self.staging.is_writing_out = false;
+    }
+
+    /// Begins to end staging. If something is in the way, the next append or the next call does.
+    pub(crate) fn end_staging(&mut self, out: &mut Operations) {
+        let Some(segment) = &mut self.staging.segment else {
+            return;
+        };
+        if segment.phase == Phase::Abandoned {
+            return;
+        }
+        segment.phase = Phase::Ending;
+        let is_marking = |it: &Background| matches!(it, Background::MarkingStaged);
+        if matches!(self.lane, Lane::Idle) && !self.in_flight.has(is_marking) {
+            let job = Unstage {
+                directory: segment.journal.clone(),
+                segment: self.active.file().clone(),
+                marker: segment.marker.path(&self.directory),
+            };
+            self.lane = Lane::Unstaging;
+            self.in_flight.submit_lane(job::operation(job), out);
+        }
+    }
+
+    /// [`Store::end_staging`] for a store that is about to close. If the records cannot be written, it goes offline.
+    pub(crate) fn close_staging(&mut self, out: &mut Operations) {
+        if let Some(segment) = &mut self.staging.segment {
+            segment.is_closing = true;
+            self.end_staging(out);
+        }
+    }
+
+    pub(super) fn unstaged(&mut self, result: io::Result<()>) -> Option<Event> {
+        let Err(error) = result else {
+            self.staging.segment = None;
+            return None;
+        };
+        let (is_disk, is_offline) = (is_of_the_disk(&error), self.is_offline());
+        if !(is_disk || is_offline || self.staging.segment_mut().is_closing) {
+            return Some(self.appends_failed(&error.to_string()));
+        }
+        self.abandon_staging();
+        (!is_offline).then(|| self.fail_for_good("writing staged records", &error, is_disk))
+    }
+
+    /// Leaves the staged records to the journal. The store has to go offline.
+    pub(crate) fn abandon_staging(&mut self) {
+        if let Some(segment) = &mut self.staging.segment {
+            segment.phase = Phase::Abandoned;
+        }
+    }
+
+    /// Gives up the staged records of a deleted partition, so that the journal does not keep them.
+    pub(crate) fn discard_staged(&mut self) {
+        if let Some(segment) = self.staging.segment.take() {
+            segment.file.bytes().discard();
+        }
+    }
+}
