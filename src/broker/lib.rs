@@ -150,6 +150,7 @@ pub mod internal {
     pub use crate::server::round::{Batch, Command, Host, Round};
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
+    pub use crate::store::journal::staging::{Unwritten, read_staged};
     pub use crate::store::journal::{Replayed, replay_journals};
     pub use crate::sys::tls::enable_key_choice;
     pub use crate::tiers::{

@@ -2,8 +2,8 @@
 
 use crate::disk::SimDisk;
 use crate::scenario::Plan;
-use crate::shard_moves;
 use crate::world::{Boot, Completions, Node, SimHost};
+use crate::{shard_moves, staging};
 use millstream::api::Endpoint;
 use millstream::config::BrokerConfig;
 use millstream::internal::{Batch, Command, Host, Round, Task};
@@ -24,8 +24,10 @@ impl Node for Round {
 
     fn run(&mut self, host: &mut SimHost<'_, Round>, completions: &mut Completions<Round>) {
         let arrived = self.worker().partitions_arrived();
+        let staged = self.worker().staged_appends();
         Round::run(self, host, self.poll_timeout(), completions);
         shard_moves::count(self.worker().partitions_arrived() - arrived);
+        staging::count(self.worker().staged_appends() - staged);
     }
 
     fn poll_timeout(&self) -> Option<u64> {
@@ -90,6 +92,7 @@ pub fn boot(plan: &Plan) -> Boot<Round> {
         ("auto.create.topics.enable", "false"),
         ("listeners", "PLAINTEXT://127.0.0.1:9092"),
     ];
+    settings.extend(staging::settings(plan.seed));
     let drawn = plan.settings.iter();
     settings.extend(drawn.map(|(name, value)| (name.as_str(), value.as_str())));
     let config = BrokerConfig::of(&settings).unwrap_or_else(|error| panic!("{error}"));

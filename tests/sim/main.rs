@@ -78,6 +78,7 @@ mod runs;
 mod scenario;
 mod several;
 mod shard_moves;
+mod staging;
 mod stepwise;
 mod tasks;
 mod toy;

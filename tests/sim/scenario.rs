@@ -196,6 +196,23 @@ impl Plan {
             .extend([End::Crash(Crash::PowerLoss), End::MidCall(Crash::PowerLoss)]);
         self
     }
+
+    /// The same plan without `flush.messages`, with more partitions, smaller segments and more crashes.
+    pub fn with_staged_topics(mut self) -> Plan {
+        let random = &mut Random::new(self.seed).fork("staged topics");
+        for wish in &mut self.wishes {
+            wish.partitions *= 2;
+            wish.configs.retain(|(name, _)| name != "flush.messages");
+            if !self.heavy && random.one_in(2) {
+                let bytes = random.magnitude(300_000, 1_000_000).to_string();
+                wish.configs.push(("internal.segment.bytes".into(), bytes));
+            }
+        }
+        let last = *random.pick(&[Crash::Kill, Crash::PowerLoss]);
+        self.ends
+            .extend([End::Crash(Crash::Kill), End::MidCall(last)]);
+        self
+    }
 }
 
 /// Settings with which the log of the offsets is compacted within a run; none in a third of the runs.

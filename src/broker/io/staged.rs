@@ -13,8 +13,8 @@ use std::io::{ErrorKind, Result};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub(crate) struct StagedBytes {
-    /// The handle through which the bytes are written.
-    writer: FileIdentity,
+    /// The handle through which the bytes are written, unless they are only to be read.
+    writer: Option<FileIdentity>,
     /// Never held across I/O.
     state: Mutex<State>,
 }
@@ -45,9 +45,9 @@ pub(crate) struct Backlog {
 }
 
 impl StagedBytes {
-    pub(super) fn new(writer: &File) -> StagedBytes {
+    pub(super) fn new(writer: Option<&File>) -> StagedBytes {
         StagedBytes {
-            writer: writer.identity(),
+            writer: writer.map(File::identity),
             state: Mutex::default(),
         }
     }
@@ -146,7 +146,8 @@ impl StagedBytes {
     pub(crate) fn write_out(&self, disk: &dyn Disk) -> Result<()> {
         let (mut position, runs) = self.snapshot();
         for run in runs {
-            let file = self.writer.upgrade().ok_or(ErrorKind::NotFound)?;
+            let file = self.writer.as_ref().and_then(FileIdentity::upgrade);
+            let file = file.ok_or(ErrorKind::NotFound)?;
             let mut rest = &run[..];
             while !rest.is_empty() {
                 let count = disk.write_at(&file, position, rest)?;
@@ -194,14 +195,6 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::Closer;
-    use std::sync::Arc;
-
-    struct Nobody;
-
-    impl Closer for Nobody {
-        fn close(&self, _: i32) {}
-    }
 
     fn push(staged: &StagedBytes, position: u64, bytes: &str) -> (usize, usize) {
         let backlog = staged.push(position, [bytes.as_bytes()].into_iter(), 0);
@@ -214,7 +207,7 @@ mod tests {
 
     #[test]
     fn bytes_are_read_from_memory_until_their_run_is_released() {
-        let staged = StagedBytes::new(&File::new(3, Arc::new(Nobody)));
+        let staged = StagedBytes::new(None);
         let memory = |text: &str| Residence::Memory(text.as_bytes().to_vec());
         assert_eq!(read(&staged, 0, 9), Residence::File(9));
         assert_eq!(push(&staged, 100, "abc"), (0, 0));

@@ -25,11 +25,18 @@ impl StagedFiles {
     /// Lets the segment at `path`, which is open for writing as `file`, have staged bytes.
     pub(crate) fn register(self: &Arc<Self>, path: PathBuf, file: &File) -> StagedFile {
         let bytes = file
-            .attach_staged(|| Arc::new(StagedBytes::new(file)))
+            .attach_staged(|| Arc::new(StagedBytes::new(Some(file))))
             .clone();
         self.lock().insert(path.clone(), bytes.clone());
         let files = self.clone();
         StagedFile { files, path, bytes }
+    }
+
+    /// Has the segment at `path` read as if it had these bytes at its end, `position`.
+    pub(crate) fn extend_for_reading(&self, path: PathBuf, position: u64, bytes: &[u8]) {
+        let staged = StagedBytes::new(None);
+        staged.push(position, std::iter::once(bytes), 0);
+        self.lock().insert(path, Arc::new(staged));
     }
 
     pub(crate) fn overlay<'a>(&'a self, disk: &'a dyn Disk) -> StagedDisk<'a> {

@@ -1,7 +1,7 @@
 //! What one broker holds: its copy of the metadata, and where its logs end.
 
 use super::{RecoverError, at, metadata_copy};
-use crate::io::{Disk, Entry, OpenMode};
+use crate::io::{Disk, Entry, OpenMode, StagedFiles};
 use crate::log::{self, Epochs, FileKind, Source as _, Stage, Walk};
 use crate::metadata::{self, MetaProperties, State};
 use crate::shard::RECOVERY_POINTS;
@@ -136,6 +136,11 @@ pub(super) fn read_as(
     };
     let checkpoint = read_text(disk, &root.join(RECOVERY_POINTS)).map_err(at(root))?;
     let recovery_points = log::parse_offsets(&checkpoint).unwrap_or_default();
+    let staged = StagedFiles::default();
+    for it in journal::staging::read_staged(disk, root).map_err(at(root))? {
+        staged.extend_for_reading(it.segment, it.position, &it.bytes);
+    }
+    let disk: &dyn Disk = &staged.overlay(disk);
     let mut replicas = Vec::new();
     for entry in entries(disk, root).map_err(at(root))? {
         if journal::is_file_name(&entry.name) {

@@ -295,6 +295,12 @@ impl Worker {
         &mut self.shard
     }
 
+    /// How many appends of this shard have gone through a staging journal.
+    #[cfg(feature = "mutations")]
+    pub fn staged_appends(&self) -> u64 {
+        self.shard.staged_appends()
+    }
+
     /// This worker's shard.
     pub fn shard(&self) -> ShardId {
         self.shard.id()

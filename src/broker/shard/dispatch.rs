@@ -321,6 +321,11 @@ impl Shard {
         self.partitions.enable_staging()
     }
 
+    #[cfg(feature = "mutations")]
+    pub(crate) fn staged_appends(&self) -> u64 {
+        self.partitions.staging_counters().appends
+    }
+
     /// Completes the appends of all partitions in a write of a staging journal.
     #[inline(never)]
     fn on_journal_appended(

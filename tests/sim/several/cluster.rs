@@ -169,7 +169,8 @@ pub fn config(plan: &Plan, machine: usize, is_single: bool) -> BrokerConfig {
         settings.push((name, list.join(",")));
     }
     let all = settings.iter().chain(&plan.settings);
-    let all: Vec<_> = all.map(|(name, value)| (*name, value.as_str())).collect();
+    let mut all: Vec<_> = all.map(|(name, value)| (*name, value.as_str())).collect();
+    all.extend(crate::staging::settings(plan.seed));
     BrokerConfig::of(&all).unwrap_or_else(|error| panic!("{error}"))
 }
 

@@ -6,6 +6,7 @@
 use super::{Fetch, FetchPart};
 use crate::api::leaders::Leaders;
 use crate::api::request::{Context, Head, Progress};
+use crate::io::{FileRange, Residence};
 use crate::limits;
 use crate::log::Isolation;
 use crate::mail::Elsewhere;
@@ -63,7 +64,7 @@ impl Fetch {
             return match response.encode(context, expected_bytes) {
                 Ok(frame) => Progress::Reply(Reply {
                     refusal: frame.refusal,
-                    ..response.fill(frame.bytes, &frame.holes)
+                    ..fill(frame.bytes, &frame.holes, response.uncopied_ranges())
                 }),
                 Err(why) => Progress::Disconnect(why),
             };
@@ -71,7 +72,7 @@ impl Fetch {
         let wanted_bytes = (limits::REPLY_BYTES_USUAL + expected_bytes).min(limits::PIECE_BYTES);
         let mut memory = context.pool.lend_for_read(wanted_bytes);
         let room = memory.capacity();
-        let holes = response.write_plain(&mut memory);
+        let (holes, ranges) = response.write_plain(&mut memory);
         let bytes = if memory.len() <= room {
             let bytes = memory.split();
             context.pool.give_back_read(memory, false);
@@ -80,7 +81,7 @@ impl Fetch {
             context.pool.forfeit();
             memory
         };
-        Progress::Reply(response.fill(bytes, &holes))
+        Progress::Reply(fill(bytes, &holes, ranges.into_iter()))
     }
 
     /// Leaves the parts that the response reports, in its order and with the records that it has room for. Counts
@@ -90,6 +91,7 @@ impl Fetch {
             self.parts.sort_unstable_by_key(|part| part.session.turn);
         }
         let (mut is_plain, mut copied_bytes, mut total) = (true, 0, 0);
+        let mut staged_bytes = 0;
         // The bytes of consecutive partitions of a topic are counted together.
         let mut uncounted: Option<(TopicId, u64)> = None;
         self.parts.retain(|part| {
@@ -113,7 +115,12 @@ impl Fetch {
                 } else if let Some((topic, bytes)) = uncounted.replace((topic, length)) {
                     context.metrics.bytes_out(topic, bytes);
                 }
-                if let Some(appended) = &part.appended {
+                if part
+                    .range()
+                    .is_some_and(|range| range.file.staged().is_some())
+                {
+                    staged_bytes += length as usize;
+                } else if let Some(appended) = &part.appended {
                     copied_bytes += appended.len().min(length as usize);
                 }
             }
@@ -142,7 +149,7 @@ impl Fetch {
             is_plain: is_plain
                 && total <= PLAIN_RECORD_BYTES_MAX
                 && self.parts.len() <= limits::FETCH_SESSION_PARTITIONS_MAX,
-            copied_bytes,
+            copied_bytes: copied_bytes + staged_bytes.min(limits::SESSION_COPIED_BYTES_MAX),
         }
     }
 }
@@ -160,8 +167,8 @@ impl<'a> Response<'a> {
         self.parts.chunk_by(|a, b| a.key.has_topic_of(&b.key))
     }
 
-    /// Writes the frame of a plain response into empty memory. Returns the places of the records that stay in files.
-    fn write_plain(&self, bytes: &mut BytesMut) -> Few<Hole> {
+    /// Writes the frame of a plain response into empty memory. Returns the records that stay in files, and their places.
+    fn write_plain(&self, bytes: &mut BytesMut) -> (Few<Hole>, Few<&'a FileRange>) {
         let version = self.head.version;
         let is_flexible = version >= 12;
         let end_structure = |bytes: &mut BytesMut| {
@@ -169,7 +176,8 @@ impl<'a> Response<'a> {
                 bytes.extend_from_slice(&[0]);
             }
         };
-        let (mut holes, mut hole_bytes) = (Few::new(), 0);
+        let (mut holes, mut ranges, mut hole_bytes) = (Few::new(), Few::new(), 0);
+        let mut copy_room = limits::SESSION_COPIED_BYTES_MAX;
         bytes.put_i32(0);
         bytes.put_i32(self.head.correlation_id);
         end_structure(bytes);
@@ -212,10 +220,16 @@ impl<'a> Response<'a> {
                 put_length(bytes, length as i32, is_flexible);
                 if let Some(records) = part.copied() {
                     bytes.extend_from_slice(records);
-                } else if length > 0 {
-                    let at = bytes.len();
-                    holes.push(Hole { at, length });
-                    hole_bytes += length;
+                    copy_room = copy_room.saturating_sub(length);
+                } else if let Some(range) = part.range().filter(|_| length > 0) {
+                    if length <= copy_room && copy_staged(range, bytes) {
+                        copy_room -= length;
+                    } else {
+                        let at = bytes.len();
+                        holes.push(Hole { at, length });
+                        ranges.push(range);
+                        hole_bytes += length;
+                    }
                 }
                 end_structure(bytes);
             }
@@ -224,7 +238,7 @@ impl<'a> Response<'a> {
         end_structure(bytes);
         let size = (bytes.len() - 4 + hole_bytes) as i32;
         bytes[..4].copy_from_slice(&size.to_be_bytes());
-        holes
+        (holes, ranges)
     }
 
     /// The frame of any response.
@@ -301,24 +315,46 @@ impl<'a> Response<'a> {
         }
     }
 
-    /// Puts the ranges of files into the holes of the frame.
-    fn fill(&self, bytes: BytesMut, holes: &[Hole]) -> Reply {
-        let mut bytes = bytes.freeze();
+    /// The records that [`Response::encode`] leaves in their files.
+    fn uncopied_ranges(&self) -> impl Iterator<Item = &'a FileRange> + use<'a> {
         let in_files = self.parts.iter().filter(|part| part.copied().is_none());
-        let mut ranges = in_files.filter_map(FetchPart::range);
-        let mut parts = Parts::with_capacity(holes.len() * 2 + 1);
-        let mut at = 0;
-        for hole in holes {
-            let range = ranges.next().expect("a range fills each hole");
-            parts.push(Part::Bytes(bytes.split_to(hole.at - at)));
-            parts.push(Part::File(range.clone()));
-            at = hole.at;
-        }
-        if !bytes.is_empty() {
-            parts.push(Part::Bytes(bytes));
-        }
-        Reply::from(parts)
+        in_files.filter_map(FetchPart::range)
     }
+}
+
+/// Puts the ranges of files into the holes of a frame.
+fn fill<'a>(
+    bytes: BytesMut,
+    holes: &[Hole],
+    mut ranges: impl Iterator<Item = &'a FileRange>,
+) -> Reply {
+    let mut bytes = bytes.freeze();
+    let mut parts = Parts::with_capacity(holes.len() * 2 + 1);
+    let mut at = 0;
+    for hole in holes {
+        let range = ranges.next().expect("a range fills each hole");
+        parts.push(Part::Bytes(bytes.split_to(hole.at - at)));
+        parts.push(Part::File(range.clone()));
+        at = hole.at;
+    }
+    if !bytes.is_empty() {
+        parts.push(Part::Bytes(bytes));
+    }
+    Reply::from(parts)
+}
+
+/// Appends a range that is staged in one piece. Returns whether it is.
+#[inline]
+fn copy_staged(range: &FileRange, into: &mut BytesMut) -> bool {
+    let copy = |bytes: &[u8]| {
+        let is_whole = bytes.len() as u64 == range.length;
+        if is_whole {
+            into.extend_from_slice(bytes);
+        }
+        is_whole
+    };
+    let staged = range.file.staged();
+    staged.is_some_and(|it| it.read(range.position, range.length, copy) == Residence::Memory(true))
 }
 
 /// The length of an array, of records or of a compact string; -1 for null.
@@ -486,11 +522,14 @@ mod tests {
                 };
                 let generic = head.encode(&response.message(|_| None)).unwrap();
                 let mut bytes = BytesMut::new();
-                let holes = response.write_plain(&mut bytes);
+                let (holes, ranges) = response.write_plain(&mut bytes);
                 assert_eq!(bytes, generic.bytes, "version {version}, {count} parts");
                 assert_eq!(holes, generic.holes, "version {version}, {count} parts");
                 let size = i32::from_be_bytes(bytes[..4].try_into().unwrap());
-                assert_eq!(response.fill(bytes, &holes).len(), 4 + size as u64);
+                assert_eq!(
+                    fill(bytes, &holes, ranges.into_iter()).len(),
+                    4 + size as u64
+                );
             }
         }
     }

@@ -986,6 +986,8 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.scrub.bytes.per.second",
             "millstream.scrub.interval.ms",
             "millstream.shard.balancing.enable",
+            "millstream.staging.bytes",
+            "millstream.staging.min.writes.per.second",
             "millstream.tail.cache.bytes",
             "millstream.unclean.recovery.timeout.ms",
             "millstream.writeback.bytes",

@@ -42,6 +42,7 @@ use super::ledger::Counts;
 use crate::runs::{Failure, attempt, number};
 use crate::several::transactions::explore;
 use crate::shard_moves::with_moves;
+use crate::staging::run_staged;
 use crate::trace::Detail;
 use kinds::Kind;
 use millstream::internal::Bug;
@@ -85,6 +86,14 @@ fn run(
     })?;
     counts.add("shard moves", moves);
     Ok(counts)
+}
+
+#[test]
+fn staged_records_are_served_too() {
+    let kinds = kinds::enabled();
+    run_staged(SEEDS, |seed, detail| {
+        run(seed, &kinds, None, detail).map(drop)
+    });
 }
 
 /// `SIM_EVERYTHING=300` runs so many seeds, from `SIM_FIRST` on, and `SIM_KINDS` restricts them (`kinds.rs`). `SIM_SEED=7`

@@ -17,6 +17,7 @@ mod replay;
 
 pub(crate) use page::{PageWriter, space_for};
 pub(super) use replay::replay;
+pub use replay::{Unwritten, read_staged};
 
 use super::block::BLOCK_BYTES;
 use crate::io::{Disk, File, OpenMode};
@@ -44,7 +45,7 @@ pub(crate) fn directory_name(shard: ShardId) -> String {
     format!("{DIRECTORY_PREFIX}{}{DIRECTORY_SUFFIX}", shard.0)
 }
 
-pub(crate) fn is_directory_name(name: &str) -> bool {
+fn is_directory_name(name: &str) -> bool {
     name.strip_prefix(DIRECTORY_PREFIX)
         .and_then(|name| name.strip_suffix(DIRECTORY_SUFFIX))
         .is_some_and(|shard| shard.parse::<u16>().is_ok())

@@ -11,12 +11,30 @@ use crate::types::Offset;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 
-/// Bytes that a segment's file lacks.
-pub(crate) struct Unwritten {
-    pub(crate) segment: PathBuf,
-    /// The length of the file.
-    pub(crate) position: u64,
-    pub(crate) bytes: Vec<u8>,
+/// Staged bytes that a segment's file lacks.
+#[derive(Debug)]
+pub struct Unwritten {
+    /// The file.
+    pub segment: PathBuf,
+    /// Its length.
+    pub position: u64,
+    /// What follows. The last batch may be torn, as in a segment.
+    pub bytes: Vec<u8>,
+}
+
+/// What a replay would append to the segments of a log directory. Takes no lock and changes nothing.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<Unwritten>> {
+    let (directories, mut unwritten) = (staging_directories(disk, log_dir)?, Vec::new());
+    if !directories.is_empty() {
+        let marked = find_markers(disk, log_dir, MarkerKind::Staging)?;
+        for directory in &directories {
+            unwritten.extend(read_journal(disk, directory, &marked, &mut 0)?);
+        }
+    }
+    Ok(unwritten)
 }
 
 /// Replays and removes the staging journals of any number of shards.
