@@ -52,6 +52,7 @@ impl Partitions {
     }
 
     /// Has a produce wait that its partition has queued.
+    #[inline(always)]
     pub(super) fn await_commit(&mut self, slot: u32, ack: PendingAck, out: &mut Outbox) {
         let is_leaving = self.env.is_leaving;
         let partition = self.slot(slot);
