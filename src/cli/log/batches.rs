@@ -4,8 +4,9 @@
 //! process that looks at the map.
 
 use millstream::batch::{Fault, HEADER_BYTES, Header, Record, contents, records, verify};
+use millstream::internal::Unwritten;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Chain, Cursor, ErrorKind, Read, Take};
 use std::path::Path;
 
 /// Bytes read at once; the buffer is larger only where a batch is.
@@ -13,8 +14,10 @@ const BUFFER_BYTES: usize = 1024 * 1024;
 
 /// Reads a file batch by batch.
 pub(super) struct Batches {
-    file: File,
+    /// The file, and the staged bytes that follow it.
+    file: Chain<Take<File>, Cursor<Vec<u8>>>,
     length: u64,
+    staged_bytes: u64,
     /// Where in the file the next batch starts.
     position: u64,
     buffer: Vec<u8>,
@@ -47,18 +50,28 @@ pub(super) enum Next<'a> {
 }
 
 impl Batches {
-    /// Opens a file.
-    pub(super) fn open(path: &Path) -> io::Result<Batches> {
+    /// Opens a file, and continues it with the staged bytes that a running broker has not written to it since.
+    pub(super) fn open(path: &Path, unwritten: Option<&Unwritten>) -> io::Result<Batches> {
         let file = File::open(path)?;
         let length = file.metadata()?.len();
+        let staged = unwritten
+            .and_then(|it| it.bytes.get(length.checked_sub(it.position)? as usize..))
+            .unwrap_or_default();
+        let staged_bytes = staged.len() as u64;
         Ok(Batches {
-            file,
-            length,
+            file: file.take(length).chain(Cursor::new(staged.to_vec())),
+            length: length + staged_bytes,
+            staged_bytes,
             position: 0,
             buffer: vec![0; BUFFER_BYTES],
             start: 0,
             end: 0,
         })
+    }
+
+    /// How many bytes at the end are only in a staging journal.
+    pub(super) fn staged_bytes(&self) -> u64 {
+        self.staged_bytes
     }
 
     /// The next batch, or what lies there instead. Nothing comes behind that.
@@ -200,7 +213,7 @@ mod tests {
         let end = file.len() as u64;
         file.extend(vec![0; 2 * BUFFER_BYTES]);
         let segment = Segment::of("whole", &file);
-        let mut batches = Batches::open(&segment.0).unwrap();
+        let mut batches = Batches::open(&segment.0, None).unwrap();
         let mut at = 0;
         for expected in &written {
             let Next::Batch(batch) = batches.next().unwrap() else {
@@ -225,10 +238,29 @@ mod tests {
     }
 
     #[test]
+    fn staged_bytes_continue_the_file_wherever_it_ends_by_now() {
+        let (log, size) = ([batch(10), batch(10), batch(10)].concat(), batch(10).len());
+        for (length, count) in [(0, 0), (size, 3), (size + 5, 3), (3 * size, 3)] {
+            let segment = Segment::of("staged", &log[..length]);
+            let unwritten = Unwritten {
+                segment: segment.0.clone(),
+                position: size as u64,
+                bytes: log[size..].to_vec(),
+            };
+            let mut batches = Batches::open(&segment.0, Some(&unwritten)).unwrap();
+            assert_eq!(batches.staged_bytes(), (count * size - length) as u64);
+            for _ in 0..count {
+                assert!(matches!(batches.next(), Ok(Next::Batch(it)) if it.check().is_ok()));
+            }
+            assert!(matches!(batches.next(), Ok(Next::End)), "{length}");
+        }
+    }
+
+    #[test]
     fn a_file_that_is_cut_while_it_is_read_is_an_error() {
         let first = batch(2 * BUFFER_BYTES);
         let segment = Segment::of("cut", &[&first[..], &first[..]].concat());
-        let mut batches = Batches::open(&segment.0).unwrap();
+        let mut batches = Batches::open(&segment.0, None).unwrap();
         assert!(matches!(batches.next().unwrap(), Next::Batch(_)));
         let file = File::options().write(true).open(&segment.0).unwrap();
         file.set_len(first.len() as u64 + 100).unwrap();

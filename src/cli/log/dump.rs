@@ -1,8 +1,9 @@
 //! `log dump`: what lies in the files, in order.
 
-use super::batches::{Batches, Next};
+use super::batches::Next;
 use super::describe::{batch_json, batch_line, record_json, record_line};
 use super::places::{Kind, entries, holds_metadata, is_directory, kind_of};
+use super::staged::Staged;
 use crate::failure::Failure;
 use crate::output::{Out, known};
 use crate::time;
@@ -45,9 +46,10 @@ pub(super) struct Dump {
 impl Dump {
     pub(super) fn print(self, writer: Box<dyn Write>) -> Result<(), Failure> {
         let mut out = Out::to(writer, self.json);
+        let mut staged = Staged::default();
         for path in &self.path {
             if is_directory(path)? {
-                self.directory(&mut out, path)?;
+                self.directory(&mut out, &mut staged, path)?;
                 continue;
             }
             let kind = kind_of(path).ok_or_else(|| {
@@ -57,26 +59,32 @@ impl Dump {
                 ))
                 .advise("give a .log, an index, a checkpoint or a directory")
             })?;
-            self.file(&mut out, path, kind)?;
+            self.file(&mut out, &mut staged, path, kind)?;
         }
         out.flush()
     }
 
-    fn directory(&self, out: &mut Out, path: &Path) -> Result<(), Failure> {
+    fn directory(&self, out: &mut Out, staged: &mut Staged, path: &Path) -> Result<(), Failure> {
         let (files, directories) = entries(path)?;
         for (file, kind) in files {
             let is_log = matches!(kind, Kind::Segment(_, FileKind::Log, _) | Kind::Batches);
             if is_log || !self.logs_only {
-                self.file(out, &file, kind)?;
+                self.file(out, staged, &file, kind)?;
             }
         }
         for directory in directories {
-            self.directory(out, &directory)?;
+            self.directory(out, staged, &directory)?;
         }
         Ok(())
     }
 
-    fn file(&self, out: &mut Out, path: &Path, kind: Kind) -> Result<(), Failure> {
+    fn file(
+        &self,
+        out: &mut Out,
+        staged: &mut Staged,
+        path: &Path,
+        kind: Kind,
+    ) -> Result<(), Failure> {
         let name = path.display().to_string();
         match out.json {
             true => out.object(&json!({ "type": "file", "path": name }))?,
@@ -84,7 +92,7 @@ impl Dump {
         }
         let unreadable = |error| Failure::new(format!("{name}: {error}"));
         if matches!(kind, Kind::Segment(_, FileKind::Log, _) | Kind::Batches) {
-            return self.batches(out, path);
+            return self.batches(out, staged, path);
         }
         let bytes = fs::read(path).map_err(unreadable)?;
         let text = || String::from_utf8_lossy(&bytes).into_owned();
@@ -189,10 +197,16 @@ impl Dump {
         Ok(())
     }
 
-    fn batches(&self, out: &mut Out, path: &Path) -> Result<(), Failure> {
+    fn batches(&self, out: &mut Out, staged: &mut Staged, path: &Path) -> Result<(), Failure> {
         let unreadable = |error| Failure::new(format!("{}: {error}", path.display()));
         let metadata = self.metadata || holds_metadata(path);
-        let mut batches = Batches::open(path).map_err(unreadable)?;
+        let mut batches = staged.open(path)?;
+        if let bytes @ 1.. = batches.staged_bytes() {
+            say(
+                out,
+                &format!("the last {bytes} bytes are only in a staging journal"),
+            )?;
+        }
         loop {
             let batch = match batches.next().map_err(unreadable)? {
                 Next::Batch(batch) => batch,

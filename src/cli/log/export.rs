@@ -1,9 +1,10 @@
 //! `log quarantine export`: the records of quarantine entries as JSON lines that `produce` reads.
 
-use super::batches::{Batch, Batches, Next};
+use super::batches::{Batch, Next};
 use super::describe::record_json;
 use super::places::{self, Kind};
 use super::quarantine::{Entry, failure};
+use super::staged::Staged;
 use crate::failure::Failure;
 use crate::output::Out;
 use millstream::log::{FileKind, Stage};
@@ -22,11 +23,12 @@ pub(super) fn print(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
         return Err(Failure::new(what).advise("choose one with --topic, or name an entry"));
     }
     let mut first_damage = None;
+    let mut staged = Staged::default();
     for entry in entries {
         let segments = segments(entry)?;
         let mut markers = Markers::default();
-        read(&segments, |batch| Ok(markers.note(batch)))?;
-        let damage = read(&segments, |batch| {
+        read(&mut staged, &segments, |batch| Ok(markers.note(batch)))?;
+        let damage = read(&mut staged, &segments, |batch| {
             if batch.header.is_control() || markers.is_aborted(batch) {
                 return Ok(true);
             }
@@ -56,6 +58,7 @@ fn segments(entry: &Entry) -> Result<Vec<PathBuf>, Failure> {
 
 /// Gives each intact batch once to `take`, which says whether it could decode it. Returns the first damaged place.
 fn read(
+    staged: &mut Staged,
     segments: &[PathBuf],
     mut take: impl FnMut(&Batch<'_>) -> Result<bool, Failure>,
 ) -> Result<Option<String>, Failure> {
@@ -65,7 +68,7 @@ fn read(
         .iter()
         .any(|path| path.extension().is_some_and(|stage| stage == "swap"));
     for path in segments {
-        let mut batches = Batches::open(path).map_err(|error| failure(path, &error))?;
+        let mut batches = staged.open(path)?;
         loop {
             let position = match batches.next().map_err(|error| failure(path, &error))? {
                 Next::End | Next::Rest { zero: true, .. } => break,

@@ -10,6 +10,7 @@ mod export;
 mod places;
 mod quarantine;
 mod replay;
+mod staged;
 mod verify;
 
 use super::failure::Failure;

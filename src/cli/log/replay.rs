@@ -15,7 +15,9 @@ use std::path::{Path, PathBuf};
 /// Writes a stopped broker's journals back to its segments, and removes them.
 ///
 /// The broker does this when it starts. After a crash or a power failure, run it before Apache Kafka or an earlier
-/// release opens the directories. It can be repeated, and does nothing after a clean shutdown.
+/// release opens the directories, and before you move or copy single partitions. Those brokers refuse to start beside a
+/// staging journal (`millstream.staging.*`): it has acknowledged records, so do not move or delete it. The command can be
+/// repeated, and does nothing after a clean shutdown.
 #[derive(Args)]
 pub(super) struct Replay {
     /// The directories of the broker's log.dirs.

@@ -4,8 +4,9 @@
 //! indexes by the scrubber's rules, the producer snapshots' CRC, and the checkpoints against the logs and
 //! their checksummed copies.
 
-use super::batches::{Batch, Batches, Next};
+use super::batches::{Batch, Next};
 use super::places::{Kind, entries, holds_metadata, is_directory, kind_of, partition_of};
+use super::staged::Staged;
 use crate::failure::Failure;
 use crate::output::Out;
 use clap::Args;
@@ -53,6 +54,9 @@ struct Findings {
     batches: u64,
     records: u64,
     bytes: u64,
+    staged: Staged,
+    /// The bytes that were only in staging journals.
+    staged_bytes: u64,
     /// Which file, and what is wrong with it.
     problems: Vec<(PathBuf, String)>,
 }
@@ -287,7 +291,8 @@ impl Findings {
         };
         walk.indexes.begin_segment(base, next_base, indexes);
         let unreadable = |error| Failure::new(format!("{}: {error}", path.display()));
-        let mut batches = Batches::open(path).map_err(unreadable)?;
+        let mut batches = self.staged.open(path)?;
+        self.staged_bytes += batches.staged_bytes();
         loop {
             let batch = match batches.next().map_err(unreadable)? {
                 Next::End => break,
@@ -425,11 +430,19 @@ impl Findings {
                 "batches": self.batches,
                 "records": self.records,
                 "bytes": self.bytes,
+                "staged_bytes": self.staged_bytes,
                 "problems": problems,
             }))?;
         } else {
             for (path, what) in &self.problems {
                 out.line(format!("{}: {what}", path.display()))?;
+            }
+            if self.staged_bytes > 0 {
+                out.line(format!(
+                    "{} bytes are only in staging journals: the broker or `millstream log replay` writes them to \
+                     their segments",
+                    self.staged_bytes
+                ))?;
             }
             let records = match self.shallow {
                 true => String::new(),
