@@ -42,7 +42,7 @@ fn list(
 }
 
 /// Offset and timestamp, of what must be found or not without an error.
-fn found(client: &mut Client, topic: &Topic, timestamp: i64) -> (i64, i64) {
+pub fn found(client: &mut Client, topic: &Topic, timestamp: i64) -> (i64, i64) {
     let response = list(client, NEWEST, topic, timestamp);
     assert_eq!(response.error_code, ErrorCode::NONE);
     (response.offset, response.timestamp)

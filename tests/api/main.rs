@@ -158,6 +158,7 @@ mod share_members;
 mod share_repairs;
 mod share_sessions;
 mod share_states;
+mod staging;
 mod start_checks;
 mod stats;
 mod streams_group_describe;
