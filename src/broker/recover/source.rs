@@ -137,8 +137,11 @@ pub(super) fn read_as(
     let checkpoint = read_text(disk, &root.join(RECOVERY_POINTS)).map_err(at(root))?;
     let recovery_points = log::parse_offsets(&checkpoint).unwrap_or_default();
     let staged = StagedFiles::default();
-    for it in journal::staging::read_staged(disk, root).map_err(at(root))? {
-        staged.extend_for_reading(it.segment, it.position, &it.bytes);
+    // The controller's own directory may not exist.
+    if !entries(disk, root).map_err(at(root))?.is_empty() {
+        for it in journal::staging::read_staged(disk, root).map_err(at(root))? {
+            staged.extend_for_reading(it.segment, it.position, &it.bytes);
+        }
     }
     let disk: &dyn Disk = &staged.overlay(disk);
     let mut replicas = Vec::new();
