@@ -112,6 +112,12 @@ pub fn write_again(disk: &dyn Disk, file: &File, bytes: Range<u64>) -> Result<()
         write_all_at(disk, file, position, &buffer[..count])?;
         position += count as u64;
     }
+    // The sync would write them too, but its failure is final and a full disk is not.
+    if let Some(staged) = file.staged()
+        && !Bug::SyncSkipsStaged.is_planted()
+    {
+        staged.write_out(disk)?;
+    }
     disk.sync(file)
         .map_err(|error| Error::other(NotSynced(error)))
 }

@@ -317,12 +317,14 @@ impl Store {
         self.log.end_segment();
     }
 
-    /// Closes the active segment, which has records: at once if no append is under way, and otherwise with the next one.
+    /// Closes the active segment, which has records: at once if no append is under way or staged, and otherwise with the next
+    /// append or call.
     pub(crate) fn roll_soon(&mut self, now: Now, out: &mut Operations) {
-        if matches!(self.lane, Lane::Idle) && self.log.staged() == 0 {
+        if matches!(self.lane, Lane::Idle) && self.log.staged() == 0 && !self.is_staging() {
             self.roll(self.log.log_end(), now, out);
         } else {
             self.log.end_segment();
+            self.end_staging(out);
         }
     }
 

@@ -43,6 +43,8 @@ struct StagedSegment {
     journal: Arc<Path>,
     /// The store is about to close, and cannot wait for disk space.
     is_closing: bool,
+    /// A write of the journal has failed, and may have left entries for batches that were never appended.
+    has_failed_entries: bool,
     /// As of the last append: its time, the bytes of its run, and all bytes in memory.
     appended_us: u64,
     run_bytes: usize,
@@ -170,6 +172,7 @@ impl Store {
             file: files.register(self.directory.join(name), self.active.file()),
             journal: journal.clone(),
             is_closing: false,
+            has_failed_entries: false,
             appended_us: 0,
             run_bytes: 0,
             backlog_bytes: 0,
@@ -234,8 +237,8 @@ impl Store {
         let completed = if is_written {
             Some(self.keep_in_memory(batches, now, out))
         } else {
-            // Some entries may be there, and other batches would take their positions if these fail.
-            self.staging.segment_mut().phase = Phase::Ending;
+            let segment = self.staging.segment_mut();
+            (segment.phase, segment.has_failed_entries) = (Phase::Ending, true);
             None
         };
         if self.is_shut() {
@@ -293,6 +296,7 @@ impl Store {
                 directory: segment.journal.clone(),
                 segment: self.active.file().clone(),
                 marker: segment.marker.path(&self.directory),
+                has_failed_entries: segment.has_failed_entries,
             };
             self.lane = Lane::Unstaging;
             self.in_flight.submit_lane(job::operation(job), out);

@@ -89,7 +89,7 @@ impl Segment {
             tail.due
                 .store(range.start + pacer.first_step_bytes(), Relaxed);
         }
-        tail.end.store(range.end, Relaxed);
+        tail.end.fetch_max(range.end, Relaxed);
         if let Some(excess) = range.end.checked_sub(tail.due.load(Relaxed)) {
             tail.due.store(
                 range.end + pacer.step_bytes - excess % pacer.step_bytes,

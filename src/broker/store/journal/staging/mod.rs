@@ -78,14 +78,17 @@ jobs! {
     }
 
     /// Writes the staged bytes of segments, of all that can be written. Succeeds if staging may go on: they were all
-    /// written without the reserve, and `free_bytes_min` are left.
-    WriteOut(disk, directory: Arc<Path>, segments: Vec<File>, free_bytes_min: u64) in Disk -> Result<()> {
-        let mut result = Ok(());
-        for segment in &segments {
-            let written = write_out(disk, &directory, segment);
-            result = result.and(written.and_then(|is_full| refuse_if(is_full)));
+    /// written, and `free_bytes_min` are left. The reserve is for a job that has every segment.
+    WriteOut(disk, directory: Arc<Path>, segments: Vec<File>, may_use_reserve: bool, free_bytes_min: u64)
+        in Disk -> Result<()>
+    {
+        let reserve = may_use_reserve.then_some(&*directory);
+        let results: Vec<Result<()>> = segments.iter().map(|it| write_out(disk, reserve, it)).collect();
+        results.into_iter().collect::<Result<()>>()?;
+        match disk.space(&directory)?.usable < free_bytes_min {
+            true => Err(ErrorKind::StorageFull.into()),
+            false => Ok(()),
         }
-        result.and_then(|()| refuse_if(disk.space(&directory)?.usable < free_bytes_min))
     }
 
     /// Creates the marker of a segment. It need not be durable, because staged records are not.
@@ -93,12 +96,17 @@ jobs! {
         disk.open(&marker, OpenMode::Create).map(drop)
     }
 
-    /// Writes the staged bytes of a segment, and voids its entries. The seal or truncation that follows makes that durable.
-    Unstage(disk, directory: Arc<Path>, segment: File, marker: PathBuf) in Disk -> Result<()> {
+    /// Writes the staged bytes of a segment, and voids its entries. The seal or truncation that follows makes that durable,
+    /// which is too late for the entries of a failed write: other batches take their positions.
+    Unstage(disk, directory: Arc<Path>, segment: File, marker: PathBuf, has_failed_entries: bool) in Disk -> Result<()> {
         if !Bug::UnstagedWithoutWrite.is_planted() {
-            write_out(disk, &directory, &segment)?;
+            write_out(disk, Some(&directory), &segment)?;
         }
-        files::unlink_if_there(disk, &marker)
+        files::unlink_if_there(disk, &marker)?;
+        match has_failed_entries {
+            true => files::sync_parent(disk, &marker),
+            false => Ok(()),
+        }
     }
 }
 
@@ -110,21 +118,14 @@ fn create(disk: &dyn Disk, directory: &Path, size: u64) -> Result<StagingFile> {
     Ok(StagingFile { file, size })
 }
 
-/// Returns whether that has taken the reserve.
-fn write_out(disk: &dyn Disk, directory: &Path, segment: &File) -> Result<bool> {
+/// On a full disk, gives up the reserve in that directory.
+fn write_out(disk: &dyn Disk, reserve: Option<&Path>, segment: &File) -> Result<()> {
     let staged = segment.staged().expect("the segment was registered");
-    match staged.write_out(disk) {
-        Err(error) if is_disk_full(&error) => {
+    match (staged.write_out(disk), reserve) {
+        (Err(error), Some(directory)) if is_disk_full(&error) => {
             files::unlink_if_there(disk, &directory.join(RESERVE))?;
-            staged.write_out(disk).map(|()| true)
+            staged.write_out(disk)
         }
-        result => result.map(|()| false),
-    }
-}
-
-fn refuse_if(is_full: bool) -> Result<()> {
-    match is_full {
-        true => Err(ErrorKind::StorageFull.into()),
-        false => Ok(()),
+        (result, _) => result,
     }
 }

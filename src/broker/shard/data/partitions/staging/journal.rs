@@ -41,6 +41,8 @@ pub(super) struct Journal {
     /// It is not created again before this time.
     pub(super) retry_us: u64,
     pub(super) used_us: u64,
+    /// When a job last began, each of which also checks the free space.
+    pub(super) checked_us: u64,
     /// The next write, the partitions that wait for it, and the size that it may reach.
     pub(super) writer: PageWriter,
     pub(super) waiting: Vec<u32>,
@@ -96,6 +98,7 @@ impl Journal {
             is_draining: false,
             retry_us: 0,
             used_us: 0,
+            checked_us: 0,
             writer: PageWriter::default(),
             waiting: Vec::new(),
             room: 0,
@@ -121,10 +124,8 @@ impl Journal {
             && !self.is_writing_out
     }
 
-    /// Forgets the oldest runs that are written, and sets how much the next write may overwrite. Returns whether there
-    /// was such a run.
-    pub(super) fn reclaim(&mut self) -> bool {
-        let runs = self.runs.len();
+    /// Forgets the oldest runs that are written, and sets how much the next write may overwrite.
+    pub(super) fn reclaim(&mut self) {
         while self.runs.front().is_some_and(Run::is_written) {
             self.runs.pop_front();
         }
@@ -133,7 +134,6 @@ impl Journal {
         let pinned = oldest.or(self.in_flight.as_ref().map(|write| write.position));
         let free = self.size() - (self.head - pinned.unwrap_or(self.head));
         self.room = free.min(WRITE_BYTES_MAX) as usize;
-        self.runs.len() < runs
     }
 
     /// Begins the next write, unless one is in flight or no partition waits.
@@ -247,9 +247,14 @@ impl Journal {
         self.head - run.journaled_at > self.size() / 4 * 3
     }
 
-    /// The runs for the next job: the oldest ones that are due, then full ones.
+    /// The runs for the next job: the oldest ones that are due, then full ones. A journal that drains gives all at once,
+    /// before other writes take the space of its reserve.
     pub(super) fn take_due(&mut self, now: Now) -> Vec<Run> {
-        let is_all_due = self.is_draining || now.monotonic_us >= self.used_us + PAUSE_US;
+        if self.is_draining {
+            let unwritten = self.runs.iter().filter(|run| !run.is_written());
+            return unwritten.cloned().collect();
+        }
+        let is_all_due = now.monotonic_us >= self.used_us + PAUSE_US;
         let is_due = |run: &&Run| {
             is_all_due || now.monotonic_us >= run.began_us + RUN_AGE_US || self.is_in_the_way(run)
         };
@@ -266,8 +271,7 @@ impl Journal {
     /// Whether a write of runs that are too old has to follow the last one at once.
     pub(super) fn is_behind(&self, now: Now) -> bool {
         self.runs.front().is_some_and(|run| {
-            self.is_draining
-                || now.monotonic_us >= (run.began_us + RUN_AGE_US).min(self.used_us + PAUSE_US)
+            now.monotonic_us >= (run.began_us + RUN_AGE_US).min(self.used_us + PAUSE_US)
         })
     }
 }

@@ -26,6 +26,8 @@ pub(crate) const JOURNAL_SLOT: u32 = u32::MAX - 1;
 const TICK_US: u64 = 100_000;
 /// A journal without a write for so long is removed.
 const IDLE_US: u64 = 10_000_000;
+/// An open journal checks the free space at least so often.
+const CHECK_US: u64 = 500_000;
 /// After an error no journal is created for so long.
 const RETRY_US: u64 = 10_000_000;
 
@@ -302,14 +304,15 @@ impl Partitions {
             }
             segments.push(run.file);
         }
-        if segments.is_empty() {
+        if segments.is_empty() && now.monotonic_us < journal.checked_us + CHECK_US {
             return;
         }
-        journal.is_writing_out = true;
+        (journal.is_writing_out, journal.checked_us) = (true, now.monotonic_us);
         self.staging.counters.segment_writes += segments.len() as u64;
         let job = WriteOut {
             directory: journal.directory.clone(),
             segments,
+            may_use_reserve: journal.is_draining,
             // Every shard may have a journal's worth of records to write.
             free_bytes_min: journal.size() * u64::from(self.env.shards),
         };
@@ -333,12 +336,14 @@ impl Partitions {
         }
         let journal = self.staging_journal(log_dir);
         journal.is_writing_out = false;
-        let has_progressed = journal.reclaim();
-        let is_due = journal.is_urgent() || journal.is_behind(now);
+        journal.reclaim();
+        // A journal that drains has had its try, until the next tick.
+        let is_due = !journal.is_draining
+            && (result.is_err() || journal.is_urgent() || journal.is_behind(now));
         if let Err(error) = &result {
             self.staging_failed(now, log_dir, error, out);
         }
-        if is_due && (has_progressed || result.is_ok()) {
+        if is_due {
             self.write_out(now, log_dir, out);
         }
     }
