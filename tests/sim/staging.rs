@@ -5,6 +5,7 @@
 //! `SIM_STAGING=1` has every seed of every simulation stage.
 
 use crate::broker::boot;
+use crate::disk::SimDisk;
 use crate::journal::run_seeds;
 use crate::random::Random;
 use crate::runs::{Failure, attempt, catch_all, number};
@@ -12,12 +13,20 @@ use crate::scenario::{Plan, play};
 use crate::several;
 use crate::shard_moves::with_moves;
 use crate::trace::Detail;
+use millstream::batch::crc32c;
 use millstream::internal::{Bug, Round};
 use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 pub const FIRST_SEED: u64 = 1_000_000_000;
 const SEEDS: u64 = 48;
+
+/// The sizes of a journal's page, of its checksum, and of the header of an entry.
+const PAGE_BYTES: usize = 4096;
+const PAGE_CRC_BYTES: usize = 4;
+const HEADER_BYTES: usize = 22;
 
 thread_local! {
     static APPENDS: Cell<u64> = const { Cell::new(0) };
@@ -38,6 +47,53 @@ pub fn settings(seed: u64) -> Vec<(&'static str, &'static str)> {
 
 pub fn count(appends: u64) {
     APPENDS.set(APPENDS.get() + appends);
+}
+
+/// What a disk holds of a segment: its file, and what staging journals add to its end.
+pub fn segment(disk: &SimDisk, path: &Path) -> Vec<u8> {
+    extended(disk, path, disk.content(path).expect("a file"))
+}
+
+/// The content of a segment's file, and what staging journals add to its end.
+pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
+    let partition = path.parent().expect("a partition");
+    let log_dir = partition.parent().expect("a log directory");
+    let names = disk.names(partition).unwrap_or_default();
+    let number_in = |name: &str, suffix| name.strip_suffix(suffix)?.parse::<usize>().ok();
+    let numbers = |suffix| names.iter().filter_map(move |name| number_in(name, suffix));
+    let markers: Vec<usize> = numbers(".txnindex.deleted").collect();
+    let base = number_in(&path.file_name().expect("a file").to_string_lossy(), ".log");
+    if markers.is_empty() || base != numbers(".log").max() {
+        return content;
+    }
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, it| sum << 8 | usize::from(*it));
+    let mut staged = BTreeMap::new();
+    for name in disk.names(log_dir).unwrap_or_default() {
+        if !name.starts_with("millstream.staging.") {
+            continue;
+        }
+        let journal = disk.content(&log_dir.join(name).join("journal"));
+        for page in journal.unwrap_or_default().chunks_exact(PAGE_BYTES) {
+            let (crc, mut rest) = page.split_at(PAGE_CRC_BYTES);
+            let (mut headers, mut own) = (Vec::new(), Vec::new());
+            while let Some(header) = rest.split_off(..HEADER_BYTES)
+                && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[20..]))
+            {
+                headers.extend_from_slice(header);
+                if markers.contains(&number(&header[..8])) && base == Some(number(&header[8..16])) {
+                    own.push((number(&header[16..20]), bytes.to_vec()));
+                }
+            }
+            if crc32c(&headers).to_be_bytes() == crc {
+                staged.extend(own);
+            }
+        }
+    }
+    for (position, bytes) in staged {
+        let present = content.len().checked_sub(position);
+        content.extend_from_slice(present.and_then(|at| bytes.get(at..)).unwrap_or_default());
+    }
+    content
 }
 
 /// Runs so many seeds from [`FIRST_SEED`] on, or `SIM_SEED`, and checks that they stage.

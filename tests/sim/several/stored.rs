@@ -4,6 +4,7 @@ use super::cluster::LOG_DIRS;
 use crate::disk::SimDisk;
 use crate::history::RecordId;
 use crate::records::identify;
+use crate::staging;
 use millstream::batch::{HEADER_BYTES, records, scan, verify};
 use millstream::log::Epochs;
 use millstream::metrics::LogReport;
@@ -59,10 +60,9 @@ pub fn segments(disk: &SimDisk, log: &LogReport) -> Vec<u8> {
             covered_below = last.map_or(0, |(_, header)| header.next_offset().0);
             bytes.extend(content);
         } else if base.parse::<i64>().expect("an offset") >= covered_below {
-            bytes.extend(
-                disk.content_without_flips(&directory.join(name))
-                    .expect("a file"),
-            );
+            let path = directory.join(name);
+            let content = disk.content_without_flips(&path).expect("a file");
+            bytes.extend(staging::extended(disk, &path, content));
         }
     }
     bytes
@@ -96,7 +96,7 @@ pub fn read_intact(disk: &SimDisk, topic: &str, index: i32, is_tiered: bool) -> 
             .find_map(|name| name.strip_suffix(".log")?.parse().ok());
         let (mut intact, mut next) = (Vec::new(), first.filter(|_| is_tiered).unwrap_or(0));
         for name in names.iter().filter(|name| name.ends_with(".log")) {
-            let bytes = disk.content(&directory.join(name)).expect("a file");
+            let bytes = staging::segment(disk, &directory.join(name));
             for (position, header) in scan(&bytes) {
                 let batch = &bytes[position..position + header.size()];
                 if header.base_offset.0 != next || verify(batch).is_err() {

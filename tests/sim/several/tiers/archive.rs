@@ -178,7 +178,7 @@ fn metadata_files(disk: &SimDisk) -> Vec<Vec<u8>> {
             let directory = log_dir.join(name);
             let names = disk.names(&directory).unwrap_or_default();
             let logs = names.iter().filter(|name| name.ends_with(".log"));
-            files.extend(logs.filter_map(|name| disk.content(&directory.join(name)).ok()));
+            files.extend(logs.map(|name| crate::staging::segment(disk, &directory.join(name))));
         }
     }
     files

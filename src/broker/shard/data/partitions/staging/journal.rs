@@ -245,6 +245,7 @@ impl Journal {
 
     fn is_in_the_way(&self, run: &Run) -> bool {
         self.head - run.journaled_at > self.size() / 4 * 3
+            && !Bug::StagingRecycledEarly.is_planted()
     }
 
     /// The runs for the next job: the oldest ones that are due, then full ones. A journal that drains gives all at once,
@@ -273,5 +274,57 @@ impl Journal {
         self.runs.front().is_some_and(|run| {
             now.monotonic_us >= (run.began_us + RUN_AGE_US).min(self.used_us + PAUSE_US)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::{Closer, StagedFiles};
+    use crate::types::Timestamp;
+
+    const PAGE: u64 = 4096;
+
+    struct Nobody;
+
+    impl Closer for Nobody {
+        fn close(&self, _: i32) {}
+    }
+
+    fn at(monotonic_us: u64) -> Now {
+        let wall = Timestamp(0);
+        Now { monotonic_us, wall }
+    }
+
+    #[test]
+    fn a_run_pins_its_entries_and_falls_due_by_age_or_position() {
+        let file = File::new(3, Arc::new(Nobody));
+        let mut journal = Journal::new(0, Path::new("/staging").into());
+        journal.file = Some(StagingFile {
+            file: file.clone(),
+            size: 8 * PAGE,
+        });
+        let staged = Arc::new(StagedFiles::default()).register("/segment".into(), &file);
+        staged.bytes().push(0, [&b"batch"[..]].into_iter(), 0);
+        let growth = RunGrowth {
+            start: 0,
+            before: 0,
+            after: 5,
+        };
+        journal.note_growth(10 * PAGE, 0, || file.clone(), growth, at(0));
+        let mut state = |head: u64, now_us: u64| {
+            (journal.head, journal.used_us) = (head * PAGE, now_us);
+            journal.reclaim();
+            (
+                journal.room as u64 / PAGE,
+                journal.take_due(at(now_us)).len(),
+            )
+        };
+        assert_eq!(state(11, RUN_AGE_US - 1), (7, 0));
+        assert_eq!(state(11, RUN_AGE_US), (7, 1));
+        assert_eq!(state(17, 0), (1, 1));
+        assert_eq!(state(18, 0), (0, 1));
+        staged.bytes().discard();
+        assert_eq!(state(18, 0), (8, 0));
     }
 }
