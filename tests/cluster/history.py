@@ -7,6 +7,7 @@ out of order. A log is checked when all replicas have all of it: nothing before 
 import hashlib
 import json
 import struct
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -17,7 +18,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from nodes import Failed, Node, say, wait
+from nodes import MILLSTREAM, Failed, Node, say, wait
 
 
 # -- logs
@@ -45,6 +46,17 @@ def log_bytes(node: Node, topic: str, partition: int, start: int = 0) -> bytes:
         segments[-1] = segments[-1][: sound(segments[-1])]
         segments[0] = segments[0][sound(segments[0], start) :]
     return b"".join(segments)
+
+
+def has_staged_records(node: Node, topic: str) -> bool:
+    """Whether a topic's segments on that node may still lack records that it has."""
+    partitions = [path for it in node.staging_log_dirs() for path in it.glob(f"{topic}-*[0-9]")]
+    segments = [last for it in partitions if (last := max(it.glob("*.log"), default=None))]
+    if not segments:
+        return False
+    command = [MILLSTREAM, "log", "verify", "--shallow", "--json", *segments]
+    report = subprocess.run(command, capture_output=True, check=False).stdout
+    return not report or json.loads(report)["staged_bytes"] > 0
 
 
 def sound(data: bytes, before: int = 1 << 62) -> int:
@@ -367,8 +379,9 @@ class History:
         return self.writer.errors[:5] + self.reader.errors[:5]
 
     def differences(self, nodes: list[Node]) -> list[str]:
-        """Which replicas are not equal."""
-        found = []
+        """Which replicas are not equal, or not complete in their files."""
+        topic = self.writer.topic
+        found = [f"{topic}: {node} has staged records" for node in nodes if has_staged_records(node, topic)]
         for partition in range(len(self.checked)):
             start = self.checked[partition].start
             try:

@@ -146,6 +146,10 @@ class Node:
     def log(self) -> str:
         return (self.directory / "log").read_text(errors="replace")
 
+    def staging_log_dirs(self) -> list[Path]:
+        """Those with a staging journal, whose segments may lack acknowledged records."""
+        return [it for it in self.log_dirs if any(it.glob("millstream.staging.*"))]
+
     def command(self) -> list[str]:
         text = "".join(f"{name}={value}\n" for name, value in self.properties.items())
         path = self.directory / "server.properties"
