@@ -230,7 +230,8 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     for file_system in ("ext4", "xfs"):
         yield suite(f"proofs/power-cuts-{file_system}", CI, HEAVY, "xfs",
                     f"tests/proofs/power_cuts {size(3, 50)} {file_system}")
-    yield suite("proofs/stale-journal", FULL, HEAVY, "java", "tests/clients/stale-journal.sh")
+    yield suite("proofs/stale-journal", FULL, HEAVY, "java", "tests/clients/stale-journal.sh stale kafka-fence")
+    yield suite("proofs/staging-fence", CI, LIGHT, "previous-release", "tests/clients/stale-journal.sh release-fence")
 
     yield suite("cluster/faults", DEFAULT, BUSY, "java python debian",
                 f"tests/cluster/faults --rounds {[3, 9, 200][level]}")
@@ -242,6 +243,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("doctor/findings", DEFAULT, BUSY, "python", "tests/doctor/run findings")
     yield suite("doctor/kafka", FULL, WHOLE, "java python", "tests/doctor/run kafka")
     yield suite("crash", DEFAULT, BUSY, "go", f"tests/crash/run.sh {size(4, 20)}")
+    yield suite("proofs/staging-kills", CI, HEAVY, "go", f"tests/crash/run.sh {size(3, 100)} staging")
     yield suite("walk", CI, BUSY, "java kcat prometheus python", "tests/walk")
     all_clients = "go node java-versions go-oldest python-older python-oldest"
     yield suite("cluster/mixed", DEFAULT, BUSY, f"kcat python java {size('', all_clients)}",
