@@ -216,6 +216,11 @@ impl<'a> Run<'a> {
     fn read_all(&mut self) -> Vec<Record> {
         let mut owed = self.committed();
         owed.retain(|record| self.is_owed(record));
+        for record in &owed {
+            // A log that has lost its end gives those offsets to new records.
+            let mut passes = self.passes.borrow_mut();
+            passes.destroyed.remove(&(record.0, record.1));
+        }
         for target in &self.targets {
             let offsets = || owed.iter().filter(|it| it.0 == *target).map(|it| it.1);
             let pass = Pass {
