@@ -174,8 +174,17 @@ fn after_a_crash_an_only_replica_serves_the_records_after_a_corrupt_batch() {
     for batches in [1, 2] {
         flip(&segment, batches * batch(&["a"]).len() as u64 - 2, 1);
     }
+    // The first batch has a wrong base offset too.
+    flip(&segment, 0, 1);
     let broker = Broker::start(&directory, &[]);
     assert_eq!(broker.client().append(&topic, 0, batch(&["d"])), 3);
+    until(
+        || {
+            broker.client().fetch(&topic, 0, 0);
+            broker.said()
+        },
+        |log| log.contains("offsets 0 to 1 of t-0 are corrupt"),
+    );
     let consumed = run_at(&broker, &["consume", "t", "--from", "2", "--exit"], b"");
     assert_eq!(consumed.out, "c\nd\n");
 }

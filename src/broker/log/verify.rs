@@ -18,7 +18,7 @@ use bytes::Bytes;
 use std::io;
 use std::ops::{Range, RangeInclusive};
 
-/// The most index entries that are tried in search of an intact batch beside a corrupt one.
+/// The most index entries, or batches, that are tried in search of an intact batch beside a corrupt one.
 const RESYNC_ENTRIES_MAX: usize = 4096;
 /// Bytes read at once during that search.
 const RESYNC_CHUNK_BYTES: usize = 16 * 1024;
@@ -500,7 +500,7 @@ impl Verifier {
         self.cursor = self.cursor.after(header);
     }
 
-    /// Moves from a corrupt batch to the next intact one: that behind it if its length is known, else one of the index.
+    /// Moves from a corrupt batch to the next intact one: that to which the lengths lead, or one of the index.
     fn skip(&mut self, log: &dyn Source, flaw: Flaw) -> io::Result<Corruption> {
         let mut walk = Walk::in_chunks(log, self.size.min(log.length()), RESYNC_CHUNK_BYTES);
         let from = self.cursor;
@@ -508,7 +508,7 @@ impl Verifier {
             Flaw::Length | Flaw::Crc => self.reframe(&mut walk, self.size.min(log.length()))?,
             Flaw::Offsets | Flaw::Epoch | Flaw::Missing => None,
         };
-        let mut resumed = None;
+        let (mut resumed, mut chained) = (None, None);
         let corrupt = reframed.or(walk.header(from.position)?);
         if let Some(header) = corrupt {
             let mut behind = from.position + header.size() as u64;
@@ -522,6 +522,9 @@ impl Verifier {
                 behind += following.size() as u64;
             }
             resumed = self.cursor_at(&mut walk, behind, from.next)?;
+            if resumed.is_none() {
+                chained = self.cursor_after_run(&mut walk, behind, from.next)?;
+            }
         }
         let mut entries = (self.entry..self.entries().len()).take(RESYNC_ENTRIES_MAX);
         while resumed.is_none()
@@ -531,7 +534,11 @@ impl Verifier {
                 .cursor_at_entry(&mut walk, entry, from.next)?
                 .filter(|it| it.position > from.position);
         }
-        self.cursor = resumed.unwrap_or(Cursor {
+        let nearest = chained
+            .into_iter()
+            .chain(resumed)
+            .min_by_key(|it| it.position);
+        self.cursor = nearest.unwrap_or(Cursor {
             position: self.size,
             next: self.offsets.end,
             epoch: None,
@@ -553,6 +560,25 @@ impl Verifier {
             offsets: from.next..self.cursor.next,
             flaw,
         })
+    }
+
+    /// The cursor after the adjacent corrupt batches from that position on, if their lengths lead to an intact one.
+    fn cursor_after_run(
+        &self,
+        walk: &mut Walk<'_>,
+        mut position: u64,
+        lowest: Offset,
+    ) -> io::Result<Option<Cursor>> {
+        for _ in 0..RESYNC_ENTRIES_MAX {
+            let Some(header) = walk.header(position)? else {
+                break;
+            };
+            position += header.size() as u64;
+            if let Some(cursor) = self.cursor_at(walk, position, lowest)? {
+                return Ok(Some(cursor));
+            }
+        }
+        Ok(None)
     }
 
     /// The true header of the batch at the cursor, if its format or one bit of its length is all that is wrong. The CRC

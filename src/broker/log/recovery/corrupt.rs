@@ -156,7 +156,7 @@ impl Loading<'_> {
             return Ok(None);
         };
         // A corrupt producer id or marker could leave a transaction open, or commit an aborted one.
-        if stored.is_transactional() || stored.is_control() || stored.base_offset != end {
+        if stored.is_transactional() || stored.is_control() {
             return Ok(None);
         }
         let after = position + stored.size() as u64;
@@ -186,6 +186,7 @@ impl Loading<'_> {
         let is_torn =
             next > self.files.recovery_point && may_be_torn(walk, position, after, length)?;
         Ok((!is_torn).then_some(Header {
+            base_offset: end,
             last_offset_delta,
             ..stored
         }))
