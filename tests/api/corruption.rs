@@ -10,7 +10,7 @@ use crate::command_line::run_at;
 use crate::findings::{apply, await_cleared, await_finding};
 use crate::members::until;
 use crate::records::{batch, builder, now_ms};
-use crate::three::Three;
+use crate::three::{Three, partition, reassign};
 use crate::write_txn_markers::{aborted, marker, open_transaction, read_committed, write};
 use millstream::batch::{Header, scan};
 use millstream::types::{ProducerEpoch, ProducerId, Timestamp};
@@ -134,6 +134,30 @@ fn reopening_a_repaired_log_does_not_truncate_its_corrupt_active_segment() {
     three.move_to(&topic, &[2, 3]);
     let appended = three.client(2).append(&topic, 0, batch(&["next"]));
     assert_eq!(appended, BATCHES as i64);
+}
+
+#[test]
+fn an_only_replica_that_crashes_during_a_reassignment_keeps_its_log() {
+    let mut three = Three::start(&[]);
+    let topic = three.topic_on("t", &[2]);
+    for value in ["a", "b", "c"] {
+        three.client(2).append(&topic, 0, batch(&[value]));
+    }
+    let segment = first_segment(three.broker(2), &topic);
+    three.take(3).stop();
+    let error = reassign(&mut three.client(1), &topic, Some(&[2, 3]));
+    assert_eq!(error, ErrorCode::NONE);
+    until(
+        || partition(&mut three.client(2), &topic).map(|it| it.replica_nodes.len()),
+        |replicas| *replicas == Some(2),
+    );
+    three.take(2).kill();
+    flip(&segment, 2 * batch(&["a"]).len() as u64 - 2, 1);
+    three.start_broker(3);
+    three.start_broker(2);
+    wait_for_isr(&three, &topic, 2);
+    let consumed = three.run("consume t --from 2 --exit", "");
+    assert_eq!(consumed.out, "c\n");
 }
 
 #[test]

@@ -128,13 +128,15 @@ impl LogToLoad {
     }
 
     pub(super) fn open(self, disk: &dyn Disk, tier: Tier) -> Result<OpenedLog, LoadFault> {
-        self.open_with(disk, tier, None)
+        let is_only_copy = !self.is_replicated;
+        self.open_with(disk, tier, is_only_copy, None)
     }
 
     fn open_with(
         mut self,
         disk: &dyn Disk,
         tier: Tier,
+        is_only_copy: bool,
         unwritten: Option<&UnwrittenSnapshot>,
     ) -> Result<OpenedLog, LoadFault> {
         let mut names = match names_in(disk, &self.directory) {
@@ -176,7 +178,7 @@ impl LogToLoad {
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
         // The broker replays its internal topics, and cannot skip a batch as a consumer can.
         let name = self.directory.file_name().unwrap_or_default();
-        let keeps_corrupt = !self.is_replicated && !name.as_encoded_bytes().starts_with(b"__");
+        let keeps_corrupt = is_only_copy && !name.as_encoded_bytes().starts_with(b"__");
         let mut opened = open_cut(
             disk,
             &self.directory,
@@ -605,6 +607,11 @@ impl log::Source for UnwrittenSnapshot {
 }
 
 jobs! {
+    /// Opens a log whose other replicas are all being added, and so may lack any of its records.
+    LoadOnlyCopy(disk, load: LogToLoad, is_tiered: bool) in Bulk -> Result<OpenedLog, LoadFault> {
+        load.open_with(disk, Tier::of(is_tiered), true, None)
+    }
+
     /// Opens a log with the producer snapshot at `offset`, which it has lost. That needs no free space, because only an
     /// open log can make any.
     LoadWithSnapshot(disk, load: LogToLoad, is_tiered: bool, offset: Offset, snapshot: Vec<u8>)
@@ -617,7 +624,8 @@ jobs! {
             .and_then(|()| disk.sync(&disk.open(&path, OpenMode::Write)?));
         if !written_or_removed(disk, written, &[path])? {
             tracing::warn!(directory = %load.directory.display(), "the disk is full: {name} is restored only in memory");
-            return load.open_with(disk, tier, Some(&UnwrittenSnapshot { offset, content: snapshot }));
+            let is_only_copy = !load.is_replicated;
+            return load.open_with(disk, tier, is_only_copy, Some(&UnwrittenSnapshot { offset, content: snapshot }));
         }
         disk.sync_directory(&load.directory)?;
         tracing::info!(directory = %load.directory.display(), "restored {name}");

@@ -80,7 +80,7 @@ pub use fetched::{FetchFault, Fetched};
 pub(crate) use full_disk::{is_disk_full, replace_checkpoint};
 pub use jobs::{Content, Conversion, Seal};
 pub use load::{LoadFault, LogToLoad, OpenedLog, Remembered, open_partition};
-pub(crate) use load::{LoadTiered, LoadWithSnapshot};
+pub(crate) use load::{LoadOnlyCopy, LoadTiered, LoadWithSnapshot};
 pub(crate) use metadata_copy::MetadataReset;
 pub use metadata_copy::MetadataWrite;
 pub use read::{Found, SCAN_BYTES, Scan, Slice, Want};

@@ -7,7 +7,7 @@ use crate::metadata::{Image, Resource};
 use crate::shard::Shard;
 use crate::shard::control::Checkpoints;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{LoadFault, LoadTiered, LogToLoad, OpenedLog};
+use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
 use crate::types::{Now, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -89,10 +89,39 @@ impl Shard {
         let log_dir = creation.partition.log_dir;
         *self.lifecycle.opening.loading.entry(log_dir).or_default() += 1;
         let is_tiered = self.may_have_remote_records(&creation.partition.topic);
-        self.open_log(load, is_tiered, out, move |shard, now, loaded, out| {
+        let is_only_copy = load.is_replicated && self.has_only_copy(creation.partition.id);
+        let then = move |shard: &mut Shard,
+                         now: Now,
+                         loaded: Result<OpenedLog, LoadFault>,
+                         out: &mut Outbox| {
             *shard.lifecycle.opening.loading.entry(log_dir).or_default() -= 1;
             shard.created(now, creation, loaded, out);
-        });
+        };
+        if is_only_copy {
+            self.partitions.env_mut().submit(
+                LoadOnlyCopy { load, is_tiered },
+                out,
+                move |shard: &mut Shard, _, now, loaded, out| then(shard, now, loaded, out),
+            );
+        } else {
+            self.open_log(load, is_tiered, out, then);
+        }
+    }
+
+    /// Whether all other replicas of the partition are being added, and none of them is known to have caught up.
+    fn has_only_copy(&self, id: PartitionId) -> bool {
+        let env = self.partitions.env();
+        let assigned = env.newest_image.partition(id.topic, id.index);
+        assigned.is_some_and(|(_, it)| {
+            let candidates = [&it.isr, &it.elr, &it.last_known_elr];
+            let mut others = it
+                .replicas
+                .iter()
+                .filter(|node| **node != env.config.node_id);
+            others.all(|node| {
+                it.adding.contains(node) && candidates.iter().all(|nodes| !nodes.contains(node))
+            })
+        })
     }
 
     /// Whether a topic is tiered, or was until `remote.log.delete.on.disable` ended that. This does not depend on the
