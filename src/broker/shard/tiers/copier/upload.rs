@@ -107,6 +107,13 @@ impl Attempt {
             && !self.is_cancelled.load(Relaxed);
         is_wanted.then_some(slot)
     }
+
+    fn is_of_resigned_only_replica(&self, partitions: &mut Partitions) -> bool {
+        let (id, env) = (self.segment.partition, partitions.env());
+        let assigned = env.newest_image.partition(id.topic, id.index);
+        let is_only = assigned.is_some_and(|(_, it)| it.replicas == [env.config.node_id]);
+        is_only && partitions.leading(id).is_err()
+    }
 }
 
 impl Copier {
@@ -262,6 +269,10 @@ impl Copier {
         out: &mut Outbox,
     ) {
         let Some(slot) = attempt.slot_if_wanted(partitions) else {
+            if uploaded.result.is_ok() && attempt.is_of_resigned_only_replica(partitions) {
+                // As after a crash, the next leadership deletes the objects unless the log has lost their records.
+                return self.end_upload(partitions, now, &attempt, None, out);
+            }
             return self.abandon(partitions, now, &attempt, None, out);
         };
         let segment = &attempt.segment;
