@@ -27,6 +27,8 @@ const SEEDS: u64 = 48;
 const PAGE_BYTES: usize = 4096;
 const PAGE_CRC_BYTES: usize = 4;
 const HEADER_BYTES: usize = 22;
+/// The bytes after each header that the checksum covers too.
+const CHECKED_BYTES: usize = 21;
 
 thread_local! {
     static APPENDS: Cell<u64> = const { Cell::new(0) };
@@ -80,8 +82,9 @@ pub fn extended(disk: &SimDisk, path: &Path, mut content: Vec<u8>) -> Vec<u8> {
                 && let Some(bytes @ [_, ..]) = rest.split_off(..number(&header[20..]))
             {
                 headers.extend_from_slice(header);
+                headers.extend(bytes.iter().take(CHECKED_BYTES));
                 if markers.contains(&number(&header[..8])) && base == Some(number(&header[8..16])) {
-                    own.push((number(&header[16..20]), bytes.to_vec()));
+                    own.push((number(&header[16..20]) % (1 << 31), bytes.to_vec()));
                 }
             }
             if crc32c(&headers).to_be_bytes() == crc {
@@ -135,6 +138,14 @@ fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<(), Box<Failure>> 
 #[test]
 fn one_broker_loses_no_staged_record_when_it_is_killed() {
     run_staged(seed_count(), |seed, detail| run(seed, None, detail));
+}
+
+#[test]
+fn torn_pages_of_the_journal_bring_no_stale_bytes_back() {
+    // A kill within a batch's header, and a power failure that keeps some sectors of a page.
+    for seed in [210, 237] {
+        run(FIRST_SEED + seed, None, Detail::Text).unwrap_or_else(|failure| panic!("{failure}"));
+    }
 }
 
 #[test]

@@ -441,7 +441,7 @@ fn lock(disk: &dyn Disk, path: &Path, made: &mut Vec<PathBuf>) -> io::Result<()>
     Ok(())
 }
 
-/// Restores what a power failure has taken from the segments, before anything reads them.
+/// Restores what a crash or a power failure has taken from the segments, before anything reads them.
 fn replay_journals(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     let replayed = store::journal::replay_journals(disk, path)?;
     if replayed.journals > 0 {

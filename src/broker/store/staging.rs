@@ -207,11 +207,8 @@ impl Store {
             false => self.queue.len(),
         };
         for queued in self.queue.iter().take(count) {
-            let mut position = queued.staged.position as u32;
-            for chunk in queued.pieces.chunks() {
-                writer.push(marker, queued.staged.segment, position, chunk);
-                position += chunk.len() as u32;
-            }
+            let (segment, position) = (queued.staged.segment, queued.staged.position as u32);
+            writer.push(marker, segment, position, queued.pieces.chunks());
         }
         self.in_flight.advance_lane();
         self.lane = Lane::Journaling {

@@ -1,13 +1,18 @@
-//! The staging journal's format: the blocks of [`block`], whose checksum covers only the entries' headers.
+//! The staging journal's format: the blocks of [`block`], with a checksum that leaves out what a batch's own covers.
 //!
-//! The entries hold batches, which have checksums of their own. Recovery checks those after a replay, as it checks
-//! everything beyond the recovery point.
+//! A page's checksum is that of each entry's header and first bytes, which include the CRC of a batch that begins there.
+//! An entry holds one batch or a part of one. The highest bit of its position says that it is not the first part.
 
 use super::super::block::{self, BLOCK_BYTES, CRC_BYTES, ENTRY_HEADER_BYTES, Entry};
 use super::super::marker::MarkerId;
 use crate::batch::crc32c;
 use crate::types::Offset;
 use bytes::{Buf, BytesMut};
+
+/// The bytes of a batch up to the end of its CRC.
+const CHECKED_BYTES: usize = 21;
+/// A segment is shorter than 2 GiB.
+const CONTINUATION: u32 = 1 << 31;
 
 /// The most by which so many chunks, with so many bytes in all, lengthen the finished pages of a writer beyond
 /// [`PageWriter::len`].
@@ -22,9 +27,9 @@ pub(crate) fn space_for(chunks: usize, bytes: usize) -> usize {
 #[derive(Default)]
 pub(crate) struct PageWriter {
     pages: BytesMut,
-    /// The end of the last page, which is still open, and the headers in it.
+    /// The end of the last page, which is still open, and what its checksum covers.
     page_end: usize,
-    headers: Vec<u8>,
+    checked: Vec<u8>,
 }
 
 impl PageWriter {
@@ -33,12 +38,26 @@ impl PageWriter {
         self.pages.len()
     }
 
+    /// Adds the batch that belongs at that position of a segment.
     #[inline]
-    pub(in crate::store) fn push(
+    pub(in crate::store) fn push<'a>(
         &mut self,
         marker: MarkerId,
         segment: Offset,
         mut position: u32,
+        chunks: impl Iterator<Item = &'a [u8]>,
+    ) {
+        for chunk in chunks {
+            self.push_chunk(marker, segment, &mut position, chunk);
+        }
+    }
+
+    #[inline]
+    fn push_chunk(
+        &mut self,
+        marker: MarkerId,
+        segment: Offset,
+        position: &mut u32,
         mut bytes: &[u8],
     ) {
         while !bytes.is_empty() {
@@ -51,14 +70,14 @@ impl PageWriter {
             let entry = Entry {
                 marker,
                 segment,
-                position,
+                position: *position,
                 bytes: part,
             };
             let header = entry.header();
-            self.headers.extend_from_slice(&header);
+            add_checked(&mut self.checked, &header, part);
             self.pages.extend_from_slice(&header);
             self.pages.extend_from_slice(part);
-            position += part.len() as u32;
+            *position = (*position + part.len() as u32) | CONTINUATION;
             bytes = rest;
         }
     }
@@ -80,18 +99,42 @@ impl PageWriter {
     fn close_page(&mut self) {
         if let Some(start) = self.page_end.checked_sub(BLOCK_BYTES) {
             self.pages.resize(self.page_end, 0);
-            let crc = crc32c(&self.headers).to_be_bytes();
+            let crc = crc32c(&self.checked).to_be_bytes();
             self.pages[start..start + CRC_BYTES].copy_from_slice(&crc);
-            self.headers.clear();
+            self.checked.clear();
         }
     }
 }
 
-/// The entries of a page; `None` if it is torn or a header is corrupt.
-pub(super) fn entries(mut page: &[u8]) -> Option<impl Iterator<Item = Entry<'_>>> {
-    let crc = page.try_get_u32().ok()?;
-    let headers: Vec<u8> = block::parse(page).flat_map(|it| it.header()).collect();
-    (crc32c(&headers) == crc).then(|| block::parse(page))
+#[inline(always)]
+fn add_checked(checked: &mut Vec<u8>, header: &[u8; ENTRY_HEADER_BYTES], bytes: &[u8]) {
+    checked.extend_from_slice(header);
+    match bytes.first_chunk::<CHECKED_BYTES>() {
+        Some(first) => checked.extend_from_slice(first),
+        None => checked.extend_from_slice(bytes),
+    }
+}
+
+/// A batch or a part of one.
+pub(super) struct Part<'a> {
+    pub(super) entry: Entry<'a>,
+    pub(super) begins_batch: bool,
+}
+
+/// The parts in a page; `None` if its checksum is wrong.
+pub(super) fn parts(mut page: &[u8]) -> Option<impl Iterator<Item = Part<'_>>> {
+    let (crc, mut checked) = (page.try_get_u32().ok()?, Vec::new());
+    for entry in block::parse(page) {
+        add_checked(&mut checked, &entry.header(), entry.bytes);
+    }
+    let parts = block::parse(page).map(|entry| Part {
+        begins_batch: entry.position & CONTINUATION == 0,
+        entry: Entry {
+            position: entry.position & !CONTINUATION,
+            ..entry
+        },
+    });
+    (crc32c(&checked) == crc).then_some(parts)
 }
 
 #[cfg(test)]
@@ -102,7 +145,7 @@ mod tests {
         let mut writer = PageWriter::default();
         for (id, bytes) in (0..).zip(chunks) {
             let before = writer.len() + space_for(1, bytes.len());
-            writer.push(MarkerId(id), Offset(7), 100, bytes);
+            writer.push(MarkerId(id), Offset(7), 100, [*bytes].into_iter());
             assert!(writer.page_end <= before, "{} bytes", bytes.len());
         }
         writer.finish(BytesMut::new())
@@ -116,12 +159,14 @@ mod tests {
             let pages = encode(&chunks);
             assert_eq!(pages.len() % BLOCK_BYTES, 0);
             let mut decoded = [Vec::new(), Vec::new(), Vec::new()];
-            for entry in pages
-                .chunks(BLOCK_BYTES)
-                .flat_map(|it| entries(it).unwrap())
+            for Part {
+                entry,
+                begins_batch,
+            } in pages.chunks(BLOCK_BYTES).flat_map(|it| parts(it).unwrap())
             {
                 let chunk = &mut decoded[entry.marker.0 as usize];
                 assert_eq!(entry.position as usize, 100 + chunk.len());
+                assert_eq!(begins_batch, chunk.is_empty());
                 chunk.extend_from_slice(entry.bytes);
             }
             assert_eq!(decoded, chunks);
@@ -129,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn page_with_a_corrupt_header_is_rejected() {
-        let page = encode(&[b"records"]);
-        for at in 0..CRC_BYTES + ENTRY_HEADER_BYTES {
+    fn page_is_rejected_for_any_byte_that_the_batch_does_not_check() {
+        let page = encode(&[&[7; 100]]);
+        for at in 0..CRC_BYTES + ENTRY_HEADER_BYTES + CHECKED_BYTES {
             let mut corrupt = page.clone();
             corrupt[at] ^= 1;
-            assert!(entries(&corrupt).is_none(), "{at}");
+            assert!(parts(&corrupt).is_none(), "{at}");
         }
-        assert_eq!(entries(&[0; BLOCK_BYTES]).unwrap().count(), 0);
+        assert_eq!(parts(&[0; BLOCK_BYTES]).unwrap().count(), 0);
     }
 }

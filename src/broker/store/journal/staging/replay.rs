@@ -1,9 +1,11 @@
 //! Appends the records of staging journals to their segments, before any log of the directory is opened.
 
-use super::super::block::{BLOCK_BYTES, Entry};
+use super::super::block::BLOCK_BYTES;
 use super::super::marker::MarkerKind;
 use super::super::replay::{Markers, Replayed, at, find_markers};
-use super::{JOURNAL, RESERVE, page};
+use super::page::{self, Part};
+use super::{JOURNAL, RESERVE};
+use crate::batch;
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, FileKind, Stage};
 use crate::store::files;
@@ -18,7 +20,7 @@ pub struct Unwritten {
     pub segment: PathBuf,
     /// Its length.
     pub position: u64,
-    /// What follows. The last batch may be torn, as in a segment.
+    /// What follows, up to the end of a batch.
     pub bytes: Vec<u8>,
 }
 
@@ -88,48 +90,71 @@ fn read_journal(
 ) -> Result<Vec<Unwritten>> {
     let journal = directory.join(JOURNAL);
     let content = files::read_if_there(disk, &journal).map_err(at(&journal))?;
-    let mut entries = Vec::new();
+    let mut parts = Vec::new();
     for page in content.iter().flat_map(|it| it.chunks(BLOCK_BYTES)) {
-        match page::entries(page) {
-            Some(found) => entries.extend(found.filter(|it| marked.contains(it.marker))),
+        match page::parts(page) {
+            Some(found) => parts.extend(found.filter(|it| marked.contains(it.entry.marker))),
             None => *invalid_pages += 1,
         }
     }
-    entries.sort_unstable_by_key(|entry| (entry.marker, entry.segment, entry.position));
+    let segment_of = |part: &Part<'_>| (part.entry.marker, part.entry.segment);
+    parts.sort_unstable_by_key(|part| (segment_of(part), part.entry.position));
     let mut unwritten = Vec::new();
-    for entries in entries.chunk_by(|a, b| (a.marker, a.segment) == (b.marker, b.segment)) {
-        for partition in marked.directories(entries[0].marker) {
-            unwritten.extend(missing_in(disk, partition, entries).map_err(at(partition))?);
+    for parts in parts.chunk_by(|a, b| segment_of(a) == segment_of(b)) {
+        for partition in marked.directories(parts[0].entry.marker) {
+            unwritten.extend(missing_in(disk, partition, parts).map_err(at(partition))?);
         }
     }
     Ok(unwritten)
 }
 
-/// What these entries of one segment, sorted by position, add to its file without a hole.
-fn missing_in(
-    disk: &dyn Disk,
-    partition: &Path,
-    entries: &[Entry<'_>],
-) -> Result<Option<Unwritten>> {
-    let base = entries[0].segment;
+/// What these parts of one segment, sorted by position, add to its file.
+fn missing_in(disk: &dyn Disk, partition: &Path, parts: &[Part<'_>]) -> Result<Option<Unwritten>> {
+    let base = parts[0].entry.segment;
     if last_segment(disk, partition)? != Some(base) {
         return Ok(None);
     }
     let segment = partition.join(log::file_name(base, FileKind::Log));
     let position = disk.info(&disk.open(&segment, OpenMode::Read)?)?.length;
-    let mut bytes = Vec::new();
-    for entry in entries {
-        let end = position + bytes.len() as u64;
-        let Some(present) = end.checked_sub(entry.position.into()) else {
-            break;
-        };
-        bytes.extend_from_slice(entry.bytes.get(present as usize..).unwrap_or_default());
+    let bytes = intact_batches_after(position, parts);
+    let last = parts[parts.len() - 1].entry;
+    let end = u64::from(last.position) + last.bytes.len() as u64;
+    if let lost @ 1.. = end.saturating_sub(position + bytes.len() as u64) {
+        let segment = segment.display();
+        tracing::warn!(
+            "{lost} staged bytes of {segment} are torn or follow a hole, and are dropped"
+        );
     }
     Ok((!bytes.is_empty()).then_some(Unwritten {
         segment,
         position,
         bytes,
     }))
+}
+
+/// The bytes from `position` on, up to the first hole or invalid batch. A torn page keeps sectors of older entries, which
+/// recovery would take for corruption and not for the end of the log.
+fn intact_batches_after(position: u64, parts: &[Part<'_>]) -> Vec<u8> {
+    let start_of = |part: &Part<'_>| u64::from(part.entry.position);
+    let Some(first) = parts
+        .iter()
+        .rposition(|it| it.begins_batch && start_of(it) <= position)
+    else {
+        return Vec::new();
+    };
+    let (start, mut bytes) = (start_of(&parts[first]), Vec::new());
+    for part in &parts[first..] {
+        if start_of(part) != start + bytes.len() as u64 {
+            break;
+        }
+        bytes.extend_from_slice(part.entry.bytes);
+    }
+    let ends = batch::scan(&bytes).map_while(|(at, header)| {
+        let end = at + header.size();
+        header.crc_holds(&bytes[at..end]).then_some(end)
+    });
+    let intact = (position - start) as usize..ends.last().unwrap_or(0);
+    bytes.get(intact).unwrap_or_default().to_vec()
 }
 
 fn last_segment(disk: &dyn Disk, partition: &Path) -> Result<Option<Offset>> {
@@ -139,4 +164,40 @@ fn last_segment(disk: &dyn Disk, partition: &Path) -> Result<Option<Offset>> {
         _ => None,
     });
     Ok(bases.max())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::marker::MarkerId;
+    use super::super::PageWriter;
+    use super::*;
+    use crate::batch::Builder;
+    use crate::types::{LeaderEpoch, Timestamp};
+
+    #[test]
+    fn replay_continues_the_file_with_whole_intact_batches() {
+        let (mut writer, mut segment) = (PageWriter::default(), Vec::new());
+        for offset in 0..4 {
+            let mut builder = Builder::new(Offset(offset), LeaderEpoch(0));
+            builder.push(Timestamp(0), None, Some(&[1; 3000]), &[]);
+            let (batch, position) = (builder.finish(), segment.len() as u32);
+            writer.push(MarkerId(1), Offset(0), position, [&batch[..]].into_iter());
+            segment.extend_from_slice(&batch);
+        }
+        let size = segment.len() / 4;
+        let after = |position: usize, pages: &[u8]| {
+            let parts = pages.chunks(BLOCK_BYTES).filter_map(page::parts);
+            intact_batches_after(position as u64, &parts.flatten().collect::<Vec<_>>())
+        };
+        let mut pages = writer.finish(Default::default());
+        for position in [0, 10, size, 2 * size - 1, 4 * size] {
+            assert_eq!(after(position, &pages), segment[position..]);
+        }
+        assert_eq!(after(5 * size, &pages), []);
+        assert_eq!(after(0, &pages[..BLOCK_BYTES]), segment[..size]);
+        assert_eq!(after(0, &pages[BLOCK_BYTES..]), []);
+        pages[2 * BLOCK_BYTES - 100] ^= 1;
+        assert_eq!(after(10, &pages), segment[10..2 * size]);
+        assert_eq!(after(3 * size, &pages), segment[3 * size..]);
+    }
 }
