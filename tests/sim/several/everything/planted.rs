@@ -47,7 +47,7 @@ const SEARCHES: &[Search] = &[
     search(Bug::EpochsNotChecked, &[Epochs], 9754).among(flips_epochs_of_archive),
     search(Bug::ArchiveIgnored, &[Rebuild, Rebuild], 829).with(&[SoleReplica]),
     search(Bug::LeadershipNotConfirmed, &[Pause], 153).among(has_long_sessions),
-    search(Bug::ShareBatchNotVerified, &[Segment], 8326).among(is_shared_first),
+    search(Bug::ShareBatchNotVerified, &[Segment], 8671).among(is_shared_first),
     search(Bug::MissingStoreEndsNode, &[NoStore], 65),
     search(Bug::RemoteMetadataNotRebuilt, &[RemoteMetadata], 7830)
         .with(&[SoleRemoteMetadata, Outage])
