@@ -37,6 +37,11 @@
 //! on shard 0. A broker follows the log of either, or of Apache Kafka's controllers ([`cluster`]), replays it into a new
 //! [`metadata::Image`], and installs that on every shard, which opens, configures and deletes logs accordingly.
 //!
+//! # Staging
+//!
+//! Under load, the small appends of a round share one write to a journal, and stay in memory until a job writes them to
+//! their segments (`store/journal/staging`). Jobs and connections see them as the end of the segment's file.
+//!
 //! # Replication
 //!
 //! The image names each partition's leader and epoch. Followers fetch over their shard's own connections
