@@ -93,4 +93,13 @@ mod tests {
         let explicit = with_memory(256, &[(DEDUPE, "134217728")]);
         assert_eq!(explicit.cleaner.dedupe_bytes, 128 << 20);
     }
+
+    #[test]
+    fn staging_journals_share_a_sixteenth_of_the_memory_by_default() {
+        let shards = ("num.shards", "4");
+        assert_eq!(with_memory(256, &[shards]).staging_bytes(), Some(4 << 20));
+        assert_eq!(with_memory(8192, &[shards]).staging_bytes(), Some(64 << 20));
+        let explicit = with_memory(256, &[shards, ("millstream.staging.bytes", "67108864")]);
+        assert_eq!(explicit.staging_bytes(), Some(64 << 20));
+    }
 }

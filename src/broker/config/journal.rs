@@ -10,7 +10,13 @@ const STAGING_BYTES_MIN: u64 = 32 * 1024;
 impl BrokerConfig {
     /// The maximum size of a shard's staging journal in each log directory; `None` if nothing is staged.
     pub(crate) fn staging_bytes(&self) -> Option<u64> {
-        let bytes: u64 = self.number("millstream.staging.bytes");
+        const NAME: &str = "millstream.staging.bytes";
+        let mut bytes: u64 = self.number(NAME);
+        if !self.is_set(NAME) {
+            // All journals together get half a budget.
+            let shares = 2 * usize::from(self.shards) * self.log_dirs.len().max(1);
+            bytes = (self.fitted_budget(bytes as usize * shares) / shares) as u64;
+        }
         (bytes > 0).then_some(bytes.max(STAGING_BYTES_MIN))
     }
 
