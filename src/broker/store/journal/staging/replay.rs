@@ -193,9 +193,9 @@ mod tests {
         for position in [0, 10, size, 2 * size - 1, 4 * size] {
             assert_eq!(after(position, &pages), segment[position..]);
         }
-        assert_eq!(after(5 * size, &pages), []);
+        assert!(after(5 * size, &pages).is_empty());
         assert_eq!(after(0, &pages[..BLOCK_BYTES]), segment[..size]);
-        assert_eq!(after(0, &pages[BLOCK_BYTES..]), []);
+        assert!(after(0, &pages[BLOCK_BYTES..]).is_empty());
         pages[2 * BLOCK_BYTES - 100] ^= 1;
         assert_eq!(after(10, &pages), segment[10..2 * size]);
         assert_eq!(after(3 * size, &pages), segment[3 * size..]);
