@@ -1,9 +1,9 @@
 //! Decides how records fetched from another replica repair a damaged range.
 
 use super::Integrity;
-use crate::batch::Header;
+use crate::batch::{self, Header};
 use crate::log::{Corruption, Epochs, Flaw};
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::ops::Range;
 
 /// The most bytes that a splice removes or inserts. Both are held in memory.
@@ -116,6 +116,23 @@ fn covering(offsets: Range<Offset>, records: &[u8], epochs: &Epochs) -> Option<u
     (next == offsets.end || is_passed).then_some(length)
 }
 
+/// The length of the records up to their last batch of `epoch`, which this log has after its gap. Both logs then come from
+/// that epoch's leader, so they agree before it, also on epochs that began in the gap: a checkpoint that was rebuilt from the
+/// remaining batches lacks those.
+fn agreed_length(records: &[u8], epoch: Option<LeaderEpoch>) -> usize {
+    let (mut length, mut previous) = (0, LeaderEpoch(0));
+    for (at, header) in batch::scan(records) {
+        if header.leader_epoch < previous || Some(header.leader_epoch) > epoch {
+            break;
+        }
+        previous = header.leader_epoch;
+        if Some(previous) == epoch {
+            length = at + header.size();
+        }
+    }
+    length
+}
+
 /// The intact batches with which another replica's records begin to fill these offsets: their bytes, and the offset
 /// after them. They have no gap unless `may_skip`.
 fn filling(
@@ -125,6 +142,7 @@ fn filling(
     may_skip: bool,
 ) -> Option<(usize, Offset)> {
     let (mut length, mut next) = (0, offsets.start);
+    let agreed_length = agreed_length(records, epochs.epoch_of(offsets.end));
     // A message of format 0 or 1 has no leader epoch, and a compressed one has the offset of its last record.
     while let Some(header) = Header::find(&records[length..])
         && let Some(batch) = records[length..].get(..header.size())
@@ -133,6 +151,7 @@ fn filling(
         && header.last_offset() < offsets.end
         && header.crc_holds(batch)
         && (header.is_legacy()
+            || length < agreed_length
             || epochs
                 .epoch_of(header.base_offset)
                 .is_none_or(|epoch| epoch == header.leader_epoch))
@@ -140,4 +159,33 @@ fn filling(
         (length, next) = (length + batch.len(), header.next_offset());
     }
     (length > 0).then_some((length, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::Builder;
+    use crate::types::Timestamp;
+
+    /// How far batches of these epochs fill the offsets 10 to 12 of a log with epoch 1 before them and epoch 4 after.
+    fn filled_to(batch_epochs: &[i32]) -> Option<i64> {
+        let mut epochs = Epochs::default();
+        epochs.assign(LeaderEpoch(1), Offset(0));
+        epochs.assign(LeaderEpoch(4), Offset(13));
+        let mut records = Vec::new();
+        for (offset, epoch) in (10..).zip(batch_epochs) {
+            let mut builder = Builder::new(Offset(offset), LeaderEpoch(*epoch));
+            builder.push(Timestamp(0), None, Some(b"value"), &[]);
+            records.extend(builder.finish());
+        }
+        filling(Offset(10)..Offset(13), &records, &epochs, false).map(|(_, next)| next.0)
+    }
+
+    #[test]
+    fn epochs_that_began_in_a_gap_are_taken_from_a_replica_that_has_the_epoch_after_it() {
+        assert_eq!(filled_to(&[1, 4, 4]), Some(13));
+        assert_eq!(filled_to(&[2, 3, 3, 4]), Some(13));
+        assert_eq!(filled_to(&[1, 2, 2, 2]), Some(11), "that replica diverges");
+        assert_eq!(filled_to(&[5, 4, 4]), None);
+    }
 }
