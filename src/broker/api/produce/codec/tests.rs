@@ -1,3 +1,5 @@
+//! The direct codec against the generic one, in every version.
+
 use super::super::{Asked, is_transactional};
 use super::*;
 use crate::api::leaders::Leaders;
