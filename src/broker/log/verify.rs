@@ -573,6 +573,10 @@ impl Verifier {
             let Some(header) = walk.header(position)? else {
                 break;
             };
+            // An intact batch was refused for its successor's offsets, so that one is no place to resume.
+            if walk.crc_holds(position, &header)? {
+                break;
+            }
             position += header.size() as u64;
             if let Some(cursor) = self.cursor_at(walk, position, lowest)? {
                 return Ok(Some(cursor));

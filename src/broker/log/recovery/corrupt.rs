@@ -224,13 +224,14 @@ fn differ_in_one_bit(a: Offset, b: Offset) -> bool {
     (a.0 ^ b.0).count_ones() == 1
 }
 
-/// Whether a sector with bytes between `start` and `end` ends with zeros, as after an append that has not reached it.
+/// Whether a sector with bytes between `start` and `end` ends with zeros, as after an append that has not reached it. The
+/// last one is also looked at as if the file ended at `end`, because a replay of staged batches may have filled it since.
 fn may_be_torn(walk: &mut Walk<'_>, start: u64, end: u64, length: u64) -> io::Result<bool> {
-    for sector in start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
-        let first = sector * SECTOR_BYTES;
-        let size = SECTOR_BYTES.min(length - first);
-        let count = size.min(UNWRITTEN_BYTES);
-        let tail = walk.window(first + size - count, count as usize)?;
+    let sectors = start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
+    let sector_ends = sectors.map(|sector| length.min((sector + 1) * SECTOR_BYTES));
+    for end in sector_ends.chain([end]) {
+        let count = ((end - 1) % SECTOR_BYTES + 1).min(UNWRITTEN_BYTES);
+        let tail = walk.window(end - count, count as usize)?;
         if tail.iter().all(|byte| *byte == 0) {
             return Ok(true);
         }

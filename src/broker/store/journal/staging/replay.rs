@@ -20,11 +20,11 @@ pub struct Unwritten {
     pub segment: PathBuf,
     /// Its length.
     pub position: u64,
-    /// What follows, up to the end of a batch.
+    /// What follows. A replay stops before a batch that is torn or corrupt.
     pub bytes: Vec<u8>,
 }
 
-/// What a replay would append to the segments of a log directory. Takes no lock and changes nothing.
+/// What the staging journals of a log directory have beyond the ends of its segments. Takes no lock and changes nothing.
 ///
 /// # Errors
 /// A file cannot be read.
@@ -33,7 +33,13 @@ pub fn read_staged(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<Unwritten>> {
     if !directories.is_empty() {
         let marked = find_markers(disk, log_dir, MarkerKind::Staging)?;
         for directory in &directories {
-            unwritten.extend(read_journal(disk, directory, &marked, &mut 0)?);
+            for mut it in read_journal(disk, directory, &marked, &mut 0)? {
+                unwritten.push(Unwritten {
+                    segment: it.segment,
+                    position: it.start + it.present as u64,
+                    bytes: it.batches.split_off(it.present),
+                });
+            }
         }
     }
     Ok(unwritten)
@@ -56,10 +62,7 @@ pub(in crate::store::journal) fn replay(
     for directory in &directories {
         let unwritten = read_journal(disk, directory, &marked, &mut replayed.invalid_blocks)?;
         for it in &unwritten {
-            let write = |file| files::write_all_at(disk, &file, it.position, &it.bytes);
-            let file = disk.open(&it.segment, OpenMode::Write);
-            file.and_then(write).map_err(at(&it.segment))?;
-            replayed.bytes += it.bytes.len() as u64;
+            replayed.bytes += it.write(disk).map_err(at(&it.segment))?;
         }
         // The journal may have reached the disk long ago.
         for it in &unwritten {
@@ -87,7 +90,7 @@ fn read_journal(
     directory: &Path,
     marked: &Markers,
     invalid_pages: &mut u64,
-) -> Result<Vec<Unwritten>> {
+) -> Result<Vec<Extension>> {
     let journal = directory.join(JOURNAL);
     let content = files::read_if_there(disk, &journal).map_err(at(&journal))?;
     let mut parts = Vec::new();
@@ -109,52 +112,68 @@ fn read_journal(
 }
 
 /// What these parts of one segment, sorted by position, add to its file.
-fn missing_in(disk: &dyn Disk, partition: &Path, parts: &[Part<'_>]) -> Result<Option<Unwritten>> {
+fn missing_in(disk: &dyn Disk, partition: &Path, parts: &[Part<'_>]) -> Result<Option<Extension>> {
     let base = parts[0].entry.segment;
     if last_segment(disk, partition)? != Some(base) {
         return Ok(None);
     }
     let segment = partition.join(log::file_name(base, FileKind::Log));
-    let position = disk.info(&disk.open(&segment, OpenMode::Read)?)?.length;
-    let bytes = intact_batches_after(position, parts);
-    let last = parts[parts.len() - 1].entry;
-    let end = u64::from(last.position) + last.bytes.len() as u64;
-    if let lost @ 1.. = end.saturating_sub(position + bytes.len() as u64) {
-        let segment = segment.display();
-        tracing::warn!(
-            "{lost} staged bytes of {segment} are torn or follow a hole, and are dropped"
-        );
-    }
-    Ok((!bytes.is_empty()).then_some(Unwritten {
-        segment,
-        position,
-        bytes,
-    }))
+    let length = disk.info(&disk.open(&segment, OpenMode::Read)?)?.length;
+    Ok(Extension::of(segment, length, parts))
 }
 
-/// The bytes from `position` on, up to the first hole or invalid batch. A torn page keeps sectors of older entries, which
-/// recovery would take for corruption and not for the end of the log.
-fn intact_batches_after(position: u64, parts: &[Part<'_>]) -> Vec<u8> {
-    let start_of = |part: &Part<'_>| u64::from(part.entry.position);
-    let Some(first) = parts
-        .iter()
-        .rposition(|it| it.begins_batch && start_of(it) <= position)
-    else {
-        return Vec::new();
-    };
-    let (start, mut bytes) = (start_of(&parts[first]), Vec::new());
-    for part in &parts[first..] {
-        if start_of(part) != start + bytes.len() as u64 {
-            break;
+/// The batches of a journal that reach beyond the end of a segment's file, up to the first hole.
+struct Extension {
+    segment: PathBuf,
+    /// The position of the first batch, and how many of its bytes the file has.
+    start: u64,
+    present: usize,
+    batches: Vec<u8>,
+}
+
+impl Extension {
+    fn of(segment: PathBuf, length: u64, parts: &[Part<'_>]) -> Option<Extension> {
+        let start_of = |part: &Part<'_>| u64::from(part.entry.position);
+        let first = parts
+            .iter()
+            .rposition(|it| it.begins_batch && start_of(it) <= length)?;
+        let (start, mut batches) = (start_of(&parts[first]), Vec::new());
+        for part in &parts[first..] {
+            if start_of(part) != start + batches.len() as u64 {
+                break;
+            }
+            batches.extend_from_slice(part.entry.bytes);
         }
-        bytes.extend_from_slice(part.entry.bytes);
+        let present = (length - start) as usize;
+        (present < batches.len()).then_some(Extension {
+            segment,
+            start,
+            present,
+            batches,
+        })
     }
-    let ends = batch::scan(&bytes).map_while(|(at, header)| {
-        let end = at + header.size();
-        header.crc_holds(&bytes[at..end]).then_some(end)
-    });
-    let intact = (position - start) as usize..ends.last().unwrap_or(0);
-    bytes.get(intact).unwrap_or_default().to_vec()
+
+    /// The batches before the first invalid one. A torn page keeps sectors of older entries, which recovery would take for
+    /// corruption and not for the end of the log.
+    fn intact_batches(&self) -> &[u8] {
+        let ends = batch::scan(&self.batches).map_while(|(at, header)| {
+            let end = at + header.size();
+            header.crc_holds(&self.batches[at..end]).then_some(end)
+        });
+        &self.batches[..ends.last().unwrap_or(0)]
+    }
+
+    /// Writes the first batch whole, because what the file has of it may be torn. Returns the bytes written.
+    fn write(&self, disk: &dyn Disk) -> Result<u64> {
+        let intact = self.intact_batches();
+        if let dropped @ 1.. = self.batches.len() - intact.len() {
+            let segment = self.segment.display();
+            tracing::warn!("the last {dropped} staged bytes of {segment} are torn or corrupt");
+        }
+        let file = disk.open(&self.segment, OpenMode::Write)?;
+        files::write_all_at(disk, &file, self.start, intact)?;
+        Ok(intact.len() as u64)
+    }
 }
 
 fn last_segment(disk: &dyn Disk, partition: &Path) -> Result<Option<Offset>> {
@@ -185,19 +204,21 @@ mod tests {
             segment.extend_from_slice(&batch);
         }
         let size = segment.len() / 4;
-        let after = |position: usize, pages: &[u8]| {
+        let after = |length: usize, pages: &[u8]| {
             let parts = pages.chunks(BLOCK_BYTES).filter_map(page::parts);
-            intact_batches_after(position as u64, &parts.flatten().collect::<Vec<_>>())
+            let parts: Vec<Part<'_>> = parts.flatten().collect();
+            let extension = Extension::of(PathBuf::new(), length as u64, &parts);
+            extension.map_or(Vec::new(), |it| it.intact_batches().to_vec())
         };
         let mut pages = writer.finish(Default::default());
-        for position in [0, 10, size, 2 * size - 1, 4 * size] {
-            assert_eq!(after(position, &pages), segment[position..]);
+        for length in [0, 10, size, 2 * size - 1, 4 * size] {
+            assert_eq!(after(length, &pages), segment[length / size * size..]);
         }
         assert!(after(5 * size, &pages).is_empty());
         assert_eq!(after(0, &pages[..BLOCK_BYTES]), segment[..size]);
         assert!(after(0, &pages[BLOCK_BYTES..]).is_empty());
         pages[2 * BLOCK_BYTES - 100] ^= 1;
-        assert_eq!(after(10, &pages), segment[10..2 * size]);
+        assert_eq!(after(10, &pages), segment[..2 * size]);
         assert_eq!(after(3 * size, &pages), segment[3 * size..]);
     }
 }
