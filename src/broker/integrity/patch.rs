@@ -22,12 +22,13 @@ pub(crate) enum Patch {
 
 impl Integrity<'_> {
     /// Chooses the next repair step for fetched `records`. Returns `None` if the range has been repaired already, or if the
-    /// records do not match it.
+    /// records do not match it. `is_in_sync` says that they come from a member of the ISR.
     pub(crate) fn patch(
         self,
         range: &Corruption,
         records: &[u8],
         is_compacted: bool,
+        is_in_sync: bool,
     ) -> Option<Patch> {
         if self.corruptions().all(|known| known != range) {
             return None;
@@ -35,6 +36,8 @@ impl Integrity<'_> {
         let epochs = self.log.epochs();
         let fill = |(length, next)| Patch::Fill { length, next };
         if range.flaw == Flaw::Missing {
+            let hidden = hidden_epochs(&range.offsets, records, epochs, is_compacted);
+            let epochs = hidden.as_ref().filter(|_| is_in_sync).unwrap_or(epochs);
             let first = Header::find(records).map(|header| header.base_offset);
             let search = self.search(range);
             let filling = match search.lacked {
@@ -116,6 +119,31 @@ fn covering(offsets: Range<Offset>, records: &[u8], epochs: &Epochs) -> Option<u
     (next == offsets.end || is_passed).then_some(length)
 }
 
+/// The epochs of a gap according to another replica's records, if ours may lack some: the next one begins where a rebuilt
+/// checkpoint would have it, at the first batch after the gap. They lie between our epochs before and after the gap.
+fn hidden_epochs(
+    gap: &Range<Offset>,
+    records: &[u8],
+    epochs: &Epochs,
+    is_compacted: bool,
+) -> Option<Epochs> {
+    let next = epochs.entries().iter().find(|it| it.start > gap.start)?;
+    if next.start < gap.end || next.start > gap.end && !is_compacted {
+        return None;
+    }
+    let (mut hidden, mut latest) = (Epochs::default(), epochs.epoch_of(gap.start)?);
+    hidden.assign(latest, gap.start);
+    for (_, header) in batch::scan(records) {
+        if gap.contains(&header.base_offset) && (latest..=next.epoch).contains(&header.leader_epoch)
+        {
+            latest = header.leader_epoch;
+            hidden.assign(latest, header.base_offset);
+        }
+    }
+    hidden.assign(next.epoch, next.start);
+    Some(hidden)
+}
+
 /// The length of the records up to their last batch of `epoch`, which this log has after its gap. Both logs then come from
 /// that epoch's leader, so they agree before it, also on epochs that began in the gap: a checkpoint that was rebuilt from the
 /// remaining batches lacks those.
@@ -168,7 +196,7 @@ mod tests {
     use crate::types::Timestamp;
 
     /// How far batches of these epochs fill the offsets 10 to 12 of a log with epoch 1 before them and epoch 4 after.
-    fn filled_to(batch_epochs: &[i32]) -> Option<i64> {
+    fn filled_to(batch_epochs: &[i32], is_in_sync: bool) -> Option<i64> {
         let mut epochs = Epochs::default();
         epochs.assign(LeaderEpoch(1), Offset(0));
         epochs.assign(LeaderEpoch(4), Offset(13));
@@ -178,14 +206,31 @@ mod tests {
             builder.push(Timestamp(0), None, Some(b"value"), &[]);
             records.extend(builder.finish());
         }
-        filling(Offset(10)..Offset(13), &records, &epochs, false).map(|(_, next)| next.0)
+        let gap = Offset(10)..Offset(13);
+        if is_in_sync {
+            epochs = hidden_epochs(&gap, &records, &epochs, false).unwrap();
+        }
+        filling(gap, &records, &epochs, false).map(|(_, next)| next.0)
     }
 
     #[test]
     fn epochs_that_began_in_a_gap_are_taken_from_a_replica_that_has_the_epoch_after_it() {
-        assert_eq!(filled_to(&[1, 4, 4]), Some(13));
-        assert_eq!(filled_to(&[2, 3, 3, 4]), Some(13));
-        assert_eq!(filled_to(&[1, 2, 2, 2]), Some(11), "that replica diverges");
-        assert_eq!(filled_to(&[5, 4, 4]), None);
+        assert_eq!(filled_to(&[1, 4, 4], false), Some(13));
+        assert_eq!(filled_to(&[2, 3, 3, 4], false), Some(13));
+        assert_eq!(
+            filled_to(&[1, 2, 2, 2], false),
+            Some(11),
+            "that replica diverges"
+        );
+        assert_eq!(filled_to(&[5, 4, 4], false), None);
+    }
+
+    #[test]
+    fn an_in_sync_replica_supplies_the_epochs_that_lie_wholly_in_a_gap() {
+        assert_eq!(filled_to(&[2, 2], false), None);
+        assert_eq!(filled_to(&[2, 2], true), Some(12));
+        assert_eq!(filled_to(&[1, 2, 3], true), Some(13));
+        assert_eq!(filled_to(&[2, 5], true), Some(11));
+        assert_eq!(filled_to(&[0, 1], true), None);
     }
 }

@@ -146,9 +146,13 @@ pub(super) fn repair(
         return;
     }
     let is_compacted = partition.config.cleanup_policy.compact;
+    let assigned = env.image.partition(id.topic, id.index);
+    let is_in_sync = assigned.is_some_and(|(_, it)| it.isr.contains(&source));
     let store = &mut partition.store;
-    let (is_gap, length, next) = match store.integrity().patch(&corruption, &records, is_compacted)
-    {
+    let patch = store
+        .integrity()
+        .patch(&corruption, &records, is_compacted, is_in_sync);
+    let (is_gap, length, next) = match patch {
         None => return splice(partitions, now, (slot, corruption), source, records, out),
         Some(Patch::Lacking { first }) => {
             return store

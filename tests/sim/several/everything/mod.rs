@@ -89,6 +89,12 @@ fn run(
 }
 
 #[test]
+fn a_lost_segment_is_copied_although_its_leader_epochs_are_lost_too() {
+    // Two epochs begin in the lost segments, and the power failure takes the checkpoint.
+    run(2921, &kinds::passing(), None, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn staged_records_are_served_too() {
     let kinds = kinds::enabled();
     run_staged(SEEDS, |seed, detail| {
