@@ -1,6 +1,6 @@
 //! The end of a segment that is in memory and in a journal, but not yet in its file.
 //!
-//! The bytes hang on the segment's [`File`], so whoever has a range of the file finds them. Invariants:
+//! The buffer is attached to the segment's [`File`] handle, so every reader of that handle sees it. Invariants:
 //!
 //! - Everything before the staged bytes is in the file. They leave memory only after a write has succeeded.
 //! - They never change, so any thread may write them at any time, also while another one does.

@@ -649,7 +649,7 @@ impl Log {
         }
     }
 
-    /// The oldest staged batch is on the file. Says whether `leader-epoch-checkpoint` is to be written anew.
+    /// Applies the oldest pending batch, whose append has completed. Returns whether the leader epochs have changed.
     #[inline]
     fn enter_oldest(&mut self) -> bool {
         let batch = self.staged.front().expect("a batch is staged");

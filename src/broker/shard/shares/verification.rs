@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 
 #[derive(Default)]
 pub(super) struct Verifications {
-    /// In ascending order of their numbers. Includes deliveries whose records are no longer acquired.
+    /// In ascending order of their numbers. Settled deliveries stay until the next prune.
     sent: Vec<Sent>,
     /// At this length those are dropped.
     prune_at: usize,

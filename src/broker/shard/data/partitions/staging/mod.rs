@@ -197,7 +197,7 @@ impl Partitions {
         }
     }
 
-    /// Writes the runs that are due, and removes the journals that are no longer used.
+    /// Writes the runs that are due, and removes idle and drained journals.
     pub(crate) fn tick_staging(&mut self, now: Now, out: &mut Outbox) {
         self.staging.tick_us = None;
         for log_dir in 0..self.staging.journals.len() {
